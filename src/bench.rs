@@ -37,7 +37,7 @@ use crate::block_on;
 use crate::sign::Key;
 use crate::start::{ACCESS_KEY, SECRET_KEY};
 
-pub(crate) use self::args::{BenchArgs, amount, size};
+pub(crate) use self::args::{BenchArgs, amount, duration, size};
 
 /// Runs one bench; fails if any operation failed.
 pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {

@@ -110,6 +110,7 @@ impl From<MetadataError> for AdminError {
             MetadataError::Exists(_)
             | MetadataError::BucketExists
             | MetadataError::Confined
+            | MetadataError::OlderProcess { .. }
             | MetadataError::BucketNotEmpty => Self::exists(error.to_string()),
             MetadataError::Unavailable(_)
             | MetadataError::NoRoom(_)

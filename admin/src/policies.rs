@@ -4,6 +4,7 @@ mod check;
 
 use holdfast_erasure::what_if::{WhatIf, Writes};
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{
     CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
@@ -62,6 +63,12 @@ pub struct PolicyView {
     /// `sync` (all).
     #[serde(default = "none_of_them")]
     pub commit: String,
+    /// Only objects that pass one of these go to the regions; none: all do.
+    #[serde(default)]
+    pub filters: Vec<ObjectFilter>,
+    /// How soon after its write an object should be in the regions.
+    #[serde(default)]
+    pub objective_seconds: Option<u64>,
 }
 
 fn none_of_them() -> String {
@@ -102,6 +109,8 @@ impl From<Policy> for PolicyView {
             rules: policy.rules.iter().map(RuleView::from).collect(),
             regions: policy.regions.iter().map(PolicyRegionView::from).collect(),
             commit: policy.commit.to_string(),
+            filters: policy.filters,
+            objective_seconds: policy.objective_seconds,
         }
     }
 }
@@ -129,6 +138,12 @@ pub struct PolicyChange {
     pub regions: Option<Vec<PolicyRegionView>>,
     /// Which of them must have the bytes before a write is acknowledged.
     pub commit: Option<String>,
+    /// All filters of what goes to the regions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filters: Option<Vec<ObjectFilter>>,
+    /// How soon after its write an object should be in the regions; 0: no objective.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objective_seconds: Option<u64>,
     /// Take it even if the drives there are can't hold it whole.
     pub force: bool,
 }
@@ -233,8 +248,7 @@ async fn update(admin: &Admin, asked: &Asked) -> Answered {
         ))),
         Err(error) => Err(error.into()),
         Ok(()) => {
-            let is_named = |region: &Region| policy.regions.iter().any(|it| it.region == *region);
-            for region in before.iter().filter(|region| !is_named(region)) {
+            for region in before.iter().filter(|region| !policy.names(region)) {
                 admin.metadata.forget_unwanted(name, region).await?;
             }
             let generation = policy.generation;
@@ -274,7 +288,7 @@ impl Admin {
     }
 
     /// All regions, the first one first.
-    async fn regions(&self) -> Result<Vec<Region>, AdminError> {
+    pub(crate) async fn regions(&self) -> Result<Vec<Region>, AdminError> {
         let added = self.metadata.regions().await?.into_iter();
         let first = std::iter::once(self.facts.first_region.clone());
         Ok(first.chain(added.map(|region| region.name)).collect())
@@ -374,10 +388,18 @@ fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), AdminError> {
         policy.regions = regions.iter().map(named_region).collect::<Result<_, _>>()?;
         if policy.regions.is_empty() {
             policy.commit = CommitMode::Async;
+            policy.filters.clear();
+            policy.objective_seconds = None;
         }
     }
     if let Some(commit) = &change.commit {
         policy.commit = commit.parse()?;
+    }
+    if let Some(filters) = &change.filters {
+        policy.filters.clone_from(filters);
+    }
+    if let Some(seconds) = change.objective_seconds {
+        policy.objective_seconds = (seconds > 0).then_some(seconds);
     }
     Ok(policy.check()?)
 }

@@ -1,11 +1,12 @@
 //! Regions, and what each is still to get of the others' bytes.
 
-use std::collections::BTreeSet;
+pub mod outage;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::drives::DriveDuty;
-use holdfast_metadata::model::Policy;
-use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
+use holdfast_metadata::regions::{Backfill, Lag, MissedObjective, PendingPlace, PendingVersion};
 use holdfast_types::{BlobId, Region};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,9 @@ pub(crate) const ROUTES: &[Route] = routes![
     DELETE "/admin/v1/regions/{name}" => remove,
     GET "/admin/v1/regions/{name}/alone" => alone,
     POST "/admin/v1/regions/{name}/forget" => forget,
+    GET "/admin/v1/regions/{name}/outage" => outage::show,
+    POST "/admin/v1/regions/{name}/down" => outage::down,
+    POST "/admin/v1/regions/{name}/up" => outage::up,
     GET "/admin/v1/replication" => replication,
     GET "/admin/v1/replication/pending" => pending,
     GET "/admin/v1/replication/lost" => lost,
@@ -46,6 +50,9 @@ pub struct RegionView {
     pub drives: u64,
     /// Policies that have their objects copied there.
     pub policies: Vec<String>,
+    /// Since when it is declared down.
+    #[serde(default)]
+    pub down_since_ms: Option<u64>,
 }
 
 /// The body of `POST /admin/v1/regions`.
@@ -97,8 +104,14 @@ pub struct ReplicationView {
     pub as_of_ms: u64,
     /// What regions do not have yet, by region and bucket.
     pub owed: Vec<LagView>,
-    /// Buckets that are still searched for what was there before a policy named the region; the first thousand.
+    /// Buckets that are still searched for what was there before a policy named the region.
     pub unsearched: Vec<UnsearchedView>,
+    /// Where a recovery point objective was ever missed.
+    #[serde(default)]
+    pub missed: Vec<MissedObjective>,
+    /// By region that is down: the buckets whose writes go on without it.
+    #[serde(default)]
+    pub going_on_without: BTreeMap<String, Vec<String>>,
 }
 
 /// What a region does not have yet of a bucket.
@@ -116,6 +129,12 @@ pub struct LagView {
     pub older: u64,
     /// Everything that was acknowledged before is there; `null` while `older` ones are missing.
     pub complete_until_ms: Option<u64>,
+    /// Since when the recovery point objective is missed, if it is now.
+    #[serde(default)]
+    pub overdue_since_ms: Option<u64>,
+    /// How far the copying of the `older` ones is.
+    #[serde(default)]
+    pub backfill: Option<Backfill>,
 }
 
 impl From<Lag> for LagView {
@@ -127,6 +146,8 @@ impl From<Lag> for LagView {
             bytes: lag.bytes,
             older: lag.older,
             complete_until_ms: lag.oldest_ms.filter(|_| lag.older == 0),
+            overdue_since_ms: lag.overdue_since_ms,
+            backfill: lag.backfill,
         }
     }
 }
@@ -223,9 +244,7 @@ async fn confine(admin: &Admin, asked: &Asked) -> Answered {
 }
 
 async fn list(admin: &Admin, _: &Asked) -> Answered {
-    let mut names = vec![admin.facts.first_region.clone()];
-    let added = admin.metadata.regions().await?;
-    names.extend(added.into_iter().map(|region| region.name));
+    let (names, down) = (admin.regions().await?, admin.metadata.regions_down().await?);
     let records = admin.metadata.drive_records().await?;
     let policies = admin.metadata.policies().await?;
     let view = |name: Region| {
@@ -233,11 +252,9 @@ async fn list(admin: &Admin, _: &Asked) -> Answered {
             let drive = record.drive.as_ref();
             record.duty != DriveDuty::Removed && drive.is_some_and(|drive| drive.region == name)
         });
-        let copies_there = policies.iter().filter(|policy| {
-            let mut named = policy.regions.iter();
-            named.any(|it| it.region == name)
-        });
+        let copies_there = policies.iter().filter(|policy| policy.names(&name));
         RegionView {
+            down_since_ms: down.iter().find(|it| it.0 == name).map(|it| it.1),
             is_first: name == admin.facts.first_region,
             drives: drives.count() as u64,
             policies: copies_there.map(|policy| policy.name.clone()).collect(),
@@ -298,17 +315,7 @@ async fn remove(admin: &Admin, asked: &Asked) -> Answered {
     if region == admin.facts.first_region {
         return Err(AdminError::exists("the first region stays"));
     }
-    let policies = admin.metadata.policies().await?;
-    let mut names_it = policies.iter().filter(|policy| {
-        let mut named = policy.regions.iter();
-        named.any(|it| it.region == region)
-    });
-    if let Some(policy) = names_it.next() {
-        return Err(AdminError::exists(format!(
-            "policy {} has its objects copied to {name}: change that first",
-            policy.name
-        )));
-    }
+    check_unnamed(admin, &region).await?;
     let records = admin.metadata.drive_records().await?;
     let had_drives = records.iter().any(|record| {
         let drive = record.drive.as_ref();
@@ -320,6 +327,7 @@ async fn remove(admin: &Admin, asked: &Asked) -> Answered {
              can be removed"
         )));
     }
+    admin.metadata.region_up(&region).await?;
     if !admin.metadata.remove_region(region).await? {
         return Err(AdminError::not_found(format!("there is no region {name}")));
     }
@@ -337,7 +345,18 @@ async fn replication(admin: &Admin, _: &Asked) -> Answered {
         }
     }
     let unsearched = lags.unsearched.into_iter();
+    let mut going_on_without = BTreeMap::<_, Vec<_>>::new();
+    for bucket in admin.metadata.buckets_with_replication().await? {
+        for region in &bucket.replication.waived {
+            going_on_without
+                .entry(region.to_string())
+                .or_default()
+                .push(bucket.name.clone());
+        }
+    }
     ok(&ReplicationView {
+        missed: lags.missed,
+        going_on_without,
         as_of_ms: lags.as_of_ms,
         owed,
         unsearched: unsearched
@@ -458,15 +477,7 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
     if region != admin.facts.first_region && added.iter().all(|it| it.name != region) {
         return Err(AdminError::not_found(format!("there is no region {name}")));
     }
-    let policies = admin.metadata.policies().await?;
-    let names_it = |policy: &&Policy| policy.regions.iter().any(|it| it.region == region);
-    if let Some(policy) = policies.iter().find(names_it) {
-        return Err(AdminError::exists(format!(
-            "policy {} has its objects copied to {name}: change that first, with `holdfast admin policy \
-             update {} --region-copy ...` and the regions that are left",
-            policy.name, policy.name
-        )));
-    }
+    check_unnamed(admin, &region).await?;
     let processes = admin.metadata.processes().await?;
     let lives = processes.iter().find(|seen| {
         let of = seen
@@ -500,6 +511,8 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
     if after.is_none() {
         tracing::warn!(region = name, "a region is given up");
         remove_drives(admin, &region).await?;
+        // A new region of this name must not inherit the outage.
+        admin.metadata.region_up(&region).await?;
     }
     let forgotten = admin.metadata.forget_region(region, after).await?;
     ok(&ForgottenView {
@@ -507,6 +520,27 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
         lost: forgotten.lost,
         next: forgotten.next.map(|blob| blob.to_string()),
     })
+}
+
+/// Refuses to do away with a region that objects are still sent to.
+async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError> {
+    let policies = admin.metadata.policies().await?;
+    if let Some(policy) = policies.iter().find(|it| it.names(region)) {
+        return Err(AdminError::exists(format!(
+            "policy {0} has its objects copied to {region}: change that first, with `holdfast admin policy \
+             update {0} --region-copy ...` and the regions that are left",
+            policy.name
+        )));
+    }
+    let buckets = admin.metadata.buckets_with_replication().await?;
+    if let Some(bucket) = buckets.iter().find(|it| it.replication.names(region)) {
+        return Err(AdminError::exists(format!(
+            "bucket {0} has a replication rule for {region}: remove that rule first, with `aws s3api \
+             put-bucket-replication --bucket {0} ...`, or `delete-bucket-replication` if it is the only one",
+            bucket.name
+        )));
+    }
+    Ok(())
 }
 
 /// Nothing is placed there, or looked for there, from then on.

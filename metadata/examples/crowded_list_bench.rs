@@ -66,16 +66,11 @@ async fn open(url: &str) -> Result<Metadata> {
 }
 
 async fn make_bucket(metadata: &Metadata, name: &str) -> Result<BucketId> {
-    let policy = Policy {
-        name: "bench".to_owned(),
-        rule: SizeRule::new("4+2".parse()?),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    };
+    let policy = Policy::new(
+        "bench".to_owned(),
+        SizeRule::new("4+2".parse()?),
+        FailureDomain::Drive,
+    );
     metadata.put_policy(policy).await?;
     Ok(metadata.create_bucket(name, "bench", None).await?.id)
 }

@@ -56,16 +56,11 @@ async fn open(url: &str) -> Result<Metadata> {
 
 async fn make_bucket(url: &str, name: &str) -> Result<BucketId> {
     let metadata = open(url).await?;
-    let policy = Policy {
-        name: "bench".to_owned(),
-        rule: SizeRule::new("4+2".parse()?),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    };
+    let policy = Policy::new(
+        "bench".to_owned(),
+        SizeRule::new("4+2".parse()?),
+        FailureDomain::Drive,
+    );
     metadata.put_policy(policy).await?;
     let bucket = metadata.create_bucket(name, "bench", None).await?;
     metadata.close().await;

@@ -58,6 +58,14 @@ pub enum MetadataError {
     /// Tell the client: the bucket's quota does not allow the write.
     #[error("the bucket may hold {} {}", .0.limit, .0.what)]
     OverQuota(OverQuota),
+    /// Tell the operator: a rolling upgrade must be finished first.
+    #[error(
+        "this needs release {needs} or newer on all gateways and workers: finish the upgrade first"
+    )]
+    OlderProcess {
+        /// The first release that has the feature.
+        needs: &'static str,
+    },
     /// Tell the operator: no such policy, key or drive.
     #[error("no such {0}")]
     NotFound(&'static str),

@@ -204,6 +204,7 @@ macro_rules! query {
 
 mod audit;
 mod backups;
+mod bucket_replication;
 mod buckets;
 mod clock;
 mod cluster;

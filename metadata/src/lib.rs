@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod command;
 mod commands;
 mod config;
+pub mod destinations;
 mod drive_numbers;
 pub mod drives;
 mod engine;

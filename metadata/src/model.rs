@@ -14,6 +14,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::destinations::BucketReplication;
 use crate::regions::Replication;
 
 pub use crate::policy::{CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse};
@@ -89,6 +90,8 @@ pub struct Bucket {
     pub encryption: Option<String>,
     /// The regions that its bytes never leave, by name; none: its policy alone says where they are.
     pub regions: Vec<Region>,
+    /// Its own replication rules, and the regions that its writes do not wait for.
+    pub replication: BucketReplication,
 }
 
 impl Bucket {

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use holdfast_types::{FailureDomain, Layout, Region, SizeRule};
 use serde::{Deserialize, Serialize};
 
-use crate::model::Bucket;
+use crate::destinations::ObjectFilter;
 
 /// How new objects are kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,13 +31,18 @@ pub struct Policy {
     /// acknowledged; `None`: `k + ceil(m / 2)`, which all other layouts follow anyway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<u8>,
-    /// Regions that get the bytes, wherever they were written. The statements of `tables/copies.rs` read them
-    /// out of the row.
+    /// Regions that get the bytes, wherever they were written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<PolicyRegion>,
     /// Which of them must have the bytes before a write is acknowledged.
     #[serde(default, skip_serializing_if = "CommitMode::is_async")]
     pub commit: CommitMode,
+    /// Only objects that pass one of these go to the regions; none: all do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filters: Vec<ObjectFilter>,
+    /// The recovery point objective: how soon after its write an object should be in the regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objective_seconds: Option<u64>,
 }
 
 /// How many other regions must have the bytes before a write is acknowledged: the weakest first.
@@ -147,7 +152,10 @@ pub enum PolicyError {
         found: u8,
     },
     /// More rules than are looked through for each write.
-    #[error("a policy has at most {} rules", Policy::MAX_RULES)]
+    #[error(
+        "a policy has at most {} rules, and as many filters",
+        Policy::MAX_RULES
+    )]
     TooManyRules,
     /// A prefix that no key can begin with.
     #[error("a rule's prefix has at most {} bytes", Policy::MAX_PREFIX_LEN)]
@@ -172,6 +180,9 @@ pub enum PolicyError {
          `semi-sync:N` with N fewer than these"
     )]
     Commit,
+    /// Filters or an objective for copies that are not made.
+    #[error("filters and an objective need regions to copy to (--region-copy)")]
+    NoRegions,
     /// A region that is named twice.
     #[error("region {0} is named twice")]
     RegionTwice(Region),
@@ -202,6 +213,8 @@ impl Policy {
             quorum: None,
             regions: Vec::new(),
             commit: CommitMode::Async,
+            filters: Vec::new(),
+            objective_seconds: None,
         }
     }
 
@@ -222,7 +235,7 @@ impl Policy {
         if let Some(found) = self.quorum {
             check_quorum(self.rule.layout, found)?;
         }
-        if self.rules.len() > Self::MAX_RULES {
+        if self.rules.len().max(self.filters.len()) > Self::MAX_RULES {
             return Err(PolicyError::TooManyRules);
         }
         if self.rule.copies_up_to_bytes > Self::MAX_SMALL_BYTES {
@@ -250,7 +263,17 @@ impl Policy {
             CommitMode::Sync if self.regions.is_empty() => return Err(PolicyError::Commit),
             _ => {}
         }
-        self.rules.iter().try_for_each(PolicyRule::check)
+        if self.regions.is_empty() && (!self.filters.is_empty() || self.objective_seconds.is_some())
+        {
+            return Err(PolicyError::NoRegions);
+        }
+        for filter in &self.filters {
+            check_selection(&filter.prefix, filter.at_least_bytes, filter.below_bytes)?;
+        }
+        let mut rules = self.rules.iter();
+        rules.try_for_each(|rule| {
+            check_selection(&rule.prefix, rule.at_least_bytes, rule.below_bytes)
+        })
     }
 
     /// The policy as it is for one key: without the rules that are for others.
@@ -261,11 +284,10 @@ impl Policy {
         self
     }
 
-    /// The policy as it is for a bucket, whose bytes may have to stay in some regions.
+    /// Whether it sends anything to this region.
     #[must_use]
-    pub fn for_bucket(mut self, bucket: &Bucket) -> Self {
-        self.regions.retain(|named| bucket.admits(&named.region));
-        self
+    pub fn names(&self, region: &Region) -> bool {
+        self.regions.iter().any(|named| named.region == *region)
     }
 
     /// The layout of a blob of `len` bytes. The rules are taken for what fits the key: ask
@@ -299,37 +321,6 @@ impl Policy {
             .layout_for(len),
             None => self.layout_for(len),
         }
-    }
-
-    /// The regions that may have to have the bytes of a write in `region` before it is acknowledged, and how
-    /// many of them.
-    #[must_use]
-    pub fn awaited(&self, region: &Region) -> (Vec<Region>, usize) {
-        let others = self.regions.iter().map(|named| &named.region);
-        let others: Vec<Region> = others.filter(|it| *it != region).cloned().collect();
-        let least = match self.commit {
-            CommitMode::Async => 0,
-            CommitMode::SemiSync(regions) => usize::from(regions).min(others.len()),
-            CommitMode::Sync => others.len(),
-        };
-        (others, least)
-    }
-
-    /// The same for bytes that are there already, wherever that is: a write in `region` takes them over.
-    #[must_use]
-    pub fn awaited_of_all(&self, region: &Region) -> (Vec<Region>, usize) {
-        let mut regions: Vec<Region> = self.regions.iter().map(|it| it.region.clone()).collect();
-        let least = match self.commit {
-            CommitMode::Async => 0,
-            CommitMode::SemiSync(others) => {
-                if !regions.contains(region) {
-                    regions.push(region.clone());
-                }
-                (usize::from(others) + 1).min(regions.len())
-            }
-            CommitMode::Sync => regions.len(),
-        };
-        (regions, least)
     }
 
     /// The write quorum of a blob in `layout`, where it is not the layout's own.
@@ -374,18 +365,18 @@ impl Policy {
     }
 }
 
-impl PolicyRule {
-    fn check(&self) -> Result<(), PolicyError> {
-        if self.prefix.len() > Policy::MAX_PREFIX_LEN {
-            return Err(PolicyError::Prefix);
-        }
-        match self.below_bytes {
-            Some(below) if below <= self.at_least_bytes => Err(PolicyError::NoSize {
-                at_least: self.at_least_bytes,
-                below,
-            }),
-            _ => Ok(()),
-        }
+/// Refuses keys and sizes that no object can have.
+const fn check_selection(
+    prefix: &str,
+    at_least: u64,
+    below: Option<u64>,
+) -> Result<(), PolicyError> {
+    if prefix.len() > Policy::MAX_PREFIX_LEN {
+        return Err(PolicyError::Prefix);
+    }
+    match below {
+        Some(below) if below <= at_least => Err(PolicyError::NoSize { at_least, below }),
+        _ => Ok(()),
     }
 }
 

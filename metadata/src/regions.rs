@@ -7,6 +7,7 @@
 //! writes, and *settles* (one transaction that makes the placement and ends the debt).
 
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::model::BucketId;
@@ -112,6 +113,49 @@ pub struct Lag {
     pub older: u64,
     /// Since when the oldest of the others is owed.
     pub oldest_ms: Option<u64>,
+    /// Since when the recovery point objective is missed, if it is now.
+    pub overdue_since_ms: Option<u64>,
+    /// How far the copying of the `older` ones is.
+    pub backfill: Option<Backfill>,
+}
+
+/// The progress of copying what was stored before a policy or rule named the region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backfill {
+    /// What has arrived.
+    pub copied_bytes: u64,
+    /// All that is to be copied: an estimate while the bucket is still searched.
+    pub total_bytes: u64,
+    /// At the average speed so far; `None` before anything has arrived.
+    pub left_seconds: Option<u64>,
+}
+
+/// How long a bucket has missed its recovery point objective in a region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedObjective {
+    /// The region.
+    pub region: Region,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The minutes in which a copy was overdue, since the bucket was made.
+    pub minutes: u64,
+}
+
+/// What an operator has declared of a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RegionState {
+    Up,
+    Down,
+}
+
+/// What happens to writes that would wait for a region that is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outage {
+    /// They fail as long as the region does not take them.
+    Stop,
+    /// They are acknowledged without it, and it is owed their bytes.
+    Continue,
 }
 
 /// What all regions are owed, at one moment.
@@ -121,8 +165,10 @@ pub struct Lags {
     pub as_of_ms: u64,
     /// By region and bucket; who is owed nothing is not in it.
     pub owed: Vec<Lag>,
-    /// Where it is not known yet which older objects are missing, but for the first thousand.
+    /// Where it is not known yet which older objects are missing.
     pub unsearched: Vec<Unsearched>,
+    /// Where an objective was ever missed.
+    pub missed: Vec<MissedObjective>,
 }
 
 /// Where a list of what a region lacks goes on: behind a blob of a version.

@@ -41,6 +41,8 @@ mod changes;
 mod clock;
 #[path = "conformance/copied_parts.rs"]
 mod copied_parts;
+#[path = "conformance/destinations.rs"]
+mod destinations;
 #[path = "conformance/drive_duty.rs"]
 mod drive_duty;
 #[path = "conformance/drive_races.rs"]

@@ -91,16 +91,11 @@ impl World {
         .await
         .unwrap();
         metadata.upsert_drives(store.drives()).await.unwrap();
-        let policy = Policy {
-            name: "default".to_owned(),
-            rule: SizeRule::new(layout()),
-            protect: FailureDomain::Drive,
-            generation: 1,
-            rules: Vec::new(),
-            quorum: None,
-            regions: Vec::new(),
-            commit: Default::default(),
-        };
+        let policy = Policy::new(
+            "default".to_owned(),
+            SizeRule::new(layout()),
+            FailureDomain::Drive,
+        );
         metadata.put_policy(policy).await.unwrap();
         let bucket = metadata
             .create_bucket("films", "default", None)

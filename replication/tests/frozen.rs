@@ -126,16 +126,11 @@ async fn open(url: &str) -> Metadata {
 /// A bucket whose objects are told to a webhook, and of which those under `old/` expire.
 async fn furnish(url: &str, port: u16) -> Metadata {
     let metadata = open(url).await;
-    let policy = Policy {
-        name: "standard".to_owned(),
-        rule: SizeRule::new("4+2".parse().unwrap()),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    };
+    let policy = Policy::new(
+        "standard".to_owned(),
+        SizeRule::new("4+2".parse().unwrap()),
+        FailureDomain::Drive,
+    );
     metadata.put_policy(policy).await.unwrap();
     let made = metadata.create_bucket(BUCKET, "standard", None).await;
     made.unwrap();

@@ -1,6 +1,8 @@
 //! `holdfast admin policy`, and the commands of buckets that have to do with policies: making one,
 //! giving it another, and bringing its old objects over.
 
+mod copies;
+
 use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use holdfast_admin::policies::{
 };
 use holdfast_admin::reencodes::{ReencodeView, ReencodesView, StartReencode};
 use holdfast_admin::route::{DeletedView, DoneView};
+use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::reencode::{JobState, Stage};
 use holdfast_types::FailureDomain;
 use http::Method;
@@ -74,6 +77,9 @@ pub(crate) struct PolicyUpdateArgs {
     /// Copy to no other region any more. What was copied stays.
     #[arg(long, conflicts_with = "region_copy")]
     no_region_copies: bool,
+    /// Drop all copy filters: the regions get every object.
+    #[arg(long, conflicts_with = "copy_filter")]
+    no_copy_filters: bool,
 }
 
 /// What a policy says.
@@ -107,32 +113,23 @@ struct PolicySettings {
     rule: Vec<RuleView>,
     /// A region that gets all objects, wherever they were written: `west`, or `west=K+M` to split them
     /// otherwise there. May be given several times.
-    #[arg(long, value_name = "REGION[=LAYOUT]", value_parser = region_copy)]
+    #[arg(long, value_name = "REGION[=LAYOUT]", value_parser = copies::region_copy)]
     region_copy: Vec<PolicyRegionView>,
     /// Which of these regions must have an object before its write is acknowledged: `async` (none, as by
     /// default), `semi-sync:N` or `sync` (all).
     #[arg(long, value_name = "MODE")]
     commit: Option<String>,
+    /// Copy only the objects that meet all conditions of a filter, such as `prefix=raw/,from=1MiB`,
+    /// `tag=keep=yes`, `below=1GiB` or `class=STANDARD`. May be given several times.
+    #[arg(long, value_name = "FILTER", value_parser = copies::filter)]
+    copy_filter: Vec<ObjectFilter>,
+    /// The recovery point objective: how soon after its write an object should be in these regions, such as
+    /// `30s` or `15m`. `none` removes it.
+    #[arg(long, value_name = "TIME", value_parser = copies::objective)]
+    objective: Option<u64>,
     /// Take it even if there are too few drives for it.
     #[arg(long)]
     force: bool,
-}
-
-/// A region as it is named on the command line.
-fn region_copy(text: &str) -> Result<PolicyRegionView, String> {
-    let (region, layout) = match text.split_once('=') {
-        Some((region, layout)) => (region, Some(layout.to_owned())),
-        None => (text, None),
-    };
-    let region = holdfast_types::Region::parse(region).map_err(|error| error.to_string())?;
-    if let Some(layout) = &layout {
-        let parsed = layout.parse::<holdfast_types::Layout>();
-        parsed.map_err(|error| error.to_string())?;
-    }
-    Ok(PolicyRegionView {
-        region: region.to_string(),
-        layout,
-    })
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -287,6 +284,8 @@ impl PolicySettings {
             rules: (!self.rule.is_empty()).then_some(self.rule),
             regions: (!self.region_copy.is_empty()).then_some(self.region_copy),
             commit: self.commit,
+            filters: (!self.copy_filter.is_empty()).then_some(self.copy_filter),
+            objective_seconds: self.objective,
             force: self.force,
         }
     }
@@ -314,6 +313,9 @@ impl Admin {
                 let mut change = args.settings.change();
                 if args.no_rules {
                     change.rules = Some(Vec::new());
+                }
+                if args.no_copy_filters {
+                    change.filters = Some(Vec::new());
                 }
                 if args.no_region_copies {
                     change.regions = Some(Vec::new());
@@ -501,31 +503,15 @@ fn policy(policy: &PolicyView) -> String {
     let _ = writeln!(text, "; each write outlives one {protect}");
     let _ = writeln!(text, "  small objects: {}", small(policy));
     for rule in &policy.rules {
-        let mut which = match rule.prefix.as_str() {
-            "" => "all keys".to_owned(),
-            prefix => format!("keys that begin with `{prefix}`"),
-        };
-        if rule.at_least_bytes > 0 {
-            which += &format!(", from {}", bytes(rule.at_least_bytes));
-        }
-        if let Some(below) = rule.below_bytes {
-            which += &format!(", below {}", bytes(below));
-        }
+        let which = copies::describe_filter(&ObjectFilter {
+            prefix: rule.prefix.clone(),
+            at_least_bytes: rule.at_least_bytes,
+            below_bytes: rule.below_bytes,
+            ..ObjectFilter::default()
+        });
         let _ = writeln!(text, "  rule: {which}: {}", rule.layout);
     }
-    for named in &policy.regions {
-        let layout = named.layout.as_ref();
-        let layout = layout.map_or_else(String::new, |layout| format!(", as {layout}"));
-        let _ = writeln!(text, "  copied to region {}{layout}", named.region);
-    }
-    if policy.commit != "async" {
-        let _ = writeln!(
-            text,
-            "  acknowledged when other regions have it: {}",
-            policy.commit
-        );
-    }
-    text
+    text + &copies::describe(policy)
 }
 
 fn check(view: &PolicyCheckView) -> String {

@@ -1,5 +1,8 @@
 //! `holdfast admin region` and `replication`: the regions there are, and what each is still to get.
 
+mod outage;
+mod status;
+
 use std::fmt::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,7 +11,7 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin::regions::{
     AddRegion, AloneVersionView, AloneView, BucketRegions, ForgottenView, PendingVersionView,
-    PendingView, RegionsView, ReplicationView, RestoredView,
+    PendingView, RegionsView, RestoredView,
 };
 use holdfast_admin::route::DoneView;
 use http::Method;
@@ -29,6 +32,10 @@ pub(crate) enum RegionCommand {
     Remove(RegionArgs),
     /// Say what would be lost if a region were destroyed now: objects that have bytes nowhere else.
     Plan(PlanArgs),
+    /// Declare a region down, and choose by bucket whether writes that wait for it stop or go on without it.
+    Down(outage::DownArgs),
+    /// Declare a region up again: all writes wait for it as their policies say.
+    Up(RegionArgs),
     /// Give up a region that is gone for good. What only it had is lost.
     Forget(ForgetArgs),
 }
@@ -156,6 +163,12 @@ impl Admin {
                 self.print(&answer.good()?, done)
             }
             RegionCommand::Plan(args) => self.plan(args).await,
+            RegionCommand::Down(args) => self.region_down(args).await,
+            RegionCommand::Up(RegionArgs { name }) => {
+                let path = format!("/admin/v1/regions/{}/up", sign::encode(&name));
+                let answer = self.client.send(Method::POST, &path, Vec::new()).await?;
+                self.print(&answer.good()?, done)
+            }
             RegionCommand::Forget(args) => self.forget(args).await,
         }
     }
@@ -215,7 +228,9 @@ impl Admin {
 
     pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {
         match command {
-            ReplicationCommand::Status => self.show("/admin/v1/replication", replication).await,
+            ReplicationCommand::Status => {
+                self.show("/admin/v1/replication", status::describe).await
+            }
             ReplicationCommand::Pending(PendingArgs { of }) => {
                 let region = of.map(|it| format!("&region={}", sign::encode(&it)));
                 let list = format!("pending?limit=1000{}", region.unwrap_or_default());
@@ -336,6 +351,9 @@ fn regions(view: &RegionsView) -> String {
     let mut table = headed(&["REGION", "DRIVES", "GETS COPIES BY POLICIES", ""]);
     for region in &view.regions {
         let mut remarks = Vec::new();
+        if region.down_since_ms.is_some() {
+            remarks.push("declared down");
+        }
         if region.is_first {
             remarks.push("S3 clients know the store by its name");
         }
@@ -385,42 +403,6 @@ fn planned(plan: &Plan) -> String {
         "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",
         plan.region, plan.looked_at
     )
-}
-
-fn replication(view: &ReplicationView) -> String {
-    let mut text = String::new();
-    if view.owed.is_empty() && view.unsearched.is_empty() {
-        text += "every region has all that it is to get\n";
-    }
-    if !view.owed.is_empty() {
-        let mut table = headed(&["REGION", "BUCKET", "MISSING", "BYTES", "COMPLETE UNTIL"]);
-        for lag in &view.owed {
-            let until = lag.complete_until_ms.map_or_else(
-                || "older objects may be missing".to_owned(),
-                |until| {
-                    let ago = view.as_of_ms.saturating_sub(until) / 1000;
-                    format!("{} ago", duration(ago))
-                },
-            );
-            table.add_row([
-                Cell::new(&lag.region),
-                Cell::new(&lag.bucket),
-                number(lag.blobs.to_string()),
-                number(bytes(lag.bytes)),
-                Cell::new(until),
-            ]);
-        }
-        let _infallible = writeln!(text, "{table}");
-        text += "`holdfast admin replication pending REGION` lists the objects.\n";
-    }
-    for search in &view.unsearched {
-        let _infallible = writeln!(
-            text,
-            "bucket {} is searched for older objects that {} is to get: {} versions so far",
-            search.bucket, search.region, search.versions
-        );
-    }
-    text
 }
 
 fn pending(versions: &[PendingVersionView]) -> String {

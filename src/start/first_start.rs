@@ -388,16 +388,11 @@ pub(crate) async fn default_policy(metadata: &Metadata, fixed: &Fixed) -> anyhow
     if metadata.policy(DEFAULT_POLICY).await?.is_some() {
         return Ok(());
     }
-    let policy = Policy {
-        name: DEFAULT_POLICY.to_owned(),
-        rule: SizeRule::new(fixed.layout),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    };
+    let policy = Policy::new(
+        DEFAULT_POLICY.to_owned(),
+        SizeRule::new(fixed.layout),
+        FailureDomain::Drive,
+    );
     metadata.put_policy(policy).await?;
     Ok(())
 }

@@ -132,16 +132,7 @@ impl Machine {
         .unwrap();
         metadata.upsert_drives(store.drives()).await.unwrap();
         if metadata.policy("default").await.unwrap().is_none() {
-            let policy = Policy {
-                name: "default".to_owned(),
-                rule: rule(),
-                protect: FailureDomain::Drive,
-                generation: 1,
-                rules: Vec::new(),
-                quorum: None,
-                regions: Vec::new(),
-                commit: Default::default(),
-            };
+            let policy = Policy::new("default".to_owned(), rule(), FailureDomain::Drive);
             metadata.put_policy(policy).await.unwrap();
             metadata
                 .create_bucket(BUCKET, "default", None)

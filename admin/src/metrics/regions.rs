@@ -6,11 +6,11 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::regions::{Lag, Lags};
 use tokio::sync::Mutex;
 
-use super::{Page, Row, gauge, label, seconds_since};
+use super::{Page, Row, counter, gauge, label, seconds_since};
 use crate::Admin;
 
 /// Read from what a region lacks of a bucket, and the time of the count.
-const LAG: [Row<(Lag, u64)>; 3] = [
+const LAG: [Row<(Lag, u64)>; 4] = [
     gauge(
         "holdfast_replication_missing_blobs",
         "Objects, or parts of objects, that a region is to get and does not have yet, by bucket.",
@@ -29,7 +29,21 @@ const LAG: [Row<(Lag, u64)>; 3] = [
                 .map_or(0, |then| seconds_since(then, *as_of_ms))
         },
     ),
+    gauge(
+        "holdfast_replication_overdue_seconds",
+        "For how long the bucket has been missing its recovery point objective in the region; 0 if it is not.",
+        |(lag, as_of_ms)| {
+            lag.overdue_since_ms
+                .map_or(0, |then| seconds_since(then, *as_of_ms))
+        },
+    ),
 ];
+
+const MISSED: [Row<u64>; 1] = [counter(
+    "holdfast_replication_missed_minutes_total",
+    "Minutes in which the bucket missed its recovery point objective in the region.",
+    |minutes| *minutes,
+)];
 
 /// The last count. It reads all that is owed, so where that is much it is made seldom.
 #[derive(Debug, Default)]
@@ -81,4 +95,12 @@ pub(super) async fn show(admin: &Admin, page: &mut Page) {
         (labels.join(","), (lag, as_of_ms))
     });
     page.show_each(&LAG, labelled);
+    let missed = lags.missed.into_iter().map(|missed| {
+        let labels = [
+            label("region", &missed.region),
+            label("bucket", &missed.bucket),
+        ];
+        (labels.join(","), missed.minutes)
+    });
+    page.show_each(&MISSED, missed);
 }

@@ -113,16 +113,11 @@ pub(super) fn drives(missing: u8) -> Vec<Drive> {
 
 /// The policy that a first start makes.
 pub(super) fn default_policy() -> Policy {
-    Policy {
-        name: "default".to_owned(),
-        rule: SizeRule::new("4+2".parse().unwrap()),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    }
+    Policy::new(
+        "default".to_owned(),
+        SizeRule::new("4+2".parse().unwrap()),
+        FailureDomain::Drive,
+    )
 }
 
 impl Server {

@@ -73,6 +73,10 @@ groups:
         for: 5m
         labels: {severity: look}
         annotations: {summary: "{{ $labels.region }} lacks what bucket {{ $labels.bucket }} took {{ humanizeDuration $value }} ago"}
+      - alert: ObjectiveMissed
+        expr: max by (region, bucket) (holdfast_replication_overdue_seconds) > 0
+        labels: {severity: look}
+        annotations: {summary: "Bucket {{ $labels.bucket }} misses its recovery point objective in {{ $labels.region }}"}
       - alert: ClockNotTrusted
         expr: min(holdfast_clock_trusted) == 0
         for: 5m

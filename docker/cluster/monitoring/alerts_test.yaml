@@ -16,9 +16,11 @@ tests:
       - {series: 'holdfast_blobs_unreadable{instance="worker1:9001"}', values: 0+0x20}
       - {series: 'holdfast_peer_certificate_seconds{instance="worker1:9001"}', values: 2592001+0x20}
       - {series: 'holdfast_replication_lag_seconds{region="west", bucket="films"}', values: 0+60x20}
+      - {series: 'holdfast_replication_overdue_seconds{region="west", bucket="films"}', values: 0+0x20}
     alert_rule_test:
       - {eval_time: 15m, alertname: CertificateEnds}
       - {eval_time: 15m, alertname: RegionBehind}
+      - {eval_time: 15m, alertname: ObjectiveMissed}
       - {eval_time: 15m, alertname: NoGateway}
       - {eval_time: 15m, alertname: NoWorker}
       - {eval_time: 15m, alertname: NoDatabaseLeader}
@@ -40,9 +42,15 @@ tests:
       - {series: 'holdfast_peer_certificate_seconds{instance="worker1:9001"}', values: 86400+0x20}
       - {series: 'holdfast_replication_lag_seconds{region="west", bucket="films", instance="worker1:9001"}', values: 1000+0x20}
       - {series: 'holdfast_replication_lag_seconds{region="west", bucket="films", instance="worker2:9001"}', values: 1200+0x20}
+      - {series: 'holdfast_replication_overdue_seconds{region="west", bucket="films", instance="worker1:9001"}', values: 5+0x20}
       - {series: 'holdfast_peer_certificate_seconds{instance="worker1:9001", node="n1"}', values: 172800+0x20}
       - {series: 'holdfast_peer_certificate_seconds{instance="worker2:9001", node="n1"}', values: 172800+0x20}
     alert_rule_test:
+      - eval_time: 15m
+        alertname: ObjectiveMissed
+        exp_alerts:
+          - exp_labels: {severity: look, region: west, bucket: films}
+            exp_annotations: {summary: "Bucket films misses its recovery point objective in west"}
       - eval_time: 15m
         alertname: CertificateEnds
         exp_alerts:

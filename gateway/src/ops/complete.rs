@@ -77,14 +77,15 @@ impl Gateway {
                 }
                 continue;
             }
-            let class = convert::storage_class(upload.attributes.storage_class.as_deref())?;
-            let policy = self.policy(&input.bucket, &bucket, Some(&class)).await?;
+            let size = chosen.iter().map(|part| part.size).sum();
+            let plan = self
+                .plan_upload(&input.bucket, (&bucket, &upload), size..=size)
+                .await?;
             let bytes = BytesOf::Upload(upload.id);
-            self.await_regions(&policy, &bucket, bytes, target).await?;
+            self.await_regions(&plan, &bucket, bytes, target).await?;
             match self.publish_parts(&input, &upload, &chosen, &object).await {
                 Ok(published) => {
                     let (key, tags) = (input.key.as_bytes(), &upload.attributes.tags);
-                    let size = chosen.iter().map(|part| part.size).sum();
                     let expiration = self
                         .expiration(&bucket, key, size, tags, published.last_modified_ms)
                         .await;

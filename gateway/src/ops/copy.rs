@@ -11,6 +11,7 @@ use std::ops::Range;
 use futures::TryStreamExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CopyObject, Published};
+use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::model::{Attributes, Bucket, Encryption, OpId, Version};
 use holdfast_metadata::regions::BytesOf;
 use holdfast_sealing::CustomerKey;
@@ -45,8 +46,7 @@ impl Gateway {
         // The class must exist, although the bytes may stay as they are.
         let policy = self
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
-            .await?
-            .for_key(input.key.as_bytes());
+            .await?;
         self.check_lock(&bucket, &input.lock)?;
         let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
         let target = Target::object(&input.bucket, &input.key, None);
@@ -70,8 +70,11 @@ impl Gateway {
                      location or encryption attributes.",
                 ));
             }
+            let attributes = Self::copied_attributes(&input, &found, None);
+            let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
+            let plan = self.plan(policy.clone(), &bucket, &object)?;
             if !is_as {
-                match self.copy_bytes(&input, &found, &policy, chosen).await? {
+                match self.copy_bytes(&input, &found, &plan, chosen).await? {
                     Some(copied) => return Ok(self.dated(&bucket, &input, &found, copied).await),
                     None => continue,
                 }
@@ -80,7 +83,7 @@ impl Gateway {
                 continue;
             };
             let bytes = BytesOf::Version(found.version.uid);
-            self.await_regions(&policy, &bucket, bytes, target).await?;
+            self.await_regions(&plan, &bucket, bytes, target).await?;
             match self.publish_copy(&input, &found, checksum.as_ref()).await {
                 Ok(published) => {
                     let copied = copied(&found, published, checksum, chosen.shown())?;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use futures::{StreamExt, stream};
 use holdfast_metadata::command::{PutObject, PutPart};
-use holdfast_metadata::model::{Attributes, Bucket, Policy, Upload};
+use holdfast_metadata::model::{Attributes, Bucket, Upload};
 use holdfast_sealing::CustomerKey;
 
 use super::Gateway;
@@ -17,6 +17,7 @@ use super::convert;
 use super::encryption::Chosen;
 use super::error::Target;
 use super::object_lock;
+use super::plan::WritePlan;
 use super::version::Found;
 use super::write::Written;
 use crate::s3::body::BodyHasher;
@@ -35,7 +36,7 @@ impl Gateway {
         &self,
         input: &CopyObjectInput,
         found: &Found,
-        policy: &Policy,
+        plan: &WritePlan,
         chosen: &Chosen,
     ) -> Result<Option<CopyObjectOutput>, S3Error> {
         let target = Target::object(&input.bucket, &input.key, None);
@@ -59,7 +60,7 @@ impl Gateway {
             digests,
             unpublished,
             ..
-        } = self.write(policy, body, chosen).await?;
+        } = self.write(plan, body, chosen).await?;
         let checksum = ObjectChecksum::full_object(digests.checksum);
         let command = PutObject {
             op,
@@ -102,9 +103,10 @@ impl Gateway {
         chosen: &Chosen,
     ) -> Result<Option<UploadPartCopyOutput>, S3Error> {
         let target = Target::upload(&input.bucket, &input.key, &input.upload_id);
-        let class = convert::storage_class(upload.attributes.storage_class.as_deref())?;
-        let policy = self.policy(&input.bucket, bucket, Some(&class)).await?;
-        let policy = policy.for_key(input.key.as_bytes());
+        let sizes = range.end - range.start..=u64::MAX;
+        let plan = self
+            .plan_upload(&input.bucket, (bucket, upload), sizes)
+            .await?;
         let source_key = input.source_key.as_ref();
         let Some(body) = self
             .source_body(&input.source, found, range, source_key, algorithm)
@@ -118,7 +120,7 @@ impl Gateway {
             digests,
             unpublished,
             ..
-        } = self.write(&policy, body, chosen).await?;
+        } = self.write(&plan, body, chosen).await?;
         let etag = chosen.etag(op, &digests.md5);
         let checksum = ObjectChecksum::full_object(digests.checksum.clone());
         let command = PutPart {

@@ -84,6 +84,9 @@ impl<'a> Target<'a> {
                 ErrorCode::AccessDenied,
                 "The bytes of this bucket stay in other regions.",
             ),
+            MetadataError::OlderProcess { .. } => {
+                S3Error::message(ErrorCode::NotImplemented, format!("Not yet: {error}."))
+            }
             MetadataError::BucketExists => self.of_bucket(ErrorCode::BucketAlreadyOwnedByYou),
             MetadataError::BucketNotEmpty => self.of_bucket(ErrorCode::BucketNotEmpty),
             MetadataError::PreconditionFailed { condition } => {

@@ -47,9 +47,9 @@ impl Gateway {
         self.check_digest(&bucket, is_asked, &input.claims, Carrier::Part)?;
         let adds = Adds::Part(upload.id, input.part_number.get().into());
         self.check_quota(&bucket, body.len, adds, target).await?;
-        let class = convert::storage_class(upload.attributes.storage_class.as_deref())?;
-        let policy = self.policy(&input.bucket, &bucket, Some(&class)).await?;
-        let policy = policy.for_key(input.key.as_bytes());
+        let plan = self
+            .plan_upload(&input.bucket, (&bucket, &upload), body.len..=u64::MAX)
+            .await?;
 
         let (body, extra) = match by_whom {
             Computes::Reader => (body, None),
@@ -58,7 +58,7 @@ impl Gateway {
                 (body, Some(hasher))
             }
         };
-        let written = self.write(&policy, body, &chosen).await?;
+        let written = self.write(&plan, body, &chosen).await?;
         let checksum = match extra {
             None => written.digests.checksum.clone(),
             Some(hasher) => hasher.finish(),

@@ -5,7 +5,8 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutObject;
-use holdfast_metadata::model::{Attributes, Bucket, VersionSelector};
+use holdfast_metadata::destinations::Candidate;
+use holdfast_metadata::model::{Attributes, Bucket, ChangeCause, VersionSelector};
 
 use super::Gateway;
 use super::convert;
@@ -26,8 +27,15 @@ impl Gateway {
         let bucket = self.bucket(&input.bucket).await?;
         let policy = self
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
-            .await?
-            .for_key(input.key.as_bytes());
+            .await?;
+        let attributes =
+            convert::stored_attributes(input.attributes, None, input.storage_class.as_ref());
+        let mut object = Candidate::new(input.key.as_bytes(), &attributes, body.len);
+        if self.origin.cause == ChangeCause::Form {
+            // A form says only at its end how long its file was.
+            object.sizes = 0..=body.len;
+        }
+        let plan = self.plan(policy, &bucket, &object)?;
         self.check_lock(&bucket, &input.lock)?;
         let is_asked = !input.lock.is_empty();
         self.check_digest(&bucket, is_asked, &input.claims, Carrier::Object)?;
@@ -44,16 +52,13 @@ impl Gateway {
             digests,
             unpublished,
             taken_len,
-        } = self.write(&policy, body, &chosen).await?;
+        } = self.write(&plan, body, &chosen).await?;
         let etag = chosen.etag(op, &digests.md5);
         let checksum = ObjectChecksum::full_object(digests.checksum);
         let attributes = Attributes {
             encryption: chosen.stored(),
-            ..convert::stored_attributes(
-                input.attributes,
-                Some(&checksum),
-                input.storage_class.as_ref(),
-            )
+            checksum: Some(convert::stored_checksum(&checksum)),
+            ..attributes
         };
         let tags = attributes.tags.clone();
         let command = PutObject {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_erasure::{NotTogether, PutError, PutSpec, Receipt};
-use holdfast_metadata::model::{Bucket, CommitMode, Policy};
+use holdfast_metadata::model::Bucket;
 use holdfast_metadata::regions::BytesOf;
 use holdfast_types::Region;
 use tokio::time::Instant;
 
 use super::Gateway;
 use super::error::{Target, put_error};
+use super::plan::WritePlan;
 use super::write::Unpublished;
 use crate::metrics::PutFailure;
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::header;
 
 impl Gateway {
     /// Refuses bytes of a bucket that may not be in this region.
@@ -33,39 +33,16 @@ impl Gateway {
         Err(S3Error::message(ErrorCode::AccessDenied, message).with("Regions", names))
     }
 
-    /// The policy as this request follows it: it may want more regions to have the bytes first, never fewer.
-    pub(super) fn with_commit(&self, policy: Policy) -> Result<Policy, S3Error> {
-        let commit = policy.commit.max(self.commit);
-        let policy = Policy { commit, ..policy };
-        let wanted = match self.commit {
-            CommitMode::Async => return Ok(policy),
-            CommitMode::SemiSync(regions) => usize::from(regions),
-            CommitMode::Sync => 1,
-        };
-        let (others, _) = policy.awaited(self.metadata.region());
-        if others.len() < wanted {
-            return Err(S3Error::invalid_argument(
-                format!(
-                    "By the policy {}, objects of this bucket are copied to {} other regions.",
-                    policy.name,
-                    others.len()
-                ),
-                header::COMMIT.as_str(),
-                &self.commit.to_string(),
-            ));
-        }
-        Ok(policy)
-    }
-
     /// Makes a body durable where it must be before it is published: in this region, and in others.
     pub(super) async fn put(
         &self,
-        policy: &Policy,
+        plan: &WritePlan,
         len: u64,
         body: impl Stream<Item = Result<Bytes, S3Error>> + Send,
     ) -> Result<(Receipt, Vec<Receipt>), (PutFailure, S3Error)> {
+        let policy = &plan.policy;
         let own = self.put_spec(policy, len);
-        let (mut others, least) = policy.awaited(&own.region);
+        let (mut others, least) = plan.awaited(&own.region);
         if least == 0 {
             return match self.blobs.put(own, body).await {
                 Ok(receipt) => Ok((receipt, Vec::new())),
@@ -123,12 +100,12 @@ impl Gateway {
     /// Waits until the regions that a policy wants have bytes that are about to become a version of `bucket`.
     pub(super) async fn await_regions(
         &self,
-        policy: &Policy,
+        plan: &WritePlan,
         bucket: &Bucket,
         bytes: BytesOf,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
-        let (regions, least) = policy.awaited_of_all(self.metadata.region());
+        let (regions, least) = plan.awaited_of_all(self.metadata.region());
         if least == 0 {
             return Ok(());
         }
@@ -140,7 +117,12 @@ impl Gateway {
                 return Ok(());
             }
             if !is_owed {
-                let owed = self.metadata.owe_early(bytes, bucket, &policy.name);
+                let owed = self.metadata.owe_early(
+                    bytes,
+                    bucket.id,
+                    &plan.policy.name,
+                    plan.promised.clone(),
+                );
                 owed.await.map_err(|e| target.error(e))?;
                 is_owed = true;
             }

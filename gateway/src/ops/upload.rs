@@ -2,6 +2,7 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateUpload;
+use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::model::{Attributes, Bucket, Upload, UploadState};
 
 use super::Gateway;
@@ -20,7 +21,8 @@ impl Gateway {
         input: CreateMultipartUploadInput,
     ) -> Result<CreateMultipartUploadOutput, S3Error> {
         let bucket = self.bucket(&input.bucket).await?;
-        self.policy(&input.bucket, &bucket, input.storage_class.as_ref())
+        let policy = self
+            .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
         let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
@@ -35,6 +37,12 @@ impl Gateway {
             checksum: input.checksum.map(convert::stored_upload_checksum),
             lock: convert::stored_lock(input.lock),
         };
+        // A commit mode that can't be had is refused before any part is sent.
+        let object = Candidate {
+            sizes: 0..=u64::MAX,
+            ..Candidate::new(&command.key, &command.attributes, 0)
+        };
+        self.plan(policy, &bucket, &object)?;
         let begun = self.metadata.create_upload(command).await;
         let target = Target::object(&input.bucket, &input.key, None);
         let begun = begun.map_err(|error| match (error, class) {

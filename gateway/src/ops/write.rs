@@ -21,6 +21,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Generation};
 use super::Gateway;
 use super::encryption::Chosen;
 use super::error::{Target, commit_failure, corrupt, unavailable};
+use super::plan::WritePlan;
 use crate::metrics::PutFailure;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::BucketName;
@@ -105,14 +106,13 @@ impl Gateway {
             |class| Policy::name_of_class(class.as_str()),
         );
         match (self.policy_called(name, &policy).await?, class) {
-            (Some(policy), _) => self.with_commit(policy.for_bucket(bucket)),
+            (Some(policy), _) => Ok(policy),
             (None, Some(class)) => Err(StorageClass::invalid(class.as_str())),
             (None, None) => {
                 // The bucket was given another since it was read, and this one was deleted.
                 let now = self.bucket(name).await?.policy;
                 let found = self.policy_called(name, &now).await?;
-                let found = found.ok_or_else(|| corrupt(NoPolicy(now)))?;
-                self.with_commit(found.for_bucket(bucket))
+                found.ok_or_else(|| corrupt(NoPolicy(now)))
             }
         }
     }
@@ -130,12 +130,12 @@ impl Gateway {
     #[tracing::instrument(level = "debug", skip_all, fields(len = body.len))]
     pub(super) async fn write(
         &self,
-        policy: &Policy,
+        plan: &WritePlan,
         body: ObjectBody,
         chosen: &Chosen,
     ) -> Result<Written, S3Error> {
         let written = match self.wait_for_metadata().await {
-            Ok(()) => self.write_body(policy, body, chosen).await,
+            Ok(()) => self.write_body(plan, body, chosen).await,
             Err(error) => Err((PutFailure::Metadata, error)),
         };
         written.map_err(|(reason, error)| {
@@ -161,7 +161,7 @@ impl Gateway {
 
     async fn write_body(
         &self,
-        policy: &Policy,
+        plan: &WritePlan,
         body: ObjectBody,
         chosen: &Chosen,
     ) -> Result<Written, (PutFailure, S3Error)> {
@@ -187,10 +187,10 @@ impl Gateway {
             None
         } else {
             let put = match &key {
-                None => self.put(policy, len, stream).await,
+                None => self.put(plan, len, stream).await,
                 Some(key) => {
                     let sealed = Seal::new(stream, key, len);
-                    self.put(policy, sealed_len(len), sealed).await
+                    self.put(plan, sealed_len(len), sealed).await
                 }
             };
             Some(put?)

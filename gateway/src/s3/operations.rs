@@ -326,6 +326,27 @@ macro_rules! operations {
                 method: get_bucket_notification_configuration,
                 answer: |_, rules| document(xml::notification::notification_document(&rules)),
             }
+
+            /// Replaces a bucket's replication rules.
+            write PutBucketReplication(PutBucketReplicationInput) {
+                action: "s3:PutReplicationConfiguration",
+                method: put_bucket_replication,
+                answer: ok,
+            }
+
+            /// Reads a bucket's replication rules; `ReplicationConfigurationNotFoundError` if it has none.
+            read GetBucketReplication(BucketInput) -> ReplicationDocument {
+                action: "s3:GetReplicationConfiguration",
+                method: get_bucket_replication,
+                answer: |_, rules| document(rules.0),
+            }
+
+            /// Deletes a bucket's replication rules. Copies that were made stay.
+            write DeleteBucketReplication(BucketInput) {
+                action: "s3:PutReplicationConfiguration",
+                method: delete_bucket_replication,
+                answer: no_content,
+            }
         }
         dispatch {
             /// Writes an object that a browser sends in a form.
@@ -422,12 +443,6 @@ macro_rules! operations {
             GetBucketPolicyStatus(BucketInput) {
                 action: "s3:GetBucketPolicyStatus",
                 answer: not_configured(OperationKind::GetBucketPolicyStatus),
-            }
-
-            /// There is no replication.
-            GetBucketReplication(BucketInput) {
-                action: "s3:GetReplicationConfiguration",
-                answer: not_configured(OperationKind::GetBucketReplication),
             }
 
             /// There is no website.

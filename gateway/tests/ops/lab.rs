@@ -74,16 +74,7 @@ impl Lab {
                 small_copies: None,
             };
             let protect = FailureDomain::Drive;
-            let policy = Policy {
-                name: name.to_owned(),
-                rule,
-                protect,
-                generation: 1,
-                rules: Vec::new(),
-                quorum: None,
-                regions: Vec::new(),
-                commit: Default::default(),
-            };
+            let policy = Policy::new(name.to_owned(), rule, protect);
             metadata.put_policy(policy).await.unwrap();
         }
         let metrics = Metrics::new();

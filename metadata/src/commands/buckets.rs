@@ -7,6 +7,7 @@ use crate::command::CreateBucket;
 use crate::commands::Apply;
 use crate::commands::locks::{self, Lock};
 use crate::commands::{rate_limits, release};
+use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
 use crate::sql::{Row, Statement, Tx, values};
@@ -69,6 +70,7 @@ impl Apply for CreateBucket {
             lifecycle_generation: 0,
             encryption: None,
             regions: Vec::new(),
+            replication: BucketReplication::default(),
         })
     }
 }
@@ -106,6 +108,11 @@ impl Apply for DeleteBucket {
         .await?;
         tx.execute(
             "DELETE FROM reencode_jobs WHERE bucket_id = $1",
+            values![bucket],
+        )
+        .await?;
+        tx.execute(
+            "DELETE FROM missed_objectives WHERE bucket_id = $1",
             values![bucket],
         )
         .await?;
@@ -216,7 +223,7 @@ impl Apply for SetDefaultEncryption {
 macro_rules! bucket_columns {
     () => {
         "bucket_id, name, created_ms, versioning, policy, location, encryption, \
-         lifecycle_generation, object_lock, quota_bytes, quota_objects, regions"
+         lifecycle_generation, object_lock, quota_bytes, quota_objects, regions, replication"
     };
 }
 pub(crate) use bucket_columns;
@@ -233,6 +240,18 @@ pub(crate) fn by_name(name: &str) -> Statement<'_> {
     )
 }
 
+/// Reads the bucket of this number.
+pub(crate) fn by_id(bucket: BucketId) -> Statement<'static> {
+    Statement::new(
+        concat!(
+            "SELECT ",
+            bucket_columns!(),
+            " FROM buckets WHERE bucket_id = $1"
+        ),
+        values![bucket.0],
+    )
+}
+
 /// Takes the bucket for a publishing transaction: until it ends, nobody deletes the bucket or
 /// switches its versioning.
 pub(crate) async fn lock_for_publish(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, MetadataError> {
@@ -245,15 +264,7 @@ pub(crate) async fn lock_by_id(
     tx: &mut Tx<'_>,
     bucket: BucketId,
 ) -> Result<Option<Bucket>, MetadataError> {
-    let by_id = Statement::new(
-        concat!(
-            "SELECT ",
-            bucket_columns!(),
-            " FROM buckets WHERE bucket_id = $1"
-        ),
-        values![bucket.0],
-    );
-    let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id).await?;
+    let row = locks::fetch_under(tx, locks::share_bucket_of(bucket), by_id(bucket)).await?;
     row.as_ref().map(read).transpose()
 }
 
@@ -294,6 +305,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
         encryption: row.optional_text(6)?,
         lifecycle_generation: row.number(7)?,
         regions: copies::parse_names(&row.optional_text(11)?.unwrap_or_default())?,
+        replication: row.optional_json(12)?.unwrap_or_default(),
     })
 }
 

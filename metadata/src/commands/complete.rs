@@ -19,11 +19,12 @@ use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::write::{self, NewVersion};
 use crate::commands::{condition, locks, multipart, object_lock, outcomes};
+use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::copies::{self, OwedFor};
+use crate::tables::copies::Policies;
 
 /// A part that is there: its number, its `uid` and its size.
 type StoredPart = (u32, Uuid, u64);
@@ -59,7 +60,7 @@ impl Apply for CompleteUpload {
         if tx.has_regions() {
             open = open
                 .reading(self.lost_part())
-                .reading(copies::is_any_owed());
+                .reading_also(Policies::all(tx));
         }
         let mut opened = open.run(tx).await?;
         let OpenUpload {
@@ -72,7 +73,7 @@ impl Apply for CompleteUpload {
         if tx.has_regions() && opened.next_row().is_some() {
             return Err(MetadataError::Lost);
         }
-        let is_owed = opened.next_row().is_some();
+        let policies = Policies::read(opened.reads.next())?;
         let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
         condition::check(&self.condition, current)?;
         if is_conditional {
@@ -92,6 +93,7 @@ impl Apply for CompleteUpload {
             etag: self.etag.clone(),
             checksum: self.checksum.clone(),
         })?;
+        let owed = policies.owed(bucket, &Candidate::new(&self.key, &attributes, size));
         let new = NewVersion {
             uid,
             version_id,
@@ -102,24 +104,12 @@ impl Apply for CompleteUpload {
             parts: Some(self.parts.len() as u32),
             attributes: &attributes,
             lock,
-            is_owed,
+            is_owed: !owed.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Complete),
         };
-        let (taken, owed_for) = (
-            BytesOf::Upload(self.upload),
-            OwedFor::version(bucket, &attributes),
-        );
+        let taken = BytesOf::Upload(self.upload);
         let mut writes = vec![outcomes::record(&self.op, tx.now_ms())];
-        if tx.has_regions() {
-            let (dialect, now_ms) = (tx.dialect(), tx.now_ms());
-            writes.push(copies::owe_taken(
-                dialect,
-                &taken,
-                &owed_for,
-                Turn::Written,
-                now_ms,
-            ));
-        }
+        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
         writes.extend(self.hand_over(&uid, &outcome, tx.now_ms()));
         let changed = write::replace(tx, writing, current, &new, writes).await?;
         outcomes::check_fence(&changed)?;

@@ -7,12 +7,13 @@ use crate::commands::open::{Keys, Open};
 use crate::commands::release::Place;
 use crate::commands::write::{self, NewVersion};
 use crate::commands::{Apply, drop_bytes, locks};
+use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{BucketId, ChangeEvent, LockState, Origin};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Statement, Tx, values};
-use crate::tables::copies::{self, OwedFor};
+use crate::tables::copies::{self, Policies};
 use crate::tables::fallbacks::{self, can_replace_lost};
 
 /// A fallback that is to be looked at.
@@ -124,13 +125,11 @@ impl Apply for FallBack {
             is_owed: false,
             logged: origin.logs(ChangeEvent::Copy),
         };
-        let (taken, owed_for) = (
-            BytesOf::Version(found.uid),
-            OwedFor::version(bucket, &found.attributes),
-        );
-        let (dialect, now_ms) = (tx.dialect(), tx.now_ms());
-        let writes = vec![
-            copies::owe_taken(dialect, &taken, &owed_for, Turn::Written, now_ms),
+        let object = Candidate::new(&self.key, &found.attributes, found.size);
+        let owed = Policies::fetch(tx).await?.owed(bucket, &object);
+        let taken = BytesOf::Version(found.uid);
+        let mut writes = owed.stored(&taken, Turn::Written, tx.now_ms());
+        writes.extend([
             Statement::new(
                 "UPDATE slices SET owner = $2 WHERE owner = $1",
                 values![&found.uid, &uid],
@@ -140,7 +139,7 @@ impl Apply for FallBack {
                 values![&found.uid, &uid],
             ),
             Statement::new("DELETE FROM fallbacks WHERE uid = $1", values![&found.uid]),
-        ];
+        ]);
         let writing = opened.writing(&self.key)?;
         write::replace(tx, writing, Some(lost), &new, writes).await?;
         Ok(true)

@@ -71,6 +71,7 @@ impl Apply for ForgetRegion {
         if !is_cut {
             for sql in [
                 "DELETE FROM region_searches WHERE region = $1",
+                "DELETE FROM missed_objectives WHERE region = $1",
                 "DELETE FROM regions WHERE name = $1",
             ] {
                 tx.execute(sql, values![region]).await?;

@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backups;
+pub(crate) mod bucket_replication;
 pub(crate) mod bucket_settings;
 pub(crate) mod buckets;
 pub(crate) mod change_log;
@@ -29,6 +30,7 @@ pub(crate) mod multipart;
 pub(crate) mod note_stray;
 pub(crate) mod notifications;
 pub(crate) mod object_lock;
+pub(crate) mod oldest_binary;
 pub(crate) mod open;
 pub(crate) mod outcomes;
 pub(crate) mod policies;

@@ -64,7 +64,7 @@ impl Apply for UpdatePolicy {
             let regions = policy.regions.iter();
             regions.map(|named| named.region.clone()).collect()
         };
-        if names(&now) != names(&self.0) {
+        if names(&now) != names(&self.0) || now.filters != self.0.filters {
             searches::begin_anew(tx).await?;
         }
         Ok(())

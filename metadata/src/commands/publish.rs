@@ -9,12 +9,13 @@ use crate::commands::open::{Keys, Open};
 use crate::commands::outcomes::{self, Owner, Publishing};
 use crate::commands::write::{self, Head, NewVersion};
 use crate::commands::{condition, locks, object_lock};
+use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::copies::{self, OwedFor};
+use crate::tables::copies::{self, Policies};
 
 /// What a publishing command answers.
 pub(crate) fn published(
@@ -48,16 +49,12 @@ impl Apply for PutObject {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
-        let written_in = self.blob.as_ref().map(copies::regions_of);
         let class = copies::class_of(&self.attributes);
-        let in_regions = written_in.as_ref().filter(|_| tx.has_regions());
-        let owed = in_regions
-            .map(|regions| copies::will_be_owed(tx.dialect(), &self.bucket, &class, regions));
         let open = Open::new(&self.bucket, &self.key, Keys::All)
             .locking(outcomes::lock_of(self.blob.as_ref()))
-            .reading_also(owed);
+            .reading_also(Policies::of_write(tx, &self.bucket, &class));
         let mut opened = open.run(tx).await?;
-        let is_owed = opened.next_row().is_some();
+        let policies = Policies::read(opened.reads.next())?;
         let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
         condition::check(&self.condition, current)?;
         copies::check_admitted(bucket, self.blob.as_ref())?;
@@ -70,7 +67,12 @@ impl Apply for PutObject {
             len: size,
         };
         let publishing = Publishing::new(tx, &self.op, self.blob.as_ref(), owner)?;
-        let owed_for = OwedFor::version(bucket, &self.attributes);
+        let owed = policies.owed(bucket, &Candidate::new(&self.key, &self.attributes, size));
+        let debts = self
+            .blob
+            .as_ref()
+            .map(|blob| owed.new_blob(blob, tx.now_ms()));
+        let debts = debts.unwrap_or_default();
         let new = NewVersion {
             uid,
             version_id: write::new_version_id(bucket.versioning, &uid),
@@ -81,14 +83,11 @@ impl Apply for PutObject {
             parts: None,
             attributes: &self.attributes,
             lock,
-            is_owed,
+            is_owed: !debts.is_empty(),
             logged: self.origin.logs(self.event()),
         };
         let mut writes = publishing.writes();
-        if let (Some(blob), Some(regions), true) = (&self.blob, &written_in, tx.has_regions()) {
-            let (dialect, now_ms) = (tx.dialect(), tx.now_ms());
-            writes.push(copies::owe_new(dialect, blob, regions, &owed_for, now_ms));
-        }
+        writes.extend(debts);
         let changed = write::replace(tx, writing, current, &new, writes).await?;
         publishing.check(tx, &changed).await?;
         Ok(published(bucket, writing.head, new.version_id, &self.etag))
@@ -131,19 +130,18 @@ impl Apply for CopyObject {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
         let (source, class) = (&self.source, copies::class_of(&self.attributes));
-        let has_regions = tx.has_regions();
-        let owed =
-            has_regions.then(|| copies::will_be_owed(tx.dialect(), &self.bucket, &class, ""));
-        let can_not_share = has_regions.then(|| copies::can_not_share(source, &self.bucket));
+        let can_not_share = tx
+            .has_regions()
+            .then(|| copies::can_not_share(source, &self.bucket));
         let open = Open::new(&self.bucket, &self.key, Keys::All)
             .locking(Some(locks::share_blobs_of(source)))
             .reading(versions::by_uid(source))
             .reading(live_slices(source))
-            .reading_also(owed)
+            .reading_also(Policies::of_write(tx, &self.bucket, &class))
             .reading_also(can_not_share);
         let mut opened = open.run(tx).await?;
         let (found, slices) = (opened.next_row(), opened.next_row());
-        let is_owed = opened.next_row().is_some();
+        let policies = Policies::read(opened.reads.next())?;
         if opened.next_row().is_some() {
             return Err(MetadataError::SourceChanged);
         }
@@ -162,6 +160,10 @@ impl Apply for CopyObject {
             slices => slices?,
         };
         let uid = Uuid::now_v7();
+        let owed = policies.owed(
+            bucket,
+            &Candidate::new(&self.key, &self.attributes, found.size),
+        );
         let new = NewVersion {
             uid,
             version_id: write::new_version_id(bucket.versioning, &uid),
@@ -172,13 +174,10 @@ impl Apply for CopyObject {
             parts: found.parts,
             attributes: &self.attributes,
             lock,
-            is_owed,
+            is_owed: !owed.to.is_empty(),
             logged: self.origin.logs(ChangeEvent::Copy),
         };
-        let (taken, owed_for) = (
-            BytesOf::Version(*source),
-            OwedFor::version(bucket, &self.attributes),
-        );
+        let taken = BytesOf::Version(*source);
         let mut writes = vec![
             outcomes::record(&self.op, tx.now_ms()),
             Statement::new(
@@ -194,16 +193,7 @@ impl Apply for CopyObject {
                 values![source, &uid],
             ),
         ];
-        if tx.has_regions() {
-            let (dialect, now_ms) = (tx.dialect(), tx.now_ms());
-            writes.push(copies::owe_taken(
-                dialect,
-                &taken,
-                &owed_for,
-                Turn::Written,
-                now_ms,
-            ));
-        }
+        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
         let changed = write::replace(tx, writing, current, &new, writes).await?;
         outcomes::check_fence(&changed)?;
         if changed.get(1) != Some(&slices) {

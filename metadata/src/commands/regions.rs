@@ -8,15 +8,15 @@ use async_trait::async_trait;
 use holdfast_types::{BlobId, FragmentId, Generation, Region};
 
 use crate::command::GARBAGE_GRACE;
-use crate::commands::{Apply, duty, locks};
+use crate::commands::{Apply, duty, locks, oldest_binary};
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId, DebtKind};
-use crate::queries::duty as duty_queries;
+use crate::model::{BucketId, DebtKind};
+use crate::queries::{buckets, duty as duty_queries};
 use crate::reencode::{Begun, Switched};
 use crate::regions::{BeginCopy, BytesOf, SettleCopy, Turn};
 use crate::schema::OLDEST_WITH_REGIONS;
 use crate::sql::{Tx, values};
-use crate::tables::copies::{self, OwedFor};
+use crate::tables::copies::{self, Owed};
 use crate::tables::placements::numbers;
 use crate::tables::{blobs, debts, placements, searches, strays};
 
@@ -43,12 +43,7 @@ impl Apply for AddRegion {
         if added == 0 {
             return Err(MetadataError::Exists("region"));
         }
-        tx.execute(
-            "UPDATE meta SET value = $1 WHERE name = 'oldest_binary'",
-            values![OLDEST_WITH_REGIONS],
-        )
-        .await?;
-        Ok(())
+        oldest_binary::require(tx, OLDEST_WITH_REGIONS).await
     }
 }
 
@@ -64,6 +59,7 @@ impl Apply for RemoveRegion {
         for sql in [
             "DELETE FROM owed_copies WHERE region = $1",
             "DELETE FROM region_searches WHERE region = $1",
+            "DELETE FROM missed_objectives WHERE region = $1",
         ] {
             tx.execute(sql, values![name]).await?;
         }
@@ -161,11 +157,10 @@ impl Apply for SettleCopy {
     }
 }
 
-/// Owes bytes to the regions of a policy before they become a version's: a request waits for them.
+/// Owes bytes to regions before they become a version's: a request waits for them.
 pub(crate) struct OweEarly {
     pub(crate) bytes: BytesOf,
-    pub(crate) bucket: Bucket,
-    pub(crate) policy: String,
+    pub(crate) owed: Owed,
 }
 
 #[async_trait]
@@ -173,10 +168,8 @@ impl Apply for OweEarly {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let (dialect, now_ms, turn) = (tx.dialect(), tx.now_ms(), Turn::Awaited);
-        let owed_for = OwedFor::policy(&self.bucket, &self.policy);
-        let owe = copies::owe_taken(dialect, &self.bytes, &owed_for, turn, now_ms);
-        tx.execute_all(&[owe]).await?;
+        let writes = self.owed.stored(&self.bytes, Turn::Awaited, tx.now_ms());
+        tx.execute_all(&writes).await?;
         Ok(())
     }
 }
@@ -213,7 +206,9 @@ impl Apply for ForgetUnwanted {
     type Outcome = Option<BlobId>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<BlobId>, MetadataError> {
-        copies::forget_unwanted(tx, &self.policy, &self.region, self.after, AT_ONCE).await
+        tx.fetch_in_turn(&[locks::Lock::policy(&self.policy).share()])
+            .await?;
+        copies::forget_unwanted(tx, &self.region, self.after, AT_ONCE).await
     }
 }
 
@@ -247,7 +242,8 @@ impl Apply for SearchOn {
         let Some(search) = searches::next(tx, &self.region, oldest).await? else {
             return Ok(None);
         };
-        searches::go_on(tx, &self.region, &search, self.limit).await?;
+        let bucket = buckets::of_id(tx, search.bucket).await?;
+        searches::go_on(tx, &self.region, &search, bucket.as_ref(), self.limit).await?;
         Ok(Some(search.bucket))
     }
 }

@@ -6,11 +6,14 @@ use crate::command::PutTags;
 use crate::commands::Apply;
 use crate::commands::lifecycle::Dating;
 use crate::commands::open::{Keys, Open};
+use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, ChangeEvent, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
+use crate::regions::{BytesOf, Turn};
 use crate::sql::{Statement, Tx, values};
+use crate::tables::copies::Policies;
 
 #[async_trait]
 impl Apply for PutTags {
@@ -25,8 +28,9 @@ impl Apply for PutTags {
             VersionSelector::Current => MetadataError::NoSuchKey,
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
         };
-        let open = Open::new(&self.bucket, &self.key, Keys::Known);
-        let opened = open.of_version(self.version.exact()).run(tx).await?;
+        let open = Open::new(&self.bucket, &self.key, Keys::Known).reading_also(Policies::all(tx));
+        let mut opened = open.of_version(self.version.exact()).run(tx).await?;
+        let policies = Policies::read(opened.reads.next())?;
         // A marker has no tags.
         let existing = opened.existing.as_ref();
         let existing = existing
@@ -40,6 +44,9 @@ impl Apply for PutTags {
             tags: self.tags.clone(),
             ..version.attributes.clone()
         };
+        // With these tags it may pass a filter that it did not pass before.
+        let object = Candidate::new(&self.key, &attributes, version.size);
+        let owed = policies.owed(&opened.bucket, &object.written_at(version.last_modified_ms));
         let attributes = row_check::sealed(&Columns::from(&version), &attributes)?;
         let event = if self.tags.is_empty() {
             ChangeEvent::DeleteTags
@@ -52,7 +59,10 @@ impl Apply for PutTags {
             values![&existing.uid, &attributes],
         );
         let change = changed.write(&writing, self.origin.logs(event));
-        tx.execute_all(&[tagged, change]).await?;
+        let bytes = BytesOf::Version(version.uid);
+        let mut writes = vec![tagged, change];
+        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
+        tx.execute_all(&writes).await?;
         let dating = Dating::of(tx, &opened.bucket).await?;
         dating.other_tags(tx, &self.key, existing, &self.tags).await
     }

@@ -10,14 +10,16 @@ use crate::commands::forget_region::ForgetRegion;
 use crate::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
+use crate::destinations::Destination;
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId};
-use crate::queries::regions;
+use crate::model::BucketId;
+use crate::queries::{lag, regions};
 use crate::reencode::{Begun, Switched};
 use crate::regions::{
     BeginCopy, BytesOf, Forgotten, KnownRegion, Lags, OnlyThere, OwedCopy, PendingPlace,
     PendingVersion, SettleCopy, Turn,
 };
+use crate::tables::copies::Owed;
 
 /// Regions. All of these answer `Unavailable` and `Database` when the database can't be asked.
 impl Metadata {
@@ -73,17 +75,20 @@ impl Metadata {
         Ok(lacking == 0)
     }
 
-    /// Owes bytes to the regions of a policy before they become a version's.
+    /// Owes bytes to regions before they become a version's.
     ///
     /// # Errors
     /// See above.
-    pub async fn owe_early(&self, bytes: BytesOf, bucket: &Bucket, policy: &str) -> Result<()> {
-        self.run(OweEarly {
-            bytes,
-            bucket: bucket.clone(),
-            policy: policy.to_owned(),
-        })
-        .await
+    pub async fn owe_early(
+        &self,
+        bytes: BytesOf,
+        bucket: BucketId,
+        policy: &str,
+        to: Vec<Destination>,
+    ) -> Result<()> {
+        let policy = policy.to_owned();
+        let owed = Owed { bucket, policy, to };
+        self.run(OweEarly { bytes, owed }).await
     }
 
     /// The first bucket behind one (`None`: of all) of which this region is owed something.
@@ -167,7 +172,7 @@ impl Metadata {
     /// # Errors
     /// See above; `Corrupt`.
     pub async fn lags(&self) -> Result<Lags> {
-        query!(self.reader, regions::lags())
+        query!(self.reader, lag::lags())
     }
 
     /// Versions of which a region does not have all bytes, by the blobs that it lacks, behind one of these.

@@ -1,6 +1,6 @@
 //! Buckets by name.
 
-use crate::commands::buckets::{bucket_columns, by_name, read};
+use crate::commands::buckets::{bucket_columns, by_id, by_name, read};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Tx, values};
@@ -54,4 +54,20 @@ pub(crate) async fn setting(
         )
         .await?;
     row.map(|row| row.text(0)).transpose()
+}
+
+/// The bucket of this number, unless it was deleted.
+pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket>, MetadataError> {
+    let row = tx.fetch_statement(&by_id(id)).await?.pop();
+    row.as_ref().map(read).transpose()
+}
+
+/// The buckets that have replication rules or go on without a region, by name.
+pub(crate) async fn with_replication(tx: &mut Tx<'_>) -> Result<Vec<Bucket>, MetadataError> {
+    let sql = concat!(
+        "SELECT ",
+        bucket_columns!(),
+        " FROM buckets WHERE replication IS NOT NULL ORDER BY name"
+    );
+    tx.fetch(sql, values![]).await?.iter().map(read).collect()
 }

@@ -5,13 +5,11 @@ use holdfast_types::Region;
 use crate::commands::buckets;
 use crate::error::MetadataError;
 use crate::model::{Bucket, Version, VersionSelector};
+use crate::queries::replication_status::{self, status_columns};
 use crate::queries::slices::{self, PackedSlice, placed_anywhere, placed_here, slice_columns};
 use crate::queries::versions;
 use crate::regions::Replication;
 use crate::sql::{Tx, Value, values};
-use crate::tables::copies::{
-    admits, chosen_policy, named_region, named_regions, policy_of_version, replication_status,
-};
 
 /// Columns of a table by their full names, so that they can stand beside another's.
 macro_rules! of_table {
@@ -29,7 +27,7 @@ macro_rules! found {
             of_table!(
                 "buckets", "bucket_id", "name", "created_ms", "versioning", "policy", "location",
                 "encryption", "lifecycle_generation", "object_lock", "quota_bytes", "quota_objects",
-                "regions"
+                "regions", "replication"
             ),
             ", ",
             of_table!(
@@ -54,7 +52,7 @@ macro_rules! found {
 }
 
 /// How many columns a bucket has.
-const BUCKET: usize = 12;
+const BUCKET: usize = 13;
 /// How many columns a version has.
 const VERSION: usize = 15;
 /// How many columns a slice has.
@@ -66,8 +64,8 @@ macro_rules! found_anywhere {
         match $at {
             Some(_) => found!($version, placed_anywhere!()),
             None => $tx.dialect().pick(
-                found!($version, placed_anywhere!(), replication_status!(sqlite)),
-                found!($version, placed_anywhere!(), replication_status!(postgres)),
+                found!($version, placed_anywhere!(), status_columns!(sqlite)),
+                found!($version, placed_anywhere!(), status_columns!(postgres)),
             ),
         }
     };
@@ -128,7 +126,7 @@ pub(crate) async fn found(
         None => None,
     };
     let replication = match has_regions && at.is_none() {
-        true => row.optional_text(SLICE)?.as_deref().map(replication),
+        true => replication_status::read(&row.without(SLICE), &bucket, &version)?,
         false => None,
     };
     Ok(PackedFound {
@@ -137,11 +135,4 @@ pub(crate) async fn found(
         slice,
         replication,
     })
-}
-
-fn replication(status: &str) -> Replication {
-    match status {
-        "PENDING" => Replication::Pending,
-        _ => Replication::Completed,
-    }
 }

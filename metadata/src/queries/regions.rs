@@ -5,15 +5,13 @@ use holdfast_types::{BlobId, Region};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::regions::{
-    BytesOf, KnownRegion, Lag, Lags, OnlyThere, OwedCopy, PendingPlace, PendingVersion,
-    StoredVersion, Turn, Unsearched,
+    BytesOf, KnownRegion, OnlyThere, OwedCopy, PendingPlace, PendingVersion, StoredVersion, Turn,
 };
 use crate::sql::{Dialect, Row, Tx, values};
-use crate::tables::copies::{named_region, named_regions};
 use crate::tables::fallbacks::{can_replace_lost, is_in_use};
 use crate::tables::placements::{self, PackedBlob};
 
-fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
+pub(super) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
@@ -158,71 +156,12 @@ pub(crate) async fn owed(
         .collect()
 }
 
-/// What all regions are owed. It reads all that is owed: for operators and meters, not for requests.
-pub(crate) async fn lags(tx: &mut Tx<'_>) -> Result<Lags, MetadataError> {
-    // Asked before the rows are: what was acknowledged by then is among them. Two processes may date the same
-    // moment a little apart.
-    let now_ms = tx.database_now_ms().await?;
-    let as_of_ms = now_ms.saturating_sub(tx.dates_apart_ms());
-    let rows = tx
-        .fetch(
-            "SELECT owed.region, buckets.name, owed.blobs, owed.bytes, owed.older, owed.oldest_ms \
-             FROM (SELECT region, bucket_id, COUNT(*) AS blobs, CAST(SUM(len) AS BIGINT) AS bytes, \
-             CAST(SUM(CASE WHEN turn = 2 THEN 1 ELSE 0 END) AS BIGINT) AS older, \
-             MIN(CASE WHEN turn < 2 THEN since_ms END) AS oldest_ms \
-             FROM owed_copies GROUP BY region, bucket_id) AS owed \
-             JOIN buckets ON buckets.bucket_id = owed.bucket_id \
-             ORDER BY owed.region, buckets.name",
-            values![],
-        )
-        .await?;
-    let lag = |row: &Row| {
-        Ok(Lag {
-            region: region(row, 0)?,
-            bucket: row.text(1)?,
-            blobs: row.number(2)?,
-            bytes: row.number(3)?,
-            older: row.number(4)?,
-            oldest_ms: row.optional_number(5)?,
-        })
-    };
-    Ok(Lags {
-        as_of_ms,
-        owed: rows.iter().map(lag).collect::<Result<_, MetadataError>>()?,
-        unsearched: unsearched(tx).await?,
-    })
-}
-
-/// Buckets that were not yet searched to their end for the regions that policies name.
-async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>, MetadataError> {
-    macro_rules! unsearched {
-        ($dialect:tt) => {
-            concat!(
-                "SELECT wanted.region, buckets.name, COALESCE(region_searches.versions, 0) \
-                 FROM (SELECT DISTINCT ",
-                named_region!($dialect),
-                " AS region FROM policies, ",
-                named_regions!($dialect),
-                ") AS wanted CROSS JOIN buckets LEFT JOIN region_searches \
-                 ON region_searches.region = wanted.region \
-                 AND region_searches.bucket_id = buckets.bucket_id \
-                 WHERE COALESCE(region_searches.is_done, 0) = 0 \
-                 ORDER BY wanted.region, buckets.name LIMIT 1000"
-            )
-        };
-    }
-    let sql = tx
-        .dialect()
-        .pick(unsearched!(sqlite), unsearched!(postgres));
+/// The regions that are declared down, and since when.
+pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>, MetadataError> {
+    let sql = "SELECT name, since_ms FROM regions_down ORDER BY name";
     let rows = tx.fetch(sql, values![]).await?;
     rows.iter()
-        .map(|row| {
-            Ok(Unsearched {
-                region: region(row, 0)?,
-                bucket: row.text(1)?,
-                versions: row.number(2)?,
-            })
-        })
+        .map(|row| Ok((region(row, 0)?, row.number(1)?)))
         .collect()
 }
 

@@ -65,17 +65,23 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0007_confinement.sql"),
     },
+    Step {
+        version: 8,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0009_replication_rules.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 8,
+        version: 9,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 9,
+        version: 10,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -84,6 +90,9 @@ const STEPS: &[Step] = &[
 
 /// The oldest binary that a store of several regions can do with: others would owe a region nothing.
 pub(crate) const OLDEST_WITH_REGIONS: &str = "0.3.0";
+
+/// The oldest binary that knows replication rules of buckets: others would not copy by them.
+pub(crate) const OLDEST_WITH_RULES: &str = "0.4.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");
@@ -297,7 +306,7 @@ fn newer<'o>(found: Option<&'o str>, by_step: &'o str) -> &'o str {
 }
 
 /// Whether version `ours` is `needed` or newer; never where either can't be read.
-fn at_least(ours: &str, needed: &str) -> bool {
+pub(crate) fn at_least(ours: &str, needed: &str) -> bool {
     let numbers = |text: &str| -> Option<[u64; 3]> {
         let mut fields = text.split('.').map(|field| field.parse().ok());
         let numbers = [fields.next()??, fields.next()??, fields.next()??];

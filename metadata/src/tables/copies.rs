@@ -6,176 +6,79 @@
 //! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
 //! - A blob that dies is owed to nobody.
 
+use std::collections::BTreeSet;
+
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::command::NewBlob;
+use crate::destinations::{BucketReplication, Candidate, Destination, destinations};
 use crate::error::MetadataError;
-use crate::model::{Attributes, Bucket, Policy};
+use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::{BytesOf, Turn};
-use crate::sql::{Dialect, Statement, Tx, values};
+use crate::sql::{Row, Statement, Tx, Value, values};
 use crate::tables::fallbacks::is_in_use;
+use crate::tables::objectives;
 
-/// The regions of the table `policies`, a row each, and the name of one.
-macro_rules! named_regions {
-    (sqlite) => {
-        "json_each(policies.detail, '$.regions') AS named"
-    };
-    (postgres) => {
-        "json_array_elements(CAST(policies.detail AS json)->'regions') AS named"
-    };
-}
-macro_rules! named_region {
-    (sqlite) => {
-        "json_extract(named.value, '$.region')"
-    };
-    (postgres) => {
-        "(named.value->>'region')"
-    };
-}
+/// Policies as a transaction has read them, after it took its bucket's lock.
+#[derive(Default)]
+pub(crate) struct Policies(Vec<Policy>);
 
-/// Whether a bucket's bytes may be in the region that is named: `$regions` are its own, NULL if it has none.
-macro_rules! admits {
-    ($regions:literal, $dialect:tt) => {
-        concat!(
-            "COALESCE(",
-            $regions,
-            " LIKE '% ' || ",
-            named_region!($dialect),
-            " || ' %', true)"
-        )
-    };
-}
-
-/// The name of the policy by which something is kept: that of its storage class, `$class` as a policy's name,
-/// or where there is none that of its bucket.
-macro_rules! chosen_policy {
-    ($class:expr, $bucket:literal) => {
-        concat!(
-            "COALESCE((SELECT of_class.name FROM policies AS of_class WHERE of_class.name = ",
-            $class,
-            "), ",
-            $bucket,
-            ")"
-        )
-    };
-}
-
-/// The same of a row of `versions`.
-macro_rules! policy_of_version {
-    (sqlite, $bucket:literal) => {
-        policy_of_version!(@ "json_extract(versions.attributes, '$.storage_class')", $bucket)
-    };
-    (postgres, $bucket:literal) => {
-        policy_of_version!(@ "CAST(versions.attributes AS json)->>'storage_class'", $bucket)
-    };
-    (@ $class:literal, $bucket:literal) => {
-        chosen_policy!(
-            concat!("NULLIF(LOWER(REPLACE(", $class, ", '_', '-')), 'standard')"),
-            $bucket
-        )
-    };
-}
-
-/// What AWS calls a version's replication status; NULL where its policy names no regions. Of the tables
-/// `versions` and `buckets`.
-macro_rules! replication_status {
-    ($dialect:tt) => {
-        concat!(
-            "(SELECT CASE WHEN policies.detail NOT LIKE '%\"regions\":[%' THEN NULL \
-             WHEN EXISTS (SELECT 1 FROM slices AS waiting, ",
-            named_regions!($dialect),
-            " WHERE waiting.owner = versions.uid AND ",
-            admits!("buckets.regions", $dialect),
-            " AND NOT EXISTS (SELECT 1 FROM placements AS there \
-             WHERE there.blob_id = waiting.blob_id AND there.region = ",
-            named_region!($dialect),
-            ")) THEN 'PENDING' ELSE 'COMPLETED' END FROM policies WHERE policies.name = ",
-            policy_of_version!($dialect, "buckets.policy"),
-            ")"
-        )
-    };
-}
-pub(crate) use {
-    admits, chosen_policy, named_region, named_regions, policy_of_version, replication_status,
-};
-
-/// What happens to a blob that the same bucket's versions were owed before.
-macro_rules! owed_before {
-    () => {
-        " ON CONFLICT (blob_id, region, bucket_id) DO UPDATE SET policy = excluded.policy, \
-         turn = CASE WHEN excluded.turn < owed_copies.turn THEN excluded.turn \
-         ELSE owed_copies.turn END \
-         WHERE owed_copies.policy <> excluded.policy OR excluded.turn < owed_copies.turn"
-    };
-}
-pub(crate) use owed_before;
-
-/// Owes the blobs of `$from` to each region of their policy that has none of their bytes: since $3, for the
-/// bucket $2 of the regions $7, by the class $4 or the policy $5, in turn $6. `$from` are tables with `slices`, and
-/// `$which` a condition.
-macro_rules! owe {
-    ($dialect:tt, $from:expr, $which:expr) => {
-        concat!(
-            "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms) \
-             SELECT DISTINCT slices.blob_id, ",
-            named_region!($dialect),
-            ", $2, policies.name, $6, blobs.len, $3 FROM ",
-            $from,
-            " JOIN blobs ON blobs.blob_id = slices.blob_id, policies, ",
-            named_regions!($dialect),
-            " WHERE ",
-            $which,
-            " AND policies.name = ",
-            chosen_policy!("$4", "$5"),
-            " AND ",
-            admits!("$7", $dialect),
-            " AND NOT EXISTS (SELECT 1 FROM placements \
-             WHERE placements.blob_id = slices.blob_id AND placements.region = ",
-            named_region!($dialect),
-            // In the same order by all, so that no two wait for each other.
-            ") ORDER BY 1, 2",
-            owed_before!()
-        )
-    };
-}
-
-/// Gives a row if something with the storage class `class` that is written to a bucket is owed to a region: to one
-/// that is not in `written_in`.
-pub(crate) fn will_be_owed<'v>(
-    dialect: Dialect,
-    bucket: &'v str,
-    class: &'v str,
-    written_in: &'v str,
-) -> Statement<'v> {
-    macro_rules! named_elsewhere {
-        ($dialect:tt) => {
-            concat!(
-                "SELECT 1 FROM policies, ",
-                named_regions!($dialect),
-                " WHERE policies.name = ",
-                chosen_policy!("$2", "(SELECT policy FROM buckets WHERE buckets.name = $1)"),
-                " AND ",
-                admits!(
-                    "(SELECT buckets.regions FROM buckets WHERE buckets.name = $1)",
-                    $dialect
-                ),
-                " AND $3 NOT LIKE '% ' || ",
-                named_region!($dialect),
-                " || ' %' LIMIT 1"
-            )
-        };
+impl Policies {
+    /// Reads all. `None` where there are no regions, and so nothing to owe.
+    pub(crate) fn all(tx: &Tx<'_>) -> Option<Statement<'static>> {
+        tx.has_regions()
+            .then(|| Statement::new("SELECT detail FROM policies", values![]))
     }
-    let sql = dialect.pick(named_elsewhere!(sqlite), named_elsewhere!(postgres));
-    Statement::new(sql, values![bucket, class, written_in])
-}
 
-/// Gives a row if there is a policy that has anything copied.
-pub(crate) fn is_any_owed() -> Statement<'static> {
-    Statement::new(
-        "SELECT 1 FROM policies WHERE detail LIKE '%\"regions\":[%' LIMIT 1",
-        values![],
-    )
+    /// The same, but only a bucket's and that of a storage class ([`class_of`]).
+    pub(crate) fn of_write<'v>(
+        tx: &Tx<'_>,
+        bucket: &'v str,
+        class: &'v str,
+    ) -> Option<Statement<'v>> {
+        let sql = "SELECT detail FROM policies \
+                   WHERE name IN ($2, (SELECT policy FROM buckets WHERE buckets.name = $1))";
+        tx.has_regions()
+            .then(|| Statement::new(sql, values![bucket, class]))
+    }
+
+    /// From the rows of either.
+    pub(crate) fn read(rows: Option<Vec<Row>>) -> Result<Self, MetadataError> {
+        let policies = rows.iter().flatten().map(|row| row.json(0));
+        policies.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Reads all, in a round trip of its own.
+    pub(crate) async fn fetch(tx: &mut Tx<'_>) -> Result<Self, MetadataError> {
+        match Self::all(tx) {
+            Some(all) => Self::read(Some(tx.fetch_statement(&all).await?)),
+            None => Ok(Self::default()),
+        }
+    }
+
+    fn named(&self, name: &str) -> Option<&Policy> {
+        self.0.iter().find(|policy| policy.name == name)
+    }
+
+    /// The regions that any of them names.
+    pub(crate) fn regions(&self) -> BTreeSet<&Region> {
+        let named = self.0.iter().flat_map(|policy| &policy.regions);
+        named.map(|it| &it.region).collect()
+    }
+
+    /// Who is owed an object: by the policy of its storage class or, where there is none, of its bucket.
+    pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
+        let policy = self.named(&class_of(object.attributes));
+        let policy = policy.or_else(|| self.named(&bucket.policy));
+        Owed {
+            bucket: bucket.id,
+            policy: policy.map(|it| it.name.clone()).unwrap_or_default(),
+            to: policy
+                .map(|it| destinations(it, bucket, object))
+                .unwrap_or_default(),
+        }
+    }
 }
 
 /// The policy that the storage class names, if it does.
@@ -185,38 +88,106 @@ pub(crate) fn class_of(attributes: &Attributes) -> String {
     class.filter(|class| class != STANDARD).unwrap_or_default()
 }
 
-/// For whom bytes are owed, and by what.
-pub(crate) struct OwedFor<'v> {
-    bucket: &'v Bucket,
-    /// The policy that the storage class names, if it does.
-    class: String,
-    /// The bucket's regions, if it has any.
-    within: Option<String>,
-}
-
-impl<'v> OwedFor<'v> {
-    /// A version with these attributes.
-    pub(crate) fn version(bucket: &'v Bucket, attributes: &Attributes) -> Self {
-        Self::new(bucket, class_of(attributes))
-    }
-
-    /// What follows a policy of this name.
-    pub(crate) fn policy(bucket: &'v Bucket, policy: &str) -> Self {
-        Self::new(bucket, policy.to_owned())
-    }
-
-    fn new(bucket: &'v Bucket, class: String) -> Self {
-        let within = (!bucket.regions.is_empty()).then(|| names(&bucket.regions));
-        Self {
-            bucket,
-            class,
-            within,
-        }
-    }
-}
-
 /// The storage class that is no policy.
 const STANDARD: &str = "standard";
+
+/// Owes the blobs and lengths that `$select` gives, by the values of [`Owed::statements`]. A blob that was owed
+/// before keeps the earlier turn and deadline.
+macro_rules! owe {
+    ($select:expr) => {
+        concat!(
+            "INSERT INTO owed_copies (region, bucket_id, policy, turn, since_ms, due_ms, blob_id, len) \
+             SELECT DISTINCT $1, $2, $3, $4, $5, $6, ",
+            $select,
+            " ON CONFLICT (blob_id, region, bucket_id) DO UPDATE SET policy = excluded.policy, \
+             turn = CASE WHEN excluded.turn < owed_copies.turn THEN excluded.turn \
+             ELSE owed_copies.turn END, \
+             due_ms = CASE WHEN excluded.due_ms < owed_copies.due_ms THEN excluded.due_ms \
+             ELSE COALESCE(owed_copies.due_ms, excluded.due_ms) END \
+             WHERE owed_copies.policy <> excluded.policy OR excluded.turn < owed_copies.turn \
+             OR excluded.due_ms < owed_copies.due_ms \
+             OR (excluded.due_ms IS NOT NULL AND owed_copies.due_ms IS NULL)"
+        )
+    };
+}
+
+/// The same for the blobs of some owners that the region lacks: in one order, so that no two wait for each other.
+macro_rules! owe_slices {
+    ($owners:literal) => {
+        owe!(concat!(
+            "blobs.blob_id, blobs.len FROM slices JOIN blobs ON blobs.blob_id = slices.blob_id \
+             WHERE slices.owner ",
+            $owners,
+            " AND NOT EXISTS (SELECT 1 FROM placements \
+             WHERE placements.blob_id = slices.blob_id AND placements.region = $1) ORDER BY 7"
+        ))
+    };
+}
+
+/// The regions that are to get some bytes, for which bucket and by which policy.
+pub(crate) struct Owed {
+    pub(crate) bucket: BucketId,
+    pub(crate) policy: String,
+    pub(crate) to: Vec<Destination>,
+}
+
+impl Owed {
+    /// Owes a blob that this transaction publishes, except to the regions that it was written to.
+    pub(crate) fn new_blob<'v>(&'v self, blob: &'v NewBlob, now_ms: u64) -> Vec<Statement<'v>> {
+        let lacks = |to: &&Destination| placed_in(blob).all(|region| *region != to.region);
+        let (sql, bytes) = (owe!("$7, $8 WHERE true"), values![&blob.id, blob.len]);
+        self.statements(
+            self.to.iter().filter(lacks),
+            sql,
+            bytes,
+            Turn::Written,
+            now_ms,
+        )
+    }
+
+    /// Owes bytes that are stored already, except to the regions that have them.
+    pub(crate) fn stored<'v>(
+        &'v self,
+        bytes: &'v BytesOf,
+        turn: Turn,
+        now_ms: u64,
+    ) -> Vec<Statement<'v>> {
+        let (sql, id) = match bytes {
+            BytesOf::Version(uid) => (owe_slices!("= $7"), uid),
+            BytesOf::Upload(id) => (
+                owe_slices!("IN (SELECT uid FROM parts WHERE upload_id = $7)"),
+                id,
+            ),
+        };
+        self.statements(self.to.iter(), sql, values![id], turn, now_ms)
+    }
+
+    fn statements<'v>(
+        &'v self,
+        to: impl Iterator<Item = &'v Destination>,
+        sql: &'static str,
+        bytes: &[Value<'v>],
+        turn: Turn,
+        now_ms: u64,
+    ) -> Vec<Statement<'v>> {
+        to.map(|to| {
+            // An objective is about acknowledged writes: neither a backfill nor a waiting request can miss it.
+            let objective = to.objective_seconds.filter(|_| turn == Turn::Written);
+            let due_ms =
+                objective.map(|seconds| now_ms.saturating_add(seconds.saturating_mul(1000)));
+            let debt = values![
+                to.region.as_str(),
+                self.bucket.0,
+                &self.policy,
+                turn.number(),
+                now_ms,
+                due_ms
+            ];
+            Statement::new(sql, &[&debt[..], bytes].concat())
+        })
+        .collect()
+    }
+}
 
 /// Regions as statements find them in a text: each name between blanks.
 pub(crate) fn names<'r>(regions: impl IntoIterator<Item = &'r Region>) -> String {
@@ -241,11 +212,6 @@ fn placed_in(blob: &NewBlob) -> impl Iterator<Item = &Region> {
     all.map(|placement| &placement.region)
 }
 
-/// The [`names`] of the regions that a new blob is in, for [`owe_new`].
-pub(crate) fn regions_of(blob: &NewBlob) -> String {
-    names(placed_in(blob))
-}
-
 /// Makes sure that a bucket may have a new blob where it is. Its gateway has looked, but the bucket may have been
 /// confined since.
 pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<(), MetadataError> {
@@ -264,103 +230,6 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
          AND source.bucket_id <> target.bucket_id \
          AND (source.regions IS NOT NULL OR target.regions IS NOT NULL)",
         values![version, to],
-    )
-}
-
-/// Owes a blob that this transaction publishes, but to the regions that have it.
-pub(crate) fn owe_new<'v>(
-    dialect: Dialect,
-    blob: &'v NewBlob,
-    written_in: &'v str,
-    OwedFor {
-        bucket,
-        class,
-        within,
-    }: &'v OwedFor<'_>,
-    now_ms: u64,
-) -> Statement<'v> {
-    macro_rules! owe_new {
-        ($dialect:tt) => {
-            concat!(
-                "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms) \
-                 SELECT $1, ",
-                named_region!($dialect),
-                ", $2, policies.name, $6, $8, $3 FROM policies, ",
-                named_regions!($dialect),
-                " WHERE policies.name = ",
-                chosen_policy!("$4", "$5"),
-                " AND ",
-                admits!("$9", $dialect),
-                " AND $7 NOT LIKE '% ' || ",
-                named_region!($dialect),
-                " || ' %'",
-                owed_before!()
-            )
-        };
-    }
-    let sql = dialect.pick(owe_new!(sqlite), owe_new!(postgres));
-    let turn = Turn::Written.number();
-    Statement::new(
-        sql,
-        values![
-            &blob.id,
-            bucket.id.0,
-            now_ms,
-            class,
-            &bucket.policy,
-            turn,
-            written_in,
-            blob.len,
-            within.as_deref()
-        ],
-    )
-}
-
-/// Owes bytes that a version of the bucket is about to take over.
-pub(crate) fn owe_taken<'v>(
-    dialect: Dialect,
-    bytes: &'v BytesOf,
-    OwedFor {
-        bucket,
-        class,
-        within,
-    }: &'v OwedFor<'_>,
-    turn: Turn,
-    now_ms: u64,
-) -> Statement<'v> {
-    macro_rules! parts {
-        () => {
-            "parts JOIN slices ON slices.owner = parts.uid"
-        };
-    }
-    let (sql, id) = match bytes {
-        BytesOf::Version(uid) => (
-            dialect.pick(
-                owe!(sqlite, "slices", "slices.owner = $1"),
-                owe!(postgres, "slices", "slices.owner = $1"),
-            ),
-            uid,
-        ),
-        BytesOf::Upload(id) => (
-            dialect.pick(
-                owe!(sqlite, parts!(), "parts.upload_id = $1"),
-                owe!(postgres, parts!(), "parts.upload_id = $1"),
-            ),
-            id,
-        ),
-    };
-    let turn = turn.number();
-    Statement::new(
-        sql,
-        values![
-            id,
-            bucket.id.0,
-            now_ms,
-            class,
-            &bucket.policy,
-            turn,
-            within.as_deref()
-        ],
     )
 }
 
@@ -401,22 +270,23 @@ pub(crate) async fn settle(
     blob: &BlobId,
     region: &Region,
 ) -> Result<(), MetadataError> {
-    tx.execute(
+    let settled = Statement::new(
         "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2",
         values![blob, region.as_str()],
-    )
-    .await?;
+    );
+    let missed = objectives::record_missed(blob, tx.now_ms());
+    tx.execute_all(&[missed, settled]).await?;
     Ok(())
 }
 
 /// A blob is dead.
 pub(crate) async fn forget_dead(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
-    for sql in [
-        "DELETE FROM owed_copies WHERE blob_id = $1",
-        "DELETE FROM lost_blobs WHERE blob_id = $1",
-    ] {
-        tx.execute(sql, values![blob]).await?;
-    }
+    let writes = [
+        objectives::record_missed(blob, tx.now_ms()),
+        Statement::new("DELETE FROM owed_copies WHERE blob_id = $1", values![blob]),
+        Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
+    ];
+    tx.execute_all(&writes).await?;
     Ok(())
 }
 
@@ -440,19 +310,6 @@ pub(crate) async fn has_lost(tx: &mut Tx<'_>, owner: &Uuid) -> Result<bool, Meta
     Ok(row.is_some())
 }
 
-/// Whether the policy of a row of `owed_copies` does not name its region (any more).
-macro_rules! unwanted {
-    ($dialect:tt) => {
-        concat!(
-            "NOT EXISTS (SELECT 1 FROM policies, ",
-            named_regions!($dialect),
-            " WHERE policies.name = owed_copies.policy AND ",
-            named_region!($dialect),
-            " = owed_copies.region)"
-        )
-    };
-}
-
 /// Forgets that a region is owed a blob, as far as it is not to get it, has it, or no version needs it any more.
 /// What the policies say now counts, not what the caller has read of them: a search may have found it anew. The
 /// caller has locked the blob's row, which who takes the blob into a version shares.
@@ -461,41 +318,29 @@ pub(crate) async fn forget_needless(
     blob: &BlobId,
     region: &Region,
 ) -> Result<(), MetadataError> {
-    macro_rules! needless {
-        ($dialect:tt) => {
-            concat!(
-                "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (",
-                unwanted!($dialect),
-                " OR EXISTS (SELECT 1 FROM placements \
-                 WHERE placements.blob_id = $1 AND placements.region = $2) \
-                 OR NOT ",
-                is_in_use!("$1"),
-                ")"
-            )
-        };
+    let needless = Statement::new(
+        concat!(
+            "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (EXISTS (SELECT 1 \
+             FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) OR NOT ",
+            is_in_use!("$1"),
+            ")"
+        ),
+        values![blob, region.as_str()],
+    );
+    let missed = objectives::record_missed(blob, tx.now_ms());
+    if tx.execute_all(&[missed, needless]).await?.last() == Some(&0) {
+        forget_unwanted_between(tx, region, blob, blob).await?;
     }
-    let sql = tx.dialect().pick(needless!(sqlite), needless!(postgres));
-    tx.execute(sql, values![blob, region.as_str()]).await?;
     Ok(())
 }
 
-/// Forgets what a policy owed a region that it names no more, of `limit` blobs after one; the last of them.
+/// Forgets what a region is owed although nothing names it any more, of `limit` blobs after one; the last of them.
 pub(crate) async fn forget_unwanted(
     tx: &mut Tx<'_>,
-    policy: &str,
     region: &Region,
     after: Option<BlobId>,
     limit: usize,
 ) -> Result<Option<BlobId>, MetadataError> {
-    macro_rules! unwanted_of {
-        ($dialect:tt) => {
-            concat!(
-                "DELETE FROM owed_copies WHERE region = $1 AND policy = $2 \
-                 AND blob_id > $3 AND blob_id <= $4 AND ",
-                unwanted!($dialect)
-            )
-        };
-    }
     let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
     let page = tx
         .fetch(
@@ -504,14 +349,45 @@ pub(crate) async fn forget_unwanted(
             values![region.as_str(), after, limit],
         )
         .await?;
-    let Some(last) = page.last() else {
+    let (Some(first), Some(last)) = (page.first(), page.last()) else {
         return Ok(None);
     };
-    let last = last.blob(0)?;
-    let sql = tx
-        .dialect()
-        .pick(unwanted_of!(sqlite), unwanted_of!(postgres));
-    tx.execute(sql, values![region.as_str(), policy, after, &last])
-        .await?;
+    let (first, last) = (first.blob(0)?, last.blob(0)?);
+    forget_unwanted_between(tx, region, &first, &last).await?;
     Ok(Some(last))
+}
+
+/// The caller holds a lock, and so has a transaction id. If the region is named again after this has read that it is
+/// not, the search that follows waits for this transaction and owes the bytes anew.
+async fn forget_unwanted_between(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    first: &BlobId,
+    last: &BlobId,
+) -> Result<(), MetadataError> {
+    let reasons = tx
+        .fetch(
+            "SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication \
+             FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
+             WHERE region = $1 AND blob_id BETWEEN $2 AND $3) AS owed \
+             LEFT JOIN policies ON policies.name = owed.policy \
+             LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id",
+            values![region.as_str(), first, last],
+        )
+        .await?;
+    for row in reasons {
+        let policy: Option<Policy> = row.optional_json(2)?;
+        let rules: BucketReplication = row.optional_json(3)?.unwrap_or_default();
+        if policy.is_some_and(|policy| policy.names(region) || rules.names(region)) {
+            continue;
+        }
+        let (bucket, policy) = (row.signed(0)?, row.text(1)?);
+        tx.execute(
+            "DELETE FROM owed_copies WHERE region = $1 AND blob_id BETWEEN $2 AND $3 \
+             AND bucket_id = $4 AND policy = $5",
+            values![region.as_str(), first, last, bucket, &policy],
+        )
+        .await?;
+    }
+    Ok(())
 }

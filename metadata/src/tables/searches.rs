@@ -6,12 +6,12 @@
 
 use holdfast_types::Region;
 
+use crate::destinations::Candidate;
 use crate::error::MetadataError;
-use crate::model::BucketId;
-use crate::sql::{Tx, values};
-use crate::tables::copies::{
-    admits, chosen_policy, named_region, named_regions, owed_before, policy_of_version,
-};
+use crate::model::{Attributes, Bucket, BucketId};
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Row, Tx, values};
+use crate::tables::copies::Policies;
 
 /// Has all buckets searched anew.
 pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
@@ -94,32 +94,33 @@ pub(crate) async fn next(
     .transpose()
 }
 
-/// Owes the region what it has not of the next `limit` versions.
+/// Owes the region what it lacks of the next `limit` versions. `bucket`: the search's, unless it was deleted.
 pub(crate) async fn go_on(
     tx: &mut Tx<'_>,
     region: &Region,
     search: &Search,
+    bucket: Option<&Bucket>,
     limit: usize,
 ) -> Result<(), MetadataError> {
-    let (key, sequence) = &search.after;
-    let page = tx
-        .fetch(
-            "SELECT key, sequence FROM versions WHERE bucket_id = $1 \
-             AND key >= $2 AND (key > $2 OR sequence < $3) \
-             ORDER BY key, sequence DESC LIMIT $4",
-            values![search.bucket.0, key, *sequence, limit],
-        )
-        .await?;
+    let policies = Policies::fetch(tx).await?;
+    let may_be_owed = |bucket: &&Bucket| {
+        bucket.admits(region)
+            && (bucket.replication.names(region) || policies.regions().contains(region))
+    };
+    let (mut page, mut found_bytes) = (Vec::new(), 0);
+    if let Some(bucket) = bucket.filter(may_be_owed) {
+        page = next_versions(tx, region, search, limit).await?;
+        found_bytes = owe(tx, region, bucket, &policies, &page).await?;
+    }
     let (last_key, last_sequence) = match page.last() {
         Some(row) => (row.bytes(0)?, row.number(1)?),
         None => search.after.clone(),
     };
-    if !page.is_empty() {
-        owe(tx, region, search, (&last_key, last_sequence)).await?;
-    }
+    let found_ms = (found_bytes > 0).then_some(tx.now_ms());
     // Begun anew meanwhile, the row is another one or gone.
     tx.execute(
-        "UPDATE region_searches SET after_key = $5, after_sequence = $6, versions = $7, is_done = $8 \
+        "UPDATE region_searches SET after_key = $5, after_sequence = $6, versions = $7, is_done = $8, \
+         found_bytes = COALESCE(found_bytes, 0) + $9, began_ms = COALESCE(began_ms, $10) \
          WHERE region = $1 AND bucket_id = $2 AND begins_after = $3 AND versions = $4",
         values![
             region.as_str(),
@@ -129,58 +130,63 @@ pub(crate) async fn go_on(
             &last_key,
             last_sequence,
             search.versions + page.len() as u64,
-            i64::from(page.len() < limit)
+            i64::from(page.len() < limit),
+            found_bytes,
+            found_ms
         ],
     )
     .await?;
     Ok(())
 }
 
-async fn owe(
+/// The last column is how many of the version's bytes the region lacks.
+async fn next_versions(
     tx: &mut Tx<'_>,
     region: &Region,
     search: &Search,
-    (last_key, last_sequence): (&Vec<u8>, u64),
-) -> Result<(), MetadataError> {
-    macro_rules! owe {
-        ($dialect:tt) => {
-            concat!(
-                "INSERT INTO owed_copies (blob_id, region, bucket_id, policy, turn, len, since_ms) \
-                 SELECT slices.blob_id, $1, versions.bucket_id, MIN(policies.name), 2, \
-                 MIN(blobs.len), $2 \
-                 FROM versions JOIN buckets ON buckets.bucket_id = versions.bucket_id \
-                 JOIN slices ON slices.owner = versions.uid \
-                 JOIN blobs ON blobs.blob_id = slices.blob_id JOIN policies ON policies.name = ",
-                policy_of_version!($dialect, "buckets.policy"),
-                ", ",
-                named_regions!($dialect),
-                " WHERE versions.bucket_id = $3 AND ",
-                named_region!($dialect),
-                " = $1 AND ",
-                admits!("buckets.regions", $dialect),
-                " AND versions.key >= $4 AND (versions.key > $4 OR versions.sequence < $5) \
-                 AND versions.key <= $6 AND (versions.key < $6 OR versions.sequence >= $7) \
-                 AND NOT EXISTS (SELECT 1 FROM placements \
-                 WHERE placements.blob_id = slices.blob_id AND placements.region = $1) \
-                 GROUP BY slices.blob_id, versions.bucket_id ORDER BY 1, 2",
-                owed_before!()
-            )
-        };
-    }
-    let sql = tx.dialect().pick(owe!(sqlite), owe!(postgres));
-    let now_ms = tx.now_ms();
-    tx.execute(
-        sql,
-        values![
-            region.as_str(),
-            now_ms,
-            search.bucket.0,
-            &search.after.0,
-            search.after.1,
-            last_key,
-            last_sequence
-        ],
+    limit: usize,
+) -> Result<Vec<Row>, MetadataError> {
+    let (key, sequence) = &search.after;
+    tx.fetch(
+        "SELECT key, sequence, uid, size, last_modified_ms, attributes, \
+         (SELECT CAST(COALESCE(SUM(slices.len), 0) AS BIGINT) FROM slices \
+         WHERE slices.owner = versions.uid AND NOT EXISTS (SELECT 1 FROM placements \
+         WHERE placements.blob_id = slices.blob_id AND placements.region = $5)) \
+         FROM versions WHERE bucket_id = $1 AND key >= $2 AND (key > $2 OR sequence < $3) \
+         ORDER BY key, sequence DESC LIMIT $4",
+        values![search.bucket.0, key, *sequence, limit, region.as_str()],
     )
-    .await?;
-    Ok(())
+    .await
+}
+
+/// Returns how many bytes the region is owed of these versions.
+async fn owe(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    bucket: &Bucket,
+    policies: &Policies,
+    page: &[Row],
+) -> Result<u64, MetadataError> {
+    let (mut debts, mut found_bytes) = (Vec::new(), 0);
+    for row in page {
+        let (key, lacking_bytes) = (row.bytes(0)?, row.number(6)?);
+        // One damaged row must not stop the search: `verify` reports it.
+        let attributes: Attributes = row.json(5).unwrap_or_default();
+        let object = Candidate::new(&key, &attributes, row.number(3)?).written_at(row.number(4)?);
+        let mut owed = policies.owed(bucket, &object);
+        owed.to.retain(|to| to.region == *region);
+        if lacking_bytes > 0 && !owed.to.is_empty() {
+            found_bytes += lacking_bytes;
+            debts.push((owed, BytesOf::Version(row.uuid(2)?)));
+        }
+    }
+    let now_ms = tx.now_ms();
+    let mut writes = Vec::new();
+    for (owed, bytes) in &debts {
+        writes.extend(owed.stored(bytes, Turn::Older, now_ms));
+    }
+    if !writes.is_empty() {
+        tx.fetch_in_turn(&writes).await?;
+    }
+    Ok(found_bytes)
 }

@@ -408,16 +408,11 @@ pub(crate) fn shown(page: &ListPage) -> (Vec<String>, bool) {
 }
 
 pub(crate) fn policy(name: &str) -> Policy {
-    Policy {
-        name: name.to_owned(),
-        rule: SizeRule::new("4+2".parse().unwrap()),
-        protect: FailureDomain::Drive,
-        generation: 1,
-        rules: Vec::new(),
-        quorum: None,
-        regions: Vec::new(),
-        commit: Default::default(),
-    }
+    Policy::new(
+        name.to_owned(),
+        SizeRule::new("4+2".parse().unwrap()),
+        FailureDomain::Drive,
+    )
 }
 
 pub(crate) fn query(bucket: &Bucket, limit: usize) -> ListQuery {

@@ -348,16 +348,11 @@ impl Lab {
 impl Process {
     /// Makes the bucket that everything is in.
     pub(crate) async fn make_bucket(&self) {
-        let policy = Policy {
-            name: "standard".to_owned(),
-            rule: SizeRule::new("2+2".parse().unwrap()),
-            protect: FailureDomain::Drive,
-            generation: 1,
-            rules: Vec::new(),
-            quorum: None,
-            regions: Vec::new(),
-            commit: Default::default(),
-        };
+        let policy = Policy::new(
+            "standard".to_owned(),
+            SizeRule::new("2+2".parse().unwrap()),
+            FailureDomain::Drive,
+        );
         self.metadata.put_policy(policy).await.unwrap();
         let made = self.metadata.create_bucket(BUCKET, "standard", None);
         made.await.unwrap();

@@ -35,8 +35,9 @@ impl Copying {
         }
         let region = self.metadata.region();
         let policy = self.metadata.policy(&owed.policy).await?;
-        let names_region = |policy: &Policy| policy.regions.iter().any(|it| it.region == *region);
-        let Some(policy) = policy.filter(names_region) else {
+        let is_named = policy.as_ref().is_some_and(|policy| policy.names(region))
+            || self.metadata.is_named_by_rules(owed.bucket).await?;
+        let Some(policy) = policy.filter(|_| is_named) else {
             self.metadata.forget_owed(owed.blob).await?;
             return Ok(Copied::Needless);
         };

@@ -37,9 +37,7 @@ impl Search {
     pub(super) async fn step(&mut self, metadata: &Metadata) -> Result<(), WorkError> {
         if self.looked.is_none_or(|at| at.elapsed() >= LOOK_EVERY) {
             self.looked = Some(Instant::now());
-            let policies = metadata.policies().await?;
-            let mut named = policies.iter().flat_map(|policy| &policy.regions);
-            if named.any(|it| it.region == *metadata.region()) {
+            if metadata.is_destination().await? {
                 metadata.note_searches().await?;
             }
         } else if self.bucket.is_none() {

@@ -87,9 +87,7 @@ impl PolicyEntry {
             quorum: self.quorum,
             protect: self.protect,
             rules: self.rules.clone(),
-            regions: None,
-            commit: None,
-            force: false,
+            ..PolicyChange::default()
         }
     }
 }

@@ -240,6 +240,8 @@ fn policy(name: &str, layout: &str) -> PolicyView {
         rules: Vec::new(),
         regions: Vec::new(),
         commit: "async".to_owned(),
+        filters: Vec::new(),
+        objective_seconds: None,
     }
 }
 

@@ -20,6 +20,7 @@ pub mod object_attributes;
 pub mod object_lock;
 pub mod post;
 pub mod range;
+pub mod replication;
 pub mod service;
 pub mod tags;
 
@@ -41,5 +42,6 @@ pub use object_attributes::*;
 pub use object_lock::*;
 pub use post::*;
 pub use range::*;
+pub use replication::*;
 pub use service::*;
 pub use tags::*;

@@ -114,6 +114,10 @@ fn document(kind: OperationKind) -> &'static str {
              <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
              <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>"
         }
+        OperationKind::PutBucketReplication => {
+            "<ReplicationConfiguration><Rule><Status>Enabled</Status><Destination>\
+             <Bucket>arn:aws:s3:::buc@west</Bucket></Destination></Rule></ReplicationConfiguration>"
+        }
         OperationKind::PutBucketCors => {
             "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
              <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>"

@@ -17,7 +17,6 @@ pub fn not_configured(kind: OperationKind) -> Result<Response<ResponseBody>, S3E
         OperationKind::GetBucketPolicy | OperationKind::GetBucketPolicyStatus => {
             ErrorCode::NoSuchBucketPolicy
         }
-        OperationKind::GetBucketReplication => ErrorCode::ReplicationConfigurationNotFoundError,
         OperationKind::GetBucketWebsite => ErrorCode::NoSuchWebsiteConfiguration,
         OperationKind::GetBucketLogging => return Ok(document(empty("BucketLoggingStatus"))),
         OperationKind::GetBucketAccelerateConfiguration => {
@@ -41,6 +40,6 @@ mod tests {
                 Ok(_) => true,
                 Err(error) => error.code() != ErrorCode::NotImplemented,
             });
-        assert_eq!(answered.count(), 7);
+        assert_eq!(answered.count(), 6);
     }
 }

@@ -84,7 +84,7 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
     Ok(rule)
 }
 
-fn scope(mut element: Element) -> Result<LifecycleScope, S3Error> {
+pub(super) fn scope(mut element: Element) -> Result<LifecycleScope, S3Error> {
     let and = element.take("And")?;
     let own = filter(element)?;
     match (and, own.conditions()) {

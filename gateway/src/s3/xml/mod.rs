@@ -10,6 +10,7 @@ pub mod notification;
 mod object_attributes;
 pub mod object_lock;
 mod reader;
+mod replication;
 pub mod request;
 mod response;
 pub mod tags;

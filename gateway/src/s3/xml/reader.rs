@@ -8,6 +8,7 @@
 use quick_xml::Reader;
 use quick_xml::events::{BytesRef, Event};
 
+use super::writer::XmlWriter;
 use crate::s3::error::S3Error;
 
 /// How deep elements may be nested. S3's own documents reach 4.
@@ -16,7 +17,7 @@ const MAX_DEPTH: usize = 20;
 const MAX_ELEMENTS: usize = 100_000;
 
 /// An element: its name, what is in it.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Element {
     name: String,
     text: String,
@@ -96,6 +97,17 @@ impl Element {
             Ok(())
         } else {
             Err(S3Error::malformed_xml())
+        }
+    }
+
+    /// Writes the children that are left, as they were read.
+    pub fn write_children(&self, xml: &mut XmlWriter) {
+        for child in &self.children {
+            if child.children.is_empty() {
+                xml.leaf(&child.name, &child.text);
+            } else {
+                xml.element(&child.name, |xml| child.write_children(xml));
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Two regions over one metadata: what one takes is seen in the other at once, and its bytes follow.
 
+mod choices;
+
 use super::processes::fail_in_turn;
 use super::{CONFIG, DEADLINE, mend, seeds};
 use crate::support::admin;
@@ -120,12 +122,14 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     );
     assert_eq!(east.get("films", "refused").code(), "NoSuchKey");
     east.put("notes", "still taken", &body);
+    choices::while_west_is_down(&mut server);
     for name in ["n2", "n4", "n6"] {
         server.cluster().process(name).restart();
     }
     server.wait_until("west is back", DEADLINE, Server::is_ready);
     east.put("films", "refused", &body);
     same(&west, "refused", &body);
+    choices::when_west_is_back(&mut server);
     stays_in_its_region(&mut server);
     mend(&mut server);
 }

@@ -76,8 +76,12 @@ const STEPS: &[&str] = &[
     "UploadPartCopy",
 ];
 
-/// Operations that work and are no step, each with the reason. There is none today.
-const LEFT_OUT: &[(&str, &str)] = &[];
+/// Operations that work and are no step, each with the reason.
+const LEFT_OUT: &[(&str, &str)] = &[
+    ("DeleteBucketReplication", IN_REGIONS),
+    ("PutBucketReplication", IN_REGIONS),
+];
+const IN_REGIONS: &str = "it needs several regions: see `stories::cluster::regions`";
 
 /// AWS's name of what a request asks for.
 pub(crate) fn name_of(call: &Call) -> &'static str {

@@ -1,0 +1,130 @@
+//! A region that is down for a while: which buckets' writes wait for it, and which go on without it.
+
+use std::collections::BTreeMap;
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::{Bucket, CommitMode, Policy};
+use holdfast_metadata::regions::Outage;
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use super::named;
+use crate::Admin;
+use crate::error::AdminError;
+use crate::route::{Answered, Asked, done, ok};
+
+/// `GET /admin/v1/regions/{name}/outage`: what an outage of the region means.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutageView {
+    /// Since when it is declared down.
+    pub down_since_ms: Option<u64>,
+    /// The buckets whose writes may wait for it.
+    pub buckets: Vec<PromiseView>,
+}
+
+/// A bucket whose writes may wait for a region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromiseView {
+    /// The bucket.
+    pub bucket: String,
+    /// The commit mode of its policy; `null` if only writes with a storage class of their own wait.
+    pub commit: Option<String>,
+    /// What those writes do while the region is down.
+    pub writes: Outage,
+}
+
+/// The body of `POST /admin/v1/regions/{name}/down`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RegionDown {
+    /// What the writes of these buckets do from now on. Other buckets stay as they are.
+    pub buckets: BTreeMap<String, Outage>,
+}
+
+pub(super) async fn show(admin: &Admin, asked: &Asked) -> Answered {
+    let region = known(admin, asked).await?;
+    let mut policies = admin.metadata.policies().await?;
+    policies.retain(|policy| policy.commit != CommitMode::Async);
+    let (mut buckets, mut after) = (Vec::new(), None);
+    loop {
+        let page = admin.metadata.buckets("", after.as_deref(), PAGE).await?;
+        buckets.extend(
+            page.iter()
+                .filter_map(|bucket| promise(bucket, &policies, &region)),
+        );
+        after = page.get(PAGE - 1).map(|last| last.name.clone());
+        if after.is_none() {
+            break;
+        }
+    }
+    let down = admin.metadata.regions_down().await?;
+    ok(&OutageView {
+        down_since_ms: down.iter().find(|it| it.0 == region).map(|it| it.1),
+        buckets,
+    })
+}
+
+pub(super) async fn down(admin: &Admin, asked: &Asked) -> Answered {
+    let region = known(admin, asked).await?;
+    let RegionDown { buckets } = asked.body_if_any()?;
+    for bucket in buckets.keys() {
+        admin
+            .metadata
+            .bucket(bucket)
+            .await
+            .map_err(|error| match error {
+                MetadataError::NoSuchBucket => {
+                    AdminError::not_found(format!("there is no bucket `{bucket}`"))
+                }
+                error => error.into(),
+            })?;
+    }
+    admin.metadata.region_down(&region).await?;
+    tracing::warn!(%region, ?buckets, "a region is declared down");
+    for (bucket, outage) in &buckets {
+        admin.metadata.set_outage(bucket, &region, *outage).await?;
+    }
+    show(admin, asked).await
+}
+
+pub(super) async fn up(admin: &Admin, asked: &Asked) -> Answered {
+    let region = known(admin, asked).await?;
+    admin.metadata.region_up(&region).await?;
+    tracing::info!(%region, "a region is declared up");
+    done(format!(
+        "region {region} is up, and writes wait for it as their policies say; `holdfast admin replication \
+         status` shows what it still has to catch up on"
+    ))
+}
+
+/// `synchronous`: the policies whose writes wait for other regions. Each can be an object's storage class.
+fn promise(bucket: &Bucket, synchronous: &[Policy], region: &Region) -> Option<PromiseView> {
+    let waits = |policy: &&Policy| {
+        bucket.admits(region) && (policy.names(region) || bucket.replication.names(region))
+    };
+    let waiting: Vec<&Policy> = synchronous.iter().filter(waits).collect();
+    let own = waiting.iter().find(|policy| policy.name == bucket.policy);
+    let is_waived = bucket.replication.waived.contains(region);
+    (is_waived || !waiting.is_empty()).then(|| PromiseView {
+        bucket: bucket.name.clone(),
+        commit: own.map(|policy| policy.commit.to_string()),
+        writes: if is_waived {
+            Outage::Continue
+        } else {
+            Outage::Stop
+        },
+    })
+}
+
+async fn known(admin: &Admin, asked: &Asked) -> Result<Region, AdminError> {
+    let region = named(asked.at("name"))?;
+    match admin.regions().await?.contains(&region) {
+        true => Ok(region),
+        false => Err(AdminError::not_found(format!(
+            "there is no region {region}: see `holdfast admin region list`"
+        ))),
+    }
+}
+
+/// Buckets of one query.
+const PAGE: usize = 1000;

@@ -1,0 +1,117 @@
+//! The plan of a write: how its bytes are stored, and which regions must have them before the answer.
+//!
+//! The commit mode is the policy's, unless the request raises it. An operator may let a bucket go on without a
+//! region that is down; that never weakens what a request itself asks for.
+
+use std::ops::RangeInclusive;
+
+use holdfast_metadata::destinations::{Candidate, Destination, destinations};
+use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
+use holdfast_types::Region;
+
+use super::{Gateway, convert};
+use crate::s3::error::S3Error;
+use crate::s3::header;
+use crate::s3::name::BucketName;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct WritePlan {
+    /// The policy, with only the rules for the object's key.
+    pub(super) policy: Policy,
+    /// The regions that the commit mode is about.
+    pub(super) promised: Vec<Destination>,
+    commit: CommitMode,
+}
+
+impl Gateway {
+    /// Plans the write of an object by its [policy](Gateway::policy).
+    pub(super) fn plan(
+        &self,
+        policy: Policy,
+        bucket: &Bucket,
+        object: &Candidate<'_>,
+    ) -> Result<WritePlan, S3Error> {
+        let here = self.metadata.region();
+        let count_others = |all: &[Destination]| all.iter().filter(|to| to.region != *here).count();
+        let all = destinations(&policy, bucket, object);
+        let others = count_others(&all);
+        let requested = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(regions) => usize::from(regions),
+            CommitMode::Sync => others.max(1),
+        };
+        if others < requested {
+            return Err(S3Error::invalid_argument(
+                format!(
+                    "By the policy {} and the bucket's replication rules, this object is copied to {others} \
+                     other regions.",
+                    policy.name
+                ),
+                header::COMMIT.as_str(),
+                &self.commit.to_string(),
+            ));
+        }
+        let mut up = all.clone();
+        up.retain(|to| !bucket.replication.waived.contains(&to.region));
+        Ok(WritePlan {
+            promised: if count_others(&up) >= requested {
+                up
+            } else {
+                all
+            },
+            commit: policy.commit.max(self.commit),
+            policy: policy.for_key(object.key),
+        })
+    }
+
+    /// Plans a write to an upload whose object will have one of `sizes`.
+    pub(super) async fn plan_upload(
+        &self,
+        name: &BucketName,
+        (bucket, upload): (&Bucket, &Upload),
+        sizes: RangeInclusive<u64>,
+    ) -> Result<WritePlan, S3Error> {
+        let class = convert::storage_class(upload.attributes.storage_class.as_deref())?;
+        let policy = self.policy(name, bucket, Some(&class)).await?;
+        let object = Candidate {
+            sizes,
+            ..Candidate::new(&upload.key, &upload.attributes, 0)
+        };
+        self.plan(policy, bucket, &object)
+    }
+}
+
+impl WritePlan {
+    /// For bytes that are written in `here`: the other regions that count, and how many must have them.
+    pub(super) fn awaited(&self, here: &Region) -> (Vec<Region>, usize) {
+        let others: Vec<Region> = self.regions().filter(|it| it != here).collect();
+        let least = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(regions) => usize::from(regions).min(others.len()),
+            CommitMode::Sync => others.len(),
+        };
+        (others, least)
+    }
+
+    /// The same for bytes that are stored already, wherever that is, so that `here` counts too.
+    pub(super) fn awaited_of_all(&self, here: &Region) -> (Vec<Region>, usize) {
+        let mut regions: Vec<Region> = self.regions().collect();
+        let least = match self.commit {
+            CommitMode::Async => 0,
+            CommitMode::SemiSync(others) => (usize::from(others) + 1).min(regions.len()),
+            CommitMode::Sync => regions.len(),
+        };
+        // A region that is not promised counts only where the mode leaves a choice.
+        let has_choice =
+            matches!(self.commit, CommitMode::SemiSync(others) if usize::from(others) < least);
+        if has_choice && !regions.contains(here) {
+            regions.push(here.clone());
+        }
+        (regions, least)
+    }
+
+    fn regions(&self) -> impl Iterator<Item = Region> {
+        self.promised.iter().map(|to| to.region.clone())
+    }
+}

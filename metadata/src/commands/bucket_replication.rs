@@ -1,0 +1,131 @@
+//! A bucket's replication rules, and the regions that it goes on without while they are down.
+//!
+//! Both are in the bucket's row, so they change under its exclusive lock and each write sees one state.
+
+use async_trait::async_trait;
+use holdfast_types::Region;
+
+use crate::commands::bucket_settings::SetBucketSetting;
+use crate::commands::{Apply, buckets, oldest_binary};
+use crate::destinations::{BucketReplication, ReplicationRule};
+use crate::error::MetadataError;
+use crate::model::Bucket;
+use crate::regions::{Outage, RegionState};
+use crate::schema::OLDEST_WITH_RULES;
+use crate::sql::{Tx, values};
+use crate::tables::searches;
+
+/// Replaces a bucket's rules, together with the document that they were read from.
+pub(crate) struct SetReplicationRules {
+    pub(crate) document: SetBucketSetting,
+    pub(crate) rules: Vec<ReplicationRule>,
+}
+
+#[async_trait]
+impl Apply for SetReplicationRules {
+    type Outcome = ();
+
+    fn stores(&self) -> bool {
+        self.document.stores()
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let mut bucket = buckets::lock_alone(tx, &self.document.bucket).await?;
+        if !self.rules.is_empty() {
+            oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
+        }
+        self.document.apply(tx).await?;
+        let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
+        for rule in &mut bucket.replication.rules {
+            // The next write may be dated by a process whose clock is a little behind.
+            rule.from_ms = rule
+                .from_ms
+                .map(|ms| ms.saturating_sub(tx.dates_apart_ms()));
+            // A rule that is put again still covers what it covered.
+            for old in &before {
+                if old.region == rule.region && old.filter == rule.filter {
+                    rule.from_ms = rule.from_ms.min(old.from_ms);
+                }
+            }
+        }
+        if bucket.replication.rules == before {
+            return Ok(());
+        }
+        store(tx, &bucket).await?;
+        searches::begin_anew_in(tx, &bucket.name).await
+    }
+}
+
+/// Says what a bucket's writes do while a region is down.
+pub(crate) struct SetOutage {
+    pub(crate) bucket: String,
+    pub(crate) region: Region,
+    pub(crate) outage: Outage,
+}
+
+#[async_trait]
+impl Apply for SetOutage {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
+        bucket.replication.waived.retain(|it| *it != self.region);
+        if self.outage == Outage::Continue {
+            let down = lock_down(tx, &self.region).await?;
+            down.ok_or(MetadataError::SourceChanged)?;
+            bucket.replication.waived.push(self.region.clone());
+        }
+        store(tx, &bucket).await
+    }
+}
+
+/// Declares a region down, or up. It is up only when no bucket goes on without it: `SourceChanged`.
+pub(crate) struct SetRegionState(pub(crate) Region, pub(crate) RegionState);
+
+#[async_trait]
+impl Apply for SetRegionState {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let (Self(region, state), now_ms) = (self, tx.now_ms());
+        if *state == RegionState::Down {
+            tx.execute(
+                "INSERT INTO regions_down (name, since_ms) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
+                values![region.as_str(), now_ms],
+            )
+            .await?;
+            return Ok(());
+        }
+        tx.execute(
+            "DELETE FROM regions_down WHERE name = $1",
+            values![region.as_str()],
+        )
+        .await?;
+        let buckets = crate::queries::buckets::with_replication(tx).await?;
+        if buckets
+            .iter()
+            .any(|it| it.replication.waived.contains(region))
+        {
+            return Err(MetadataError::SourceChanged);
+        }
+        Ok(())
+    }
+}
+
+/// Since when a region is down. It stays down until the transaction ends.
+async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>, MetadataError> {
+    let sql = "SELECT since_ms FROM regions_down WHERE name = $1 FOR UPDATE";
+    let row = tx.fetch_one(sql, values![region.as_str()]).await?;
+    row.map(|row| row.number(0)).transpose()
+}
+
+async fn store(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<(), MetadataError> {
+    let replication = Some(&bucket.replication).filter(|it| **it != BucketReplication::default());
+    let replication = replication.map(super::json).transpose()?;
+    tx.execute(
+        "UPDATE buckets SET replication = $2 WHERE bucket_id = $1",
+        values![bucket.id.0, replication.as_deref()],
+    )
+    .await?;
+    Ok(())
+}

@@ -1,0 +1,35 @@
+//! The first use of a feature that older releases would mishandle locks them out of the metadata.
+
+use crate::error::MetadataError;
+use crate::queries::cluster;
+use crate::schema::at_least;
+use crate::sql::{Tx, values};
+
+/// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
+pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<(), MetadataError> {
+    let row = tx
+        .fetch_one(
+            "SELECT value FROM meta WHERE name = 'oldest_binary'",
+            values![],
+        )
+        .await?;
+    let oldest = row.map(|row| row.text(0)).transpose()?.unwrap_or_default();
+    if at_least(&oldest, release) {
+        return Ok(());
+    }
+    for seen in cluster::processes(tx).await? {
+        if seen.may_serve() && !at_least(&seen.process.version, release) {
+            return Err(MetadataError::OlderProcess { needs: release });
+        }
+    }
+    let raised = tx
+        .execute(
+            "UPDATE meta SET value = $1 WHERE name = 'oldest_binary' AND value IN ($1, $2)",
+            values![release, &oldest],
+        )
+        .await?;
+    match raised {
+        0 => Err(MetadataError::SourceChanged),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,162 @@
+//! Which regions get an object's bytes, and by when.
+//!
+//! An object goes to the regions of its policy if it passes the policy's filters, and to the region of each
+//! replication rule of its bucket that it matches; never outside the regions that the bucket is confined to.
+//! [`destinations`] is the one place that decides this, for gateways, transactions and backfills alike.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Attributes, Bucket, Policy};
+
+/// Selects the objects that meet all its conditions. The default selects all.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ObjectFilter {
+    /// Keys that begin with this.
+    pub prefix: String,
+    /// Objects that have all these tags.
+    pub tags: BTreeMap<String, String>,
+    /// Objects of at least this many bytes.
+    pub at_least_bytes: u64,
+    /// Objects of fewer bytes than this.
+    pub below_bytes: Option<u64>,
+    /// Objects of this storage class, in any spelling.
+    pub storage_class: Option<String>,
+}
+
+/// What a bucket adds to its policies.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketReplication {
+    /// Its enabled replication rules, the highest priority first.
+    pub rules: Vec<ReplicationRule>,
+    /// Regions that are down and that its writes do not wait for. They are still owed the bytes.
+    pub waived: Vec<Region>,
+}
+
+/// Sends some objects of a bucket to a region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationRule {
+    /// Where they go.
+    pub region: Region,
+    /// Which objects.
+    pub filter: ObjectFilter,
+    /// How soon after their write they should be there.
+    pub objective_seconds: Option<u64>,
+    /// Only versions written from this time on; `None`: existing ones too.
+    pub from_ms: Option<u64>,
+}
+
+/// An object, as filters see it.
+#[derive(Debug, Clone)]
+pub struct Candidate<'o> {
+    /// Its key.
+    pub key: &'o [u8],
+    /// Its tags and storage class.
+    pub attributes: &'o Attributes,
+    /// The sizes that it may have: a part or a form does not tell the object's. It matches if any of them does.
+    pub sizes: RangeInclusive<u64>,
+    /// When it was written; `None`: it is being written.
+    pub written_ms: Option<u64>,
+}
+
+/// A region that gets an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Destination {
+    /// The region.
+    pub region: Region,
+    /// How soon after its write the object should be there.
+    pub objective_seconds: Option<u64>,
+}
+
+/// The regions that get an object, by name. Of a bucket's rules for one region the first that matches counts;
+/// where the policy has an objective too, the shorter one holds.
+#[must_use]
+pub fn destinations(policy: &Policy, bucket: &Bucket, object: &Candidate<'_>) -> Vec<Destination> {
+    let mut objectives = BTreeMap::new();
+    for rule in &bucket.replication.rules {
+        if rule.matches(object) {
+            objectives
+                .entry(&rule.region)
+                .or_insert(rule.objective_seconds);
+        }
+    }
+    if policy.filters.is_empty() || policy.filters.iter().any(|it| it.matches(object)) {
+        for named in &policy.regions {
+            let objective = objectives.entry(&named.region).or_default();
+            *objective = [*objective, policy.objective_seconds]
+                .into_iter()
+                .flatten()
+                .min();
+        }
+    }
+    objectives
+        .into_iter()
+        .filter(|(region, _)| bucket.admits(region))
+        .map(|(region, objective_seconds)| Destination {
+            region: region.clone(),
+            objective_seconds,
+        })
+        .collect()
+}
+
+impl<'o> Candidate<'o> {
+    /// An object of a known size that is being written.
+    #[must_use]
+    pub const fn new(key: &'o [u8], attributes: &'o Attributes, size: u64) -> Self {
+        Self {
+            key,
+            attributes,
+            sizes: size..=size,
+            written_ms: None,
+        }
+    }
+
+    /// The same object, written earlier.
+    #[must_use]
+    pub const fn written_at(mut self, written_ms: u64) -> Self {
+        self.written_ms = Some(written_ms);
+        self
+    }
+}
+
+impl BucketReplication {
+    /// Whether a rule sends anything to this region.
+    #[must_use]
+    pub fn names(&self, region: &Region) -> bool {
+        self.rules.iter().any(|rule| rule.region == *region)
+    }
+}
+
+impl ReplicationRule {
+    fn matches(&self, object: &Candidate<'_>) -> bool {
+        let times = self.from_ms.zip(object.written_ms);
+        times.is_none_or(|(from, written)| written >= from) && self.filter.matches(object)
+    }
+}
+
+impl ObjectFilter {
+    fn matches(&self, object: &Candidate<'_>) -> bool {
+        let Attributes {
+            tags,
+            storage_class,
+            ..
+        } = object.attributes;
+        let class = storage_class.as_deref().unwrap_or("STANDARD");
+        let is_class = |wanted| Policy::name_of_class(wanted) == Policy::name_of_class(class);
+        object.key.starts_with(self.prefix.as_bytes())
+            && self
+                .tags
+                .iter()
+                .all(|(key, value)| tags.get(key) == Some(value))
+            && *object.sizes.end() >= self.at_least_bytes
+            && self
+                .below_bytes
+                .is_none_or(|below| *object.sizes.start() < below)
+            && self.storage_class.as_deref().is_none_or(is_class)
+    }
+}

@@ -1,0 +1,126 @@
+//! Replication rules of buckets, and regions that are declared down.
+
+use holdfast_types::Region;
+
+use super::{Metadata, Result};
+use crate::commands::bucket_replication::{SetOutage, SetRegionState, SetReplicationRules};
+use crate::commands::bucket_settings::SetBucketSetting;
+use crate::destinations::ReplicationRule;
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId};
+use crate::queries::{buckets, regions};
+use crate::regions::{Outage, RegionState};
+
+/// The bucket setting that keeps the rules as their client wrote them.
+const DOCUMENT: &str = "replication";
+
+/// All of these answer `Unavailable` and `Database` when the database can't be asked.
+impl Metadata {
+    /// Replaces a bucket's replication rules, and the document that they were read from.
+    ///
+    /// # Errors
+    /// See above; `NoSuchBucket`, `OlderProcess`.
+    pub async fn set_replication_rules(
+        &self,
+        bucket: &str,
+        rules: Vec<ReplicationRule>,
+        document: Option<String>,
+    ) -> Result<()> {
+        let document = SetBucketSetting {
+            bucket: bucket.to_owned(),
+            name: DOCUMENT.to_owned(),
+            value: document,
+        };
+        self.run(SetReplicationRules { document, rules }).await
+    }
+
+    /// The document that a bucket's replication rules were read from.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn replication_document(&self, bucket: BucketId) -> Result<Option<String>> {
+        self.bucket_setting(bucket, DOCUMENT).await
+    }
+
+    /// The buckets that have replication rules or go on without a region, by name.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn buckets_with_replication(&self) -> Result<Vec<Bucket>> {
+        query!(self.reader, buckets::with_replication())
+    }
+
+    /// Whether a replication rule of a bucket names this region.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn is_named_by_rules(&self, bucket: BucketId) -> Result<bool> {
+        let bucket = query!(self.reader, buckets::of_id(bucket))?;
+        Ok(bucket.is_some_and(|it| it.replication.names(self.region())))
+    }
+
+    /// Whether any policy or replication rule names this region.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn is_destination(&self) -> Result<bool> {
+        if self
+            .policies()
+            .await?
+            .iter()
+            .any(|it| it.names(self.region()))
+        {
+            return Ok(true);
+        }
+        let buckets = self.buckets_with_replication().await?;
+        Ok(buckets.iter().any(|it| it.replication.names(self.region())))
+    }
+
+    /// The regions that are declared down, and since when.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn regions_down(&self) -> Result<Vec<(Region, u64)>> {
+        query!(self.reader, regions::down())
+    }
+
+    /// Declares a region down, so that buckets can be told to go on without it.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn region_down(&self, region: &Region) -> Result<()> {
+        self.run(SetRegionState(region.clone(), RegionState::Down))
+            .await
+    }
+
+    /// Says what a bucket's writes do while a region is down.
+    ///
+    /// # Errors
+    /// See above; `NoSuchBucket`; `SourceChanged`: the region is up.
+    pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
+        let (bucket, region) = (bucket.to_owned(), region.clone());
+        self.run(SetOutage {
+            bucket,
+            region,
+            outage,
+        })
+        .await
+    }
+
+    /// Declares a region up: the writes of all buckets wait for it again.
+    ///
+    /// # Errors
+    /// See above, and `SourceChanged`: it is still down, and this may be repeated.
+    pub async fn region_up(&self, region: &Region) -> Result<()> {
+        for bucket in self.buckets_with_replication().await? {
+            if bucket.replication.waived.contains(region) {
+                match self.set_outage(&bucket.name, region, Outage::Stop).await {
+                    Ok(()) | Err(MetadataError::NoSuchBucket) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        self.run(SetRegionState(region.clone(), RegionState::Up))
+            .await
+    }
+}

@@ -1,0 +1,39 @@
+//! The minutes in which a bucket missed its recovery point objective in a region.
+//!
+//! A minute is missed if a copy was overdue at any moment of it. Nothing samples this: while an overdue copy is
+//! owed its row shows since when, and the transaction that removes the row first adds the minutes up to now. So
+//! minutes in which no process ran count too, and a total is written once a minute at most.
+
+use holdfast_types::BlobId;
+
+use crate::sql::{Statement, values};
+
+const MINUTE_MS: u64 = 60_000;
+
+/// Brings the totals up to now wherever this blob is overdue. It goes before the removal of the blob's debts.
+///
+/// Other copies may be overdue for longer. It looks at the oldest thousand, so that a backlog does not slow it.
+pub(crate) fn record_missed(blob: &BlobId, now_ms: u64) -> Statement<'_> {
+    Statement::new(
+        "INSERT INTO missed_objectives AS total (region, bucket_id, minutes, last_minute) \
+         SELECT late.region, late.bucket_id, $3 + 1 - (SELECT MIN(oldest.due_ms) \
+         FROM (SELECT late.due_ms AS due_ms UNION ALL SELECT front.due_ms FROM (SELECT queued.due_ms \
+         FROM owed_copies AS queued WHERE queued.region = late.region \
+         AND queued.bucket_id = late.bucket_id AND queued.turn = 1 \
+         ORDER BY queued.since_ms LIMIT 1000) AS front) AS oldest) / $4, $3 \
+         FROM owed_copies AS late JOIN buckets ON buckets.bucket_id = late.bucket_id \
+         WHERE late.blob_id = $1 AND late.due_ms < $2 \
+         AND NOT EXISTS (SELECT 1 FROM missed_objectives AS counted WHERE counted.region = late.region \
+         AND counted.bucket_id = late.bucket_id AND counted.last_minute >= $3) ORDER BY 1, 2 \
+         ON CONFLICT (region, bucket_id) DO UPDATE SET last_minute = $3, minutes = total.minutes + \
+         CASE WHEN excluded.minutes < $3 - total.last_minute THEN excluded.minutes \
+         ELSE $3 - total.last_minute END WHERE total.last_minute < $3",
+        values![blob, now_ms, now_ms / MINUTE_MS, MINUTE_MS],
+    )
+}
+
+/// The minutes that a copy which is overdue since `due_ms` adds to a total that ends with `last_minute`.
+pub(crate) fn unrecorded(due_ms: u64, last_minute: u64, now_ms: u64) -> u64 {
+    let first = (due_ms / MINUTE_MS).max(last_minute + 1);
+    (now_ms / MINUTE_MS + 1).saturating_sub(first)
+}

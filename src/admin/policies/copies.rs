@@ -1,0 +1,152 @@
+//! A policy's copies in other regions, as they are written on the command line and shown.
+
+use std::fmt::Write as _;
+
+use holdfast_admin::policies::{PolicyRegionView, PolicyView};
+use holdfast_metadata::destinations::ObjectFilter;
+
+use crate::admin::show::{bytes, duration};
+use crate::bench::{self, size};
+
+/// A region as it is named on the command line.
+pub(super) fn region_copy(text: &str) -> Result<PolicyRegionView, String> {
+    let (region, layout) = match text.split_once('=') {
+        Some((region, layout)) => (region, Some(layout.to_owned())),
+        None => (text, None),
+    };
+    let region = holdfast_types::Region::parse(region).map_err(|error| error.to_string())?;
+    if let Some(layout) = &layout {
+        let parsed = layout.parse::<holdfast_types::Layout>();
+        parsed.map_err(|error| error.to_string())?;
+    }
+    Ok(PolicyRegionView {
+        region: region.to_string(),
+        layout,
+    })
+}
+
+/// `prefix=raw/,tag=KEY=VALUE,from=1MiB,below=1GiB,class=STANDARD`.
+pub(super) fn filter(text: &str) -> Result<ObjectFilter, String> {
+    let mut filter = ObjectFilter::default();
+    let mut seen = Vec::new();
+    for part in text.split(',') {
+        let (name, value) = part
+            .split_once('=')
+            .ok_or_else(|| format!("`{part}` has no `=`"))?;
+        let (name, mut tag) = (name.trim(), None);
+        match name {
+            "prefix" => filter.prefix = value.to_owned(),
+            "from" => filter.at_least_bytes = size(value.trim())?,
+            "below" => filter.below_bytes = Some(size(value.trim())?),
+            "class" if value.trim().is_empty() => {
+                return Err("class= needs a storage class".to_owned());
+            }
+            "class" => filter.storage_class = Some(value.trim().to_owned()),
+            "tag" => {
+                let pair = value.split_once('=').filter(|(key, _)| !key.is_empty());
+                let (key, value) = pair.ok_or("a tag is written tag=KEY=VALUE")?;
+                filter.tags.insert(key.to_owned(), value.to_owned());
+                tag = Some(key);
+            }
+            _ => {
+                return Err(format!(
+                    "`{name}` is none of prefix, tag, from, below and class"
+                ));
+            }
+        }
+        if seen.contains(&(name, tag)) {
+            return Err(format!(
+                "`{name}` is given twice: repeat --copy-filter for alternatives"
+            ));
+        }
+        seen.push((name, tag));
+    }
+    Ok(filter)
+}
+
+/// A recovery point objective in seconds; 0 is none.
+pub(super) fn objective(text: &str) -> Result<u64, String> {
+    match text.trim() {
+        "0" | "none" => Ok(0),
+        text => Ok(bench::duration(text)?.as_secs().max(1)),
+    }
+}
+
+/// The lines of `policy show`.
+pub(super) fn describe(policy: &PolicyView) -> String {
+    let mut text = String::new();
+    for named in &policy.regions {
+        let layout = named.layout.as_ref();
+        let layout = layout.map_or_else(String::new, |layout| format!(", as {layout}"));
+        let _ = writeln!(text, "  copied to region {}{layout}", named.region);
+    }
+    if policy.commit != "async" {
+        let _ = writeln!(
+            text,
+            "  acknowledged when other regions have it: {}",
+            policy.commit
+        );
+    }
+    for filter in &policy.filters {
+        let _ = writeln!(text, "  copy filter: {}", describe_filter(filter));
+    }
+    if let Some(seconds) = policy.objective_seconds {
+        let _ = writeln!(text, "  recovery point objective: {}", duration(seconds));
+    }
+    text
+}
+
+/// Which objects a filter selects, in words.
+pub(super) fn describe_filter(filter: &ObjectFilter) -> String {
+    let mut words = vec![match filter.prefix.as_str() {
+        "" => "all keys".to_owned(),
+        prefix => format!("keys that begin with `{prefix}`"),
+    }];
+    words.extend(
+        filter
+            .tags
+            .iter()
+            .map(|(key, value)| format!("tagged {key}={value}")),
+    );
+    if filter.at_least_bytes > 0 {
+        words.push(format!("from {}", bytes(filter.at_least_bytes)));
+    }
+    words.extend(
+        filter
+            .below_bytes
+            .map(|below| format!("below {}", bytes(below))),
+    );
+    words.extend(
+        filter
+            .storage_class
+            .iter()
+            .map(|class| format!("of class {class}")),
+    );
+    words.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_is_read_whole_or_refused() {
+        let read =
+            filter("prefix=a=1/, tag=k=v=w,tag=empty=,from=1KiB,below=2KiB,class=VIDEO").unwrap();
+        assert_eq!(
+            describe_filter(&read),
+            "keys that begin with `a=1/`, tagged empty=, tagged k=v=w, from 1.0 KiB, below 2.0 KiB, of class VIDEO"
+        );
+        for text in [
+            "",
+            "raw/",
+            "tag=k",
+            "class=",
+            "size=1",
+            "prefix=a,prefix=b",
+            "tag=k=1,tag=k=2",
+        ] {
+            assert!(filter(text).is_err(), "{text}");
+        }
+    }
+}

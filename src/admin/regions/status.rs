@@ -1,0 +1,78 @@
+//! `holdfast admin replication status`, for people.
+
+use comfy_table::Cell;
+use holdfast_admin::regions::{LagView, ReplicationView};
+
+use crate::admin::show::{bytes, duration, headed, number};
+
+pub(super) fn describe(view: &ReplicationView) -> String {
+    let mut lines = Vec::new();
+    if !view.owed.is_empty() {
+        lines.push(table(view));
+        lines.push("`holdfast admin replication pending REGION` lists the objects.".to_owned());
+    } else if view.unsearched.is_empty() {
+        lines.push("every region has all that it is to get".to_owned());
+    }
+    lines.extend(view.owed.iter().filter_map(backfill));
+    lines.extend(view.unsearched.iter().map(|search| {
+        format!(
+            "bucket {} is searched for older objects that {} is to get: {} versions so far",
+            search.bucket, search.region, search.versions
+        )
+    }));
+    lines.extend(view.missed.iter().map(|missed| {
+        format!(
+            "minutes in which bucket {} missed its objective in {}: {}",
+            missed.bucket, missed.region, missed.minutes
+        )
+    }));
+    lines.extend(view.going_on_without.iter().map(|(region, buckets)| {
+        format!(
+            "until `holdfast admin region up {region}`, writes go on without that region in: {}",
+            buckets.join(", ")
+        )
+    }));
+    lines.join("\n") + "\n"
+}
+
+fn table(view: &ReplicationView) -> String {
+    let since = |then_ms| duration(view.as_of_ms.saturating_sub(then_ms) / 1000);
+    let mut table = headed(&[
+        "REGION",
+        "BUCKET",
+        "MISSING",
+        "BYTES",
+        "COMPLETE UNTIL",
+        "OVERDUE",
+    ]);
+    for lag in &view.owed {
+        let until = lag.complete_until_ms.map_or_else(
+            || "older objects may be missing".to_owned(),
+            |until| format!("{} ago", since(until)),
+        );
+        table.add_row([
+            Cell::new(&lag.region),
+            Cell::new(&lag.bucket),
+            number(lag.blobs.to_string()),
+            number(bytes(lag.bytes)),
+            Cell::new(until),
+            Cell::new(lag.overdue_since_ms.map_or_else(|| "-".to_owned(), since)),
+        ]);
+    }
+    table.to_string()
+}
+
+fn backfill(lag: &LagView) -> Option<String> {
+    let backfill = lag.backfill?;
+    let left = backfill
+        .left_seconds
+        .map(|left| format!(", about {} left", duration(left)));
+    Some(format!(
+        "backfill of {} to {}: {} of {}{}",
+        lag.bucket,
+        lag.region,
+        bytes(backfill.copied_bytes),
+        bytes(backfill.total_bytes),
+        left.unwrap_or_default()
+    ))
+}
