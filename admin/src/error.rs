@@ -106,6 +106,7 @@ impl From<MetadataError> for AdminError {
             | MetadataError::NoSuchKey
             | MetadataError::NoSuchVersion
             | MetadataError::NoSuchUpload
+            | MetadataError::NoSuchGroup
             | MetadataError::Lost => Self::not_found(error.to_string()),
             MetadataError::Exists(_)
             | MetadataError::BucketExists
@@ -125,6 +126,8 @@ impl From<MetadataError> for AdminError {
             ),
             MetadataError::PreconditionFailed { .. }
             | MetadataError::ChangedMeanwhile
+            | MetadataError::GroupFull
+            | MetadataError::GroupWrite { .. }
             | MetadataError::Locked
             | MetadataError::OverQuota(_)
             | MetadataError::NoObjectLock

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::model::{
@@ -96,7 +97,7 @@ impl NewBlob {
 }
 
 /// When a write may happen, decided under the key's lock against its current version.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WriteCondition {
     /// `If-Match`: the current version exists, is no marker and has one of these ETags; `*` any.
     pub if_match: Option<EtagSet>,
@@ -109,7 +110,8 @@ pub struct WriteCondition {
 }
 
 /// ETags of a condition, without quotes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EtagSet {
     /// `*`.
     Any,
@@ -186,7 +188,7 @@ pub struct Published {
     pub last_modified_ms: u64,
     /// Its ETag.
     pub etag: String,
-    /// Its place among the key's changes.
+    /// Its place among the key's changes; 0 for a write that is only staged in a group.
     pub sequence: u64,
 }
 

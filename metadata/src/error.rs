@@ -27,6 +27,20 @@ pub enum MetadataError {
     /// Tell the client: no such upload, or it is aborted or completed, or of another key.
     #[error("no such upload")]
     NoSuchUpload,
+    /// Tell the client: no such atomic group in this bucket, or it is no longer open.
+    #[error("no such group")]
+    NoSuchGroup,
+    /// Tell the client: the atomic group takes no more keys.
+    #[error("the group is full")]
+    GroupFull,
+    /// Tell the client: one write of an atomic group can't be made, so none was.
+    #[error("a write of the group is refused: {cause}")]
+    GroupWrite {
+        /// The write's key.
+        key: Vec<u8>,
+        /// Why it is refused.
+        cause: Box<Self>,
+    },
     /// Tell the client: the name is taken.
     #[error("the bucket exists already")]
     BucketExists,

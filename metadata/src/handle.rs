@@ -210,6 +210,7 @@ mod clock;
 mod cluster;
 mod dead_letters;
 mod duty;
+mod groups;
 mod housekeeping;
 mod inventory;
 mod journal;

@@ -20,6 +20,7 @@ mod drive_numbers;
 pub mod drives;
 mod engine;
 pub mod error;
+pub mod groups;
 pub mod handle;
 pub mod hook;
 pub mod image;

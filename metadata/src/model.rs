@@ -299,6 +299,9 @@ pub struct CompletedUpload {
     pub etag: String,
     /// Its checksum.
     pub checksum: Option<StoredChecksum>,
+    /// The atomic group that it was completed into: the version exists only if that was committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<Uuid>,
 }
 
 /// A multipart upload.

@@ -53,6 +53,8 @@ mod failover;
 mod faults;
 #[path = "conformance/forbidden.rs"]
 mod forbidden;
+#[path = "conformance/groups.rs"]
+mod groups;
 #[path = "conformance/hooks.rs"]
 mod hooks;
 #[path = "conformance/interleaving.rs"]

@@ -62,6 +62,7 @@ impl Backups {
             region: "".into(),
             received: Timestamp::from_ms(self.clock.now_ms()),
             commit: Default::default(),
+            group: None,
         };
         let put = self.gateway.put_stream(&context, object, chunks(image));
         let version = put.await.map_err(not_done)?;

@@ -43,12 +43,15 @@ impl Gateway {
                 .await?;
             match &upload.state {
                 UploadState::Open => {}
-                UploadState::Completed(outcome) => {
+                // With another group, or without its own, this is no retry.
+                UploadState::Completed(outcome) if outcome.group == self.group => {
                     let encryption = shown(&input, &upload)?;
                     let expiration = self.expiration_again(&bucket, &upload, outcome).await;
                     return completed_before(input, outcome, encryption, expiration);
                 }
-                UploadState::Aborted => return Err(S3Error::no_such_upload(&input.upload_id)),
+                UploadState::Completed(_) | UploadState::Aborted => {
+                    return Err(S3Error::no_such_upload(&input.upload_id));
+                }
             }
             let encryption = shown(&input, &upload)?;
             let chosen = match self.chosen_parts(&input, &upload).await {
@@ -197,7 +200,10 @@ impl Gateway {
             condition: convert::stored_condition(&input.condition),
             origin: self.origin.clone(),
         };
-        self.metadata.complete_upload(command).await
+        match self.group {
+            Some(group) => self.metadata.stage_complete(group, command).await,
+            None => self.metadata.complete_upload(command).await,
+        }
     }
 }
 

@@ -161,7 +161,10 @@ impl Gateway {
             lock: convert::stored_lock(input.lock),
             origin: self.origin.clone(),
         };
-        self.metadata.copy_object(command).await
+        match self.group {
+            Some(group) => self.metadata.stage_copy(group, command).await,
+            None => self.metadata.copy_object(command).await,
+        }
     }
 
     /// What is kept with the copy, but for how it is encrypted.

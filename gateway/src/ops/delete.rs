@@ -51,6 +51,9 @@ impl Gateway {
         if bypass == Bypass::Governance {
             check_bypass(&found)?;
         }
+        self.check_group(&found)
+            .await
+            .map_err(|e| Target::bucket(bucket).error(e))?;
         let results = futures::stream::iter(input.objects)
             .map(|object| async move {
                 let outcome = self.delete_one(bucket, &object, bypass).await;
@@ -82,7 +85,16 @@ impl Gateway {
             bypass,
             origin: self.origin.clone(),
         };
-        match self.metadata.delete_object(command).await {
+        let deleted = match self.group {
+            Some(_) if object.version_id.is_some() => {
+                return Err(S3Error::invalid_request(
+                    "A delete in a group can't name a version.",
+                ));
+            }
+            Some(group) => self.metadata.stage_delete(group, command).await,
+            None => self.metadata.delete_object(command).await,
+        };
+        match deleted {
             Ok(outcome) => Ok(DeleteObjectOutput {
                 version_id: convert::maybe_version_id(outcome.version_id.as_ref())?,
                 delete_marker: outcome.delete_marker,

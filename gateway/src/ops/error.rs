@@ -8,6 +8,7 @@ use std::error::Error as StdError;
 
 use holdfast_erasure::{GetError, PutError};
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
 use holdfast_types::{Drive, FailureDomain, Layout};
 
@@ -79,6 +80,13 @@ impl<'a> Target<'a> {
                 Some(upload) => S3Error::no_such_upload(upload),
                 None => S3Error::new(ErrorCode::NoSuchUpload),
             },
+            MetadataError::NoSuchGroup => S3Error::new(ErrorCode::NoSuchGroup),
+            MetadataError::GroupFull => {
+                S3Error::invalid_request(format!("A group has at most {MAX_GROUP_WRITES} writes."))
+            }
+            MetadataError::GroupWrite { key, cause } => self
+                .error(*cause)
+                .with("Key", String::from_utf8_lossy(&key).into_owned()),
             MetadataError::Lost => S3Error::new(ErrorCode::ObjectLost),
             MetadataError::Confined => S3Error::message(
                 ErrorCode::AccessDenied,

@@ -19,6 +19,7 @@ mod delete;
 mod encryption;
 mod error;
 mod fixed_settings;
+mod group;
 mod lifecycle;
 mod list;
 mod list_uploads;
@@ -53,6 +54,7 @@ use holdfast_sealing::Keyring;
 use holdfast_types::Region;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
+use uuid::Uuid;
 
 use crate::metrics::Metrics;
 use crate::s3::error::S3Error;
@@ -82,6 +84,8 @@ pub struct Gateway {
     permissions: Permissions,
     /// Which other regions must have what it writes before it is answered, whatever the policy says.
     commit: CommitMode,
+    /// The atomic group that its write is staged in.
+    group: Option<Uuid>,
 }
 
 /// What a gateway is made of.
@@ -116,6 +120,7 @@ impl Gateway {
             asked_at: Timestamp::default(),
             permissions: Permissions::default(),
             commit: CommitMode::Async,
+            group: None,
         }
     }
 
@@ -143,6 +148,7 @@ impl Gateway {
         let client = ClientKey::of(context.client);
         gateway.blobs = self.blobs.on_behalf_of(Sharer(client.number()));
         gateway.permissions = context.permissions.clone();
+        gateway.group = context.group.map(|id| id.0);
         gateway.commit = match context.commit {
             CommitWish::Policy => CommitMode::Async,
             CommitWish::AtLeast(regions) => CommitMode::SemiSync(regions),

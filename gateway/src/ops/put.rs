@@ -43,6 +43,9 @@ impl Gateway {
         let target = Target::object(&input.bucket, &input.key, None);
         self.check_early(&bucket, &input.key, &input.condition, target)
             .await?;
+        self.check_group(&bucket)
+            .await
+            .map_err(|e| target.error(e))?;
         let adds = Adds::Object(&input.key);
         self.check_quota(&bucket, body.len, adds, target).await?;
 
@@ -73,9 +76,7 @@ impl Gateway {
             lock: convert::stored_lock(input.lock),
             origin: self.origin.clone(),
         };
-        let published = self
-            .publish(unpublished, self.metadata.put_object(command))
-            .await;
+        let published = self.publish(unpublished, self.put_or_stage(command)).await;
         let published = published.map_err(|e| target.error(e))?;
         let (key, written_ms) = (input.key.as_bytes(), published.last_modified_ms);
         let expiration = self

@@ -113,6 +113,7 @@ codes! {
     NoSuchBucket 404 "The specified bucket does not exist"
     NoSuchBucketPolicy 404 "The bucket policy does not exist"
     NoSuchCORSConfiguration 404 "The CORS configuration does not exist"
+    NoSuchGroup 404 "The specified group does not exist in this bucket, or it was committed, aborted or has expired."
     NoSuchKey 404 "The specified key does not exist."
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist"
     NoSuchObjectLockConfiguration 404 "The specified object does not have a ObjectLock configuration"

@@ -23,6 +23,7 @@ headers! {
     CHECKSUM_MODE "x-amz-checksum-mode"
     CHECKSUM_TYPE "x-amz-checksum-type"
     COMMIT "x-holdfast-commit"
+    GROUP "x-holdfast-group"
     CONTENT_MD5 "content-md5"
     CONTENT_SHA256 "x-amz-content-sha256"
     COPY_SOURCE "x-amz-copy-source"

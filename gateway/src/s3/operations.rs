@@ -347,6 +347,34 @@ macro_rules! operations {
                 method: delete_bucket_replication,
                 answer: no_content,
             }
+
+            /// Opens an atomic group.
+            write CreateGroup(CreateGroupInput) -> GroupOutput {
+                action: "s3:PutObject",
+                method: create_group,
+                answer: |group| document(xml::group::group_document(group)),
+            }
+
+            /// Lists a group's writes, and the regions that have all their bytes.
+            read GetGroup(GroupInput) -> GroupOutput {
+                action: "s3:ListBucketMultipartUploads",
+                method: get_group,
+                answer: |_, group| document(xml::group::group_document(&group)),
+            }
+
+            /// Publishes all writes of a group, or none.
+            write CommitGroup(GroupInput) -> GroupOutput {
+                action: "s3:PutObject",
+                method: commit_group,
+                answer: |group| document(xml::group::group_document(group)),
+            }
+
+            /// Drops a group and its writes.
+            write AbortGroup(GroupInput) {
+                action: "s3:AbortMultipartUpload",
+                method: abort_group,
+                answer: no_content,
+            }
         }
         dispatch {
             /// Writes an object that a browser sends in a form.

@@ -28,7 +28,7 @@ impl CommitWish {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let mut wish = Self::Policy;
         for (name, value) in headers {
-            if !name.as_str().starts_with(PREFIX) {
+            if !name.as_str().starts_with(PREFIX) || *name == header::GROUP {
                 continue;
             }
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -78,7 +78,7 @@ mod tests {
             let refused = Err(ErrorCode::InvalidArgument);
             assert_eq!(wish("x-holdfast-commit", value), refused, "{value}");
         }
-        let unknown = wish("x-holdfast-group", "7");
+        let unknown = wish("x-holdfast-next-year", "7");
         assert_eq!(unknown, Err(ErrorCode::NotImplemented));
         assert_eq!(wish("x-other", "7"), Ok(CommitWish::Policy));
     }

@@ -213,7 +213,11 @@ fn matches(pattern: &str, text: &str) -> bool {
 const fn is_of_objects(kind: OperationKind) -> bool {
     matches!(
         kind,
-        OperationKind::DeleteObjects | OperationKind::PostObject
+        OperationKind::DeleteObjects
+            | OperationKind::PostObject
+            | OperationKind::CreateGroup
+            | OperationKind::CommitGroup
+            | OperationKind::AbortGroup
     )
 }
 

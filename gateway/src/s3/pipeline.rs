@@ -29,7 +29,7 @@ use super::error::{ErrorCode, S3Error};
 use super::head::Headers;
 use super::header;
 use super::name::{BucketName, ObjectKey};
-use super::op::{ObjectBody, Operation, OperationKind, RequestContext, S3Service};
+use super::op::{GroupId, ObjectBody, Operation, OperationKind, RequestContext, S3Service};
 use super::parse::{self, BodyUse};
 use super::permission::Permissions;
 use super::post::{Form, FormReader, PostObject, file_body};
@@ -245,7 +245,7 @@ impl Pipeline {
         if route.kind == OperationKind::PostObject {
             return Err(FormReader::no_form());
         }
-        let context = self.context(head, id, &authenticated.access_key, permissions)?;
+        let context = self.context(head, route.kind, id, &authenticated.access_key, permissions)?;
         let (operation, bytes) = take(head, &headers, &route, &authenticated, body).await?;
         permissions.check_source(&operation)?;
         let location = location(head, &route);
@@ -286,7 +286,13 @@ impl Pipeline {
         allowed.map_err(S3Error::closing)?;
         let meters = self.admit(&access_key, target).map_err(S3Error::closing)?;
         let context = self
-            .context(head, id, &access_key, &permissions)
+            .context(
+                head,
+                OperationKind::PostObject,
+                id,
+                &access_key,
+                &permissions,
+            )
             .map_err(S3Error::closing)?;
         let PostObject { input, size } = form.put(bucket, context.received)?;
         check_customer_key(head, input.put.encryption.customer_key().is_some())
@@ -318,6 +324,7 @@ impl Pipeline {
     fn context(
         &self,
         head: &Parts,
+        kind: OperationKind,
         id: &str,
         access_key: &str,
         permissions: &Permissions,
@@ -332,6 +339,7 @@ impl Pipeline {
             region: Arc::clone(&self.region),
             received: Timestamp::from_ms(self.clock.now_ms()),
             commit: CommitWish::of(&head.headers)?,
+            group: GroupId::of_write(kind, &head.headers)?,
         })
     }
 

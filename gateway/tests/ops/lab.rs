@@ -112,6 +112,7 @@ impl Lab {
             region: "us-east-1".into(),
             received: Timestamp::from_ms(0),
             commit: Default::default(),
+            group: None,
         };
         let lab = Self {
             gateway,

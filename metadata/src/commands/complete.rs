@@ -13,6 +13,7 @@ use uuid::Uuid;
 use crate::command::{CompleteUpload, Published, WriteCondition};
 use crate::commands::Apply;
 use crate::commands::drop_bytes::ROWS_AT_ONCE;
+use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open};
 use crate::commands::publish::published;
 use crate::commands::quota::{self, Growth};
@@ -21,6 +22,7 @@ use crate::commands::write::{self, NewVersion};
 use crate::commands::{condition, locks, multipart, object_lock, outcomes};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
+use crate::groups::GroupWrite;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, values};
@@ -92,6 +94,7 @@ impl Apply for CompleteUpload {
             version_id: published.version_id.clone(),
             etag: self.etag.clone(),
             checksum: self.checksum.clone(),
+            group: None,
         })?;
         let owed = policies.owed(bucket, &Candidate::new(&self.key, &attributes, size));
         let new = NewVersion {
@@ -114,6 +117,67 @@ impl Apply for CompleteUpload {
         let changed = write::replace(tx, writing, current, &new, writes).await?;
         outcomes::check_fence(&changed)?;
         Ok(published)
+    }
+}
+
+#[async_trait]
+impl Apply for Staged<CompleteUpload> {
+    type Outcome = Published;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.write.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+        let complete = &self.write;
+        let place = (
+            complete.bucket.as_str(),
+            &self.group,
+            complete.key.as_slice(),
+        );
+        let reads = vec![
+            complete.upload_row(),
+            complete.stored_parts(),
+            complete.lost_part(),
+        ];
+        let lock = Some(locks::upload_alone(&complete.upload));
+        let (staging, mut rows) = Staging::begin(tx, place, lock, reads).await?;
+        let upload = complete.read_upload(rows[0].pop())?;
+        if !rows[2].is_empty() {
+            return Err(MetadataError::Lost);
+        }
+        let write = GroupWrite {
+            size: complete
+                .keep_listed_parts(tx, &staging.bucket, &rows[1])
+                .await?,
+            etag: complete.etag.clone(),
+            parts: Some(complete.parts.len() as u32),
+            attributes: upload.attributes,
+            condition: complete.condition.clone(),
+            lock: upload.lock,
+            ..staging.write(ChangeEvent::Complete)
+        };
+        let outcome = super::json(&CompletedUpload {
+            version_id: write.version_id.clone(),
+            etag: complete.etag.clone(),
+            checksum: complete.checksum.clone(),
+            group: Some(self.group),
+        })?;
+        // The bytes count as the group's from now on.
+        let handed_over = Growth {
+            part_bytes: -write.size.cast_signed(),
+            ..Growth::default()
+        };
+        let mut writes = vec![outcomes::record(&complete.op, tx.now_ms())];
+        writes.extend(complete.hand_over(&staging.uid, &outcome, tx.now_ms()));
+        writes.extend(quota::write(&staging.bucket, handed_over));
+        let (changed, staged) = staging.finish(tx, write, writes).await?;
+        outcomes::check_fence(&changed)?;
+        Ok(staged)
     }
 }
 

@@ -5,10 +5,12 @@ use uuid::Uuid;
 
 use crate::command::{DeleteObject, DeleteOutcome};
 use crate::commands::Apply;
+use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::write::{self, NewVersion, Removal};
 use crate::commands::{condition, outcomes};
 use crate::error::MetadataError;
+use crate::groups::GroupWrite;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, Versioning};
 use crate::sql::{Statement, Tx};
 
@@ -52,6 +54,39 @@ impl Apply for DeleteObject {
         };
         outcomes::check_fence(&changed)?;
         Ok(outcome)
+    }
+}
+
+#[async_trait]
+impl Apply for Staged<DeleteObject> {
+    type Outcome = DeleteOutcome;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.write.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<DeleteOutcome, MetadataError> {
+        let delete = &self.write;
+        if delete.version.exact().is_some() {
+            return Err(MetadataError::NoSuchVersion);
+        }
+        let place = (delete.bucket.as_str(), &self.group, delete.key.as_slice());
+        let (staging, _) = Staging::begin(tx, place, None, Vec::new()).await?;
+        let write = GroupWrite {
+            condition: delete.condition.clone(),
+            ..staging.write(ChangeEvent::Delete)
+        };
+        let record = outcomes::record(&delete.op, tx.now_ms());
+        let (changed, staged) = staging.finish(tx, write, vec![record]).await?;
+        outcomes::check_fence(&changed)?;
+        Ok(DeleteOutcome {
+            delete_marker: staged.version_id.is_some(),
+            version_id: staged.version_id,
+        })
     }
 }
 

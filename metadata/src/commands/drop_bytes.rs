@@ -41,40 +41,46 @@ impl Dropped {
     }
 }
 
-/// A version that nothing locks and that goes, with its slices and parts. Nothing else removes one.
-pub(crate) struct Dropping<'d> {
-    version: &'d Unlocked,
-    now_ms: u64,
-    not_before_ms: u64,
-    /// Whether it keeps its bytes, as a fallback.
-    falls_back: bool,
+/// What becomes of the bytes of a version that goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disposal {
+    /// This transaction lets them go.
+    Now,
+    /// They become a part of an upload in the release queue: for transactions that remove many versions.
+    Queued { upload: Uuid, part_number: u32 },
+    /// The version keeps them, as a fallback, until its successor is where it is to be.
+    Fallback,
 }
 
-impl<'d> Dropping<'d> {
+/// A version that nothing locks and that goes, with its slices and parts. Nothing else removes one.
+pub(crate) struct Dropping {
+    version: Unlocked,
+    now_ms: u64,
+    not_before_ms: u64,
+    disposal: Disposal,
+}
+
+impl Dropping {
     /// Of a version whose bytes may leave their drives after the grace.
-    pub(crate) const fn new(tx: &Tx<'_>, version: &'d Unlocked) -> Self {
+    pub(crate) const fn new(tx: &Tx<'_>, version: Unlocked, disposal: Disposal) -> Self {
         Self {
             version,
             now_ms: tx.now_ms(),
             not_before_ms: tx.garbage_not_before_ms(),
-            falls_back: false,
-        }
-    }
-
-    /// Keeps its bytes until its successor is where it is to be, if `is_owed`.
-    pub(crate) const fn keeping_bytes(self, is_owed: bool) -> Self {
-        Self {
-            falls_back: is_owed,
-            ..self
+            disposal,
         }
     }
 
     /// What removes it. How many rows they change is for [`Dropping::finish`].
     pub(crate) fn writes(&self) -> Vec<Statement<'_>> {
         let uid = self.version.uid();
-        let mut writes = match self.falls_back {
-            true => vec![fallbacks::keep(uid, self.now_ms)],
-            false => drop_all_writes(uid, self.not_before_ms).into(),
+        let mut writes = match &self.disposal {
+            Disposal::Now => drop_all_writes(uid, self.not_before_ms).into(),
+            Disposal::Queued {
+                upload,
+                part_number,
+            } => vec![release::queued_part(upload, *part_number, uid, self.now_ms)],
+            Disposal::Fallback => vec![fallbacks::keep(uid, self.now_ms)],
         };
         writes.push(Statement::new(
             "DELETE FROM versions WHERE uid = $1",
@@ -90,7 +96,7 @@ impl<'d> Dropping<'d> {
         writing: &Writing<'_>,
         changed: &[u64],
     ) -> Result<(), MetadataError> {
-        if !self.falls_back && Dropped::of(changed) == Dropped::Some {
+        if self.disposal == Disposal::Now && Dropped::of(changed) == Dropped::Some {
             let place = Place::AtKey(writing.bucket.id, writing.key);
             release::queue_rest(tx, self.version.uid(), place).await?;
         }
@@ -120,7 +126,8 @@ pub(crate) async fn drop_or_queue(
     Ok(())
 }
 
-fn drop_all_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 3] {
+/// The statements of [`drop_all`].
+pub(crate) fn drop_all_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 3] {
     let [garbage, slices] = drop_slices_writes(owner, not_before_ms);
     let parts = Statement::new(
         "DELETE FROM object_parts WHERE owner = $1 AND part_number >= COALESCE(\
@@ -131,9 +138,8 @@ fn drop_all_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 3] {
     [garbage, slices, parts]
 }
 
-/// The same for an owner that is no object. The garbage rows are of the references as they were before
-/// they are removed.
-pub(crate) fn drop_slices_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 2] {
+/// The garbage rows are of the references as they were before they are removed.
+fn drop_slices_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 2] {
     // The step before may have been in the same millisecond and have met the same blob.
     let garbage = Statement::new(
         "INSERT INTO garbage (not_before_ms, blob_id, owner) \

@@ -10,7 +10,7 @@ use crate::commands::drop_bytes::ROWS_AT_ONCE;
 use crate::commands::{locks, release};
 use crate::error::MetadataError;
 use crate::sql::{Dialect, Row, Statement, Tx, values};
-use crate::tables::blobs;
+use crate::tables::{blobs, group_writes};
 
 /// Uploads that are aborted at a time: the sizes of all their parts are added up.
 const ABORTED_AT_ONCE: usize = 16;
@@ -36,11 +36,13 @@ impl Apply for ExpireUploads {
         let ended_before = now_ms.saturating_sub(COMPLETED_UPLOAD_KEPT.as_millis() as u64);
         let mut forgotten = 0;
         for state in ["completed", "aborted"] {
+            forgotten += group_writes::forget(tx, state, ended_before, self.limit).await?;
             forgotten += tx
                 .execute(
                     "DELETE FROM uploads WHERE upload_id IN (SELECT upload_id FROM uploads \
                      WHERE state = $1 AND since_ms > 0 AND since_ms <= $2 \
-                     ORDER BY since_ms LIMIT $3)",
+                     ORDER BY since_ms LIMIT $3) AND NOT EXISTS \
+                     (SELECT 1 FROM group_writes WHERE group_id = uploads.upload_id)",
                     values![state, ended_before, self.limit],
                 )
                 .await?;

@@ -220,7 +220,7 @@ pub(crate) async fn insert_part(
         more(size)
     };
     quota::check(tx, bucket, growth).await?;
-    let mut writes = drop_bytes::drop_slices_writes(&replaced, tx.garbage_not_before_ms()).to_vec();
+    let mut writes = drop_bytes::drop_all_writes(&replaced, tx.garbage_not_before_ms()).to_vec();
     writes.push(Statement::new(
         "UPDATE parts SET uid = $3, size = $4, etag = $5, last_modified_ms = $6, checksum = $7 \
          WHERE upload_id = $1 AND part_number = $2",

@@ -132,7 +132,8 @@ impl<'o> Open<'o> {
         })
     }
 
-    fn head(&self, tx: &Tx<'_>) -> Statement<'o> {
+    /// Takes the key's lock.
+    pub(crate) fn head(&self, tx: &Tx<'_>) -> Statement<'o> {
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(
@@ -168,7 +169,8 @@ impl<'o> Open<'o> {
         )
     }
 
-    fn existing(&self) -> Statement<'o> {
+    /// Reads the version that was asked for.
+    pub(crate) fn existing(&self) -> Statement<'o> {
         match self.version {
             None => Statement::new(
                 concat!(

@@ -5,13 +5,15 @@ use uuid::Uuid;
 
 use crate::command::{CopyObject, NewBlob, Published, PutObject};
 use crate::commands::Apply;
+use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open};
 use crate::commands::outcomes::{self, Owner, Publishing};
 use crate::commands::write::{self, Head, NewVersion};
 use crate::commands::{condition, locks, object_lock};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
-use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
+use crate::groups::GroupWrite;
+use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, values};
@@ -94,6 +96,43 @@ impl Apply for PutObject {
     }
 }
 
+#[async_trait]
+impl Apply for Staged<PutObject> {
+    type Outcome = Published;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.write.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+        let (put, blob) = (&self.write, self.write.blob.as_ref());
+        let place = (put.bucket.as_str(), &self.group, put.key.as_slice());
+        let (staging, _) = Staging::begin(tx, place, outcomes::lock_of(blob), Vec::new()).await?;
+        copies::check_admitted(&staging.bucket, blob)?;
+        let write = GroupWrite {
+            size: put.size()?,
+            etag: put.etag.clone(),
+            attributes: put.attributes.clone(),
+            condition: put.condition.clone(),
+            lock: put.lock,
+            ..staging.write(put.event())
+        };
+        let owner = Owner {
+            uid: &staging.uid,
+            part_number: None,
+            len: write.size,
+        };
+        let publishing = Publishing::new(tx, &put.op, blob, owner)?;
+        let (changed, staged) = staging.finish(tx, write, publishing.writes()).await?;
+        publishing.check(tx, &changed).await?;
+        Ok(staged)
+    }
+}
+
 impl PutObject {
     const fn event(&self) -> ChangeEvent {
         match self.origin.cause {
@@ -149,16 +188,7 @@ impl Apply for CopyObject {
         condition::check(&self.condition, current)?;
         let writing = opened.writing(&self.key)?;
         let lock = object_lock::of_new(bucket, writing.head, &self.lock)?;
-        let found = found.as_ref().map(versions::read).transpose()?;
-        let found = found
-            .filter(|found| !found.is_delete_marker)
-            .ok_or(MetadataError::SourceChanged)?;
-        let slices = match count_whole(slices.as_ref(), found.size) {
-            Err(MetadataError::SourceChanged) if copies::has_lost(tx, source).await? => {
-                return Err(MetadataError::Lost);
-            }
-            slices => slices?,
-        };
+        let (found, slices) = self.read_source(tx, found, slices).await?;
         let uid = Uuid::now_v7();
         let owed = policies.owed(
             bucket,
@@ -178,29 +208,104 @@ impl Apply for CopyObject {
             logged: self.origin.logs(ChangeEvent::Copy),
         };
         let taken = BytesOf::Version(*source);
-        let mut writes = vec![
-            outcomes::record(&self.op, tx.now_ms()),
+        let mut writes = self.sharing(&uid, tx.now_ms());
+        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
+        let changed = write::replace(tx, writing, current, &new, writes).await?;
+        check_shared(&changed, slices)?;
+        Ok(published(bucket, writing.head, new.version_id, &found.etag))
+    }
+}
+
+#[async_trait]
+impl Apply for Staged<CopyObject> {
+    type Outcome = Published;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.write.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+        let (copy, source) = (&self.write, &self.write.source);
+        let place = (copy.bucket.as_str(), &self.group, copy.key.as_slice());
+        let reads = vec![
+            versions::by_uid(source),
+            live_slices(source),
+            copies::can_not_share(source, &copy.bucket),
+        ];
+        let lock = Some(locks::share_blobs_of(source));
+        let (staging, mut rows) = Staging::begin(tx, place, lock, reads).await?;
+        if !rows[2].is_empty() {
+            return Err(MetadataError::SourceChanged);
+        }
+        let (found, slices) = copy.read_source(tx, rows[0].pop(), rows[1].pop()).await?;
+        let write = GroupWrite {
+            size: found.size,
+            etag: found.etag,
+            parts: found.parts,
+            attributes: copy.attributes.clone(),
+            condition: copy.condition.clone(),
+            lock: copy.lock,
+            ..staging.write(ChangeEvent::Copy)
+        };
+        let writes = copy.sharing(&staging.uid, tx.now_ms());
+        let (changed, staged) = staging.finish(tx, write, writes).await?;
+        check_shared(&changed, slices)?;
+        Ok(staged)
+    }
+}
+
+impl CopyObject {
+    /// The source, which must still be whole, and how many slices it has.
+    async fn read_source(
+        &self,
+        tx: &mut Tx<'_>,
+        found: Option<Row>,
+        slices: Option<Row>,
+    ) -> Result<(Version, u64), MetadataError> {
+        let found = found.as_ref().map(versions::read).transpose()?;
+        let found = found
+            .filter(|found| !found.is_delete_marker)
+            .ok_or(MetadataError::SourceChanged)?;
+        let slices = match count_whole(slices.as_ref(), found.size) {
+            Err(MetadataError::SourceChanged) if copies::has_lost(tx, &self.source).await? => {
+                return Err(MetadataError::Lost);
+            }
+            slices => slices?,
+        };
+        Ok((found, slices))
+    }
+
+    /// Records the attempt, and gives `uid` the source's bytes. See [`check_shared`].
+    fn sharing<'w>(&'w self, uid: &'w Uuid, now_ms: u64) -> Vec<Statement<'w>> {
+        vec![
+            outcomes::record(&self.op, now_ms),
             Statement::new(
                 "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
                  SELECT $2, start, part_number, blob_id, blob_offset, len FROM slices \
                  WHERE owner = $1",
-                values![source, &uid],
+                values![&self.source, uid],
             ),
             Statement::new(
                 "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
                  SELECT $2, part_number, start, size, checksum FROM object_parts \
                  WHERE owner = $1",
-                values![source, &uid],
+                values![&self.source, uid],
             ),
-        ];
-        writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
-        let changed = write::replace(tx, writing, current, &new, writes).await?;
-        outcomes::check_fence(&changed)?;
-        if changed.get(1) != Some(&slices) {
-            return Err(MetadataError::SourceChanged);
-        }
-        Ok(published(bucket, writing.head, new.version_id, &found.etag))
+        ]
     }
+}
+
+/// Whether a copy has got all `slices` of its source, by how many rows its writes have changed.
+fn check_shared(changed: &[u64], slices: u64) -> Result<(), MetadataError> {
+    outcomes::check_fence(changed)?;
+    if changed.get(1) != Some(&slices) {
+        return Err(MetadataError::SourceChanged);
+    }
+    Ok(())
 }
 
 /// How many slices of a version refer to live blobs, and their bytes.

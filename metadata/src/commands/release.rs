@@ -144,15 +144,24 @@ pub(crate) async fn queue_rest(
     place: Place<'_>,
 ) -> Result<(), MetadataError> {
     let upload = queue_empty(tx, place).await?;
-    let now_ms = tx.now_ms();
-    tx.execute(
-        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms) \
-         VALUES ($1, 1, $2, COALESCE((SELECT slices.start + slices.len FROM slices \
-         WHERE slices.owner = $2 ORDER BY slices.start DESC LIMIT 1), 0), '', $3)",
-        values![&upload, owner, now_ms],
-    )
-    .await?;
+    let part = queued_part(&upload, 1, owner, tx.now_ms());
+    tx.execute_all(&[part]).await?;
     Ok(())
+}
+
+/// Makes what an owner has a part of an upload in the queue.
+pub(crate) fn queued_part<'v>(
+    upload: &'v Uuid,
+    number: u32,
+    owner: &'v Uuid,
+    now_ms: u64,
+) -> Statement<'v> {
+    Statement::new(
+        "INSERT INTO parts (upload_id, part_number, uid, size, etag, last_modified_ms) \
+         VALUES ($1, $4, $2, COALESCE((SELECT slices.start + slices.len FROM slices \
+         WHERE slices.owner = $2 ORDER BY slices.start DESC LIMIT 1), 0), '', $3)",
+        values![upload, owner, now_ms, number],
+    )
 }
 
 /// Queues an upload without parts, for the caller to move some to it.

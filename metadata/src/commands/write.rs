@@ -6,19 +6,19 @@
 
 use uuid::Uuid;
 
-use crate::commands::drop_bytes::Dropping;
+use crate::commands::drop_bytes::Disposal;
+use crate::commands::key_change::{Before, KeyChange};
 use crate::commands::lifecycle::Dating;
 use crate::commands::locks::transaction_id;
 use crate::commands::object_lock;
-use crate::commands::quota::{self, Growth};
+use crate::commands::quota;
 use crate::error::MetadataError;
 use crate::model::{
-    Attributes, Bucket, BucketId, Bypass, LockState, Logged, Origin, RemovedLock, VersionId,
-    VersionLock, Versioning,
+    Attributes, Bucket, BucketId, Bypass, LockState, Logged, Origin, VersionId, VersionLock,
+    Versioning,
 };
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::fallbacks;
 
 /// What a key's lock gives to the write that holds it.
 #[derive(Debug, Clone, Copy)]
@@ -170,84 +170,27 @@ pub(crate) async fn replace(
     new: &NewVersion<'_>,
     with: Vec<Statement<'_>>,
 ) -> Result<Vec<u64>, MetadataError> {
-    let Writing { bucket, key, head } = writing;
-    let is_null = |existing: &&Existing| existing.version_id.is_null();
-    let replaced = match (bucket.versioning, current.filter(is_null)) {
-        (Versioning::Enabled, _) => None,
-        (_, Some(null)) => Some(null.clone()),
+    let Writing { bucket, key, .. } = writing;
+    let mut null = current
+        .filter(|current| current.version_id.is_null())
+        .cloned();
+    if null.is_none() && bucket.versioning == Versioning::Suspended {
         // The null version, if any, is an old one.
-        (Versioning::Suspended, None) => exact(tx, bucket.id, key, &VersionId::null()).await?,
-        (Versioning::Unversioned, None) => None,
-    };
-    let unlocked = replaced
-        .as_ref()
-        .map(|replaced| object_lock::release_replaced(tx, bucket, replaced))
-        .transpose()?;
-    let removed = replaced
-        .as_ref()
-        .map_or((0, 0), |old| weight(old.is_marker, old.size));
-    let added = weight(new.is_marker, new.size);
-    let growth = Growth {
-        versions: added.0 - removed.0,
-        bytes: added.1 - removed.1,
-        part_bytes: -new.of_parts.cast_signed(),
-    };
-    quota::check(tx, bucket, growth).await?;
+        null = exact(tx, bucket.id, key, &VersionId::null()).await?;
+    }
     let dating = Dating::of(tx, bucket).await?;
-    let stays = current.filter(|current| {
-        replaced
-            .as_ref()
-            .is_none_or(|replaced| replaced.uid != current.uid)
-    });
-    let due_ms = dating.of_new(key, new, head.last_modified_ms, stays.is_none());
-    let attributes = new.sealed_attributes(&writing)?;
-    let replaced_lock = replaced.as_ref().map(|old| &old.lock);
-    let removed_lock = replaced_lock.and_then(|lock| RemovedLock::of(lock, Bypass::No));
-    let changed = Changed {
-        version_id: &new.version_id,
-        size: new.size,
-        etag: new.etag,
-        removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
+    let before = Before {
+        current,
+        null: null.as_ref(),
     };
-    // An old version is no fallback for what takes its place: the one that was current stays.
-    let can_fall_back = |old: &Existing| old.is_current && !old.is_marker;
-    let falls_back = new.is_owed && replaced.as_ref().is_some_and(can_fall_back);
-    let dropping = unlocked.as_ref();
-    let dropping = dropping.map(|old| Dropping::new(tx, old).keeping_bytes(falls_back));
-    let mut writes = with;
-    let others = writes.len();
-    writes.extend(dropping.iter().flat_map(Dropping::writes));
-    if new.is_marker && replaced.is_some() && tx.has_regions() {
-        writes.push(fallbacks::end(bucket.id, key));
-    }
-    writes.extend(stays.map(|stays| {
-        let since_ms = head.last_modified_ms;
-        Statement::new(
-            "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
-             WHERE uid = $1",
-            values![
-                &stays.uid,
-                since_ms,
-                dating.of_replaced(key, stays, since_ms)
-            ],
-        )
-    }));
-    writes.push(new.insertion(&writing, &attributes, due_ms));
-    writes.push(changed.write(&writing, new.logged));
-    writes.extend(quota::write(bucket, growth));
-    let mut changed = tx.execute_all(&writes).await?;
-    if let Some(dropping) = dropping {
-        dropping.finish(tx, &writing, &changed[others..]).await?;
-    }
-    if stays.is_some() {
-        dating.one_more_noncurrent(tx, bucket.id, key).await?;
-    }
-    changed.truncate(others);
-    Ok(changed)
+    let change = KeyChange::replacing(tx, writing, before, new, &dating, Disposal::Now)?;
+    quota::check(tx, bucket, change.growth).await?;
+    change.run(tx, with).await
 }
 
 impl NewVersion<'_> {
-    fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String, MetadataError> {
+    /// Its attributes as its row has them.
+    pub(crate) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String, MetadataError> {
         let row = Columns {
             uid: &self.uid,
             bucket: writing.bucket.id,
@@ -264,7 +207,7 @@ impl NewVersion<'_> {
     }
 
     /// Inserts its row, when the version that was current is none any more.
-    fn insertion<'w>(
+    pub(crate) fn insertion<'w>(
         &'w self,
         writing: &Writing<'w>,
         attributes: &'w String,
@@ -316,53 +259,11 @@ pub(crate) async fn remove(
     with: Vec<Statement<'_>>,
 ) -> Result<Vec<u64>, MetadataError> {
     let Writing { bucket, key, .. } = writing;
-    let unlocked = object_lock::release(tx, bucket, removed, how.bypass)?;
-    let gone = weight(removed.is_marker, removed.size);
-    let growth = Growth {
-        versions: -gone.0,
-        bytes: -gone.1,
-        part_bytes: 0,
-    };
-    let removed_lock = RemovedLock::of(&removed.lock, how.bypass);
-    let changed = Changed {
-        removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
-        ..removed.changed()
-    };
-    let dropping = Dropping::new(tx, &unlocked);
-    let mut writes = with;
-    let others = writes.len();
-    writes.extend(dropping.writes());
-    if removed.version_id.is_null() && tx.has_regions() {
-        writes.push(fallbacks::end(bucket.id, key));
-    }
-    // Where there never was versioning a key has one version.
-    if removed.is_current && bucket.versioning != Versioning::Unversioned {
-        let next = Statement::new(
-            "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, \
-             lifecycle_due_ms = NULL WHERE uid = (SELECT next.uid FROM versions AS next \
-             WHERE next.bucket_id = $1 AND next.key = $2 AND next.uid <> $3 \
-             ORDER BY next.sequence DESC LIMIT 1)",
-            values![bucket.id.0, key, &removed.uid],
-        );
-        writes.push(next.after_those_before());
-    }
-    writes.push(changed.write(&writing, how.logged));
-    writes.extend(quota::write(bucket, growth));
-    let mut changed = tx.execute_all(&writes).await?;
-    dropping.finish(tx, &writing, &changed[others..]).await?;
+    let change = KeyChange::removing(tx, writing, removed, how, Disposal::Now)?;
+    let changed = change.run(tx, with).await?;
     let dating = Dating::of(tx, bucket).await?;
     dating.one_less(tx, bucket.id, key, removed).await?;
-    changed.truncate(others);
     Ok(changed)
-}
-
-/// How a version counts in the totals: versions and bytes. Markers don't.
-const fn weight(is_marker: bool, size: u64) -> (i64, i64) {
-    if is_marker {
-        (0, 0)
-    } else {
-        (1, size.cast_signed())
-    }
 }
 
 /// The version that a row of the change log is about.
@@ -370,7 +271,7 @@ pub(crate) struct Changed<'v> {
     pub(crate) version_id: &'v VersionId,
     pub(crate) size: u64,
     pub(crate) etag: &'v str,
-    /// Of the version that was removed or replaced: a [`RemovedLock`] as JSON.
+    /// Of the version that was removed or replaced: a `RemovedLock` as JSON.
     pub(crate) removed_lock: Option<String>,
 }
 

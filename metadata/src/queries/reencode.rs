@@ -61,6 +61,7 @@ pub(crate) async fn page(
     Ok(found)
 }
 
+/// Not those of atomic groups, whose upload has neither their keys nor their storage classes.
 async fn parts(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -88,7 +89,7 @@ async fn parts(
                 placed!(),
                 "WHERE uploads.bucket_id = $2 AND uploads.state = 'open' \
                  AND (uploads.upload_id, parts.part_number, slices.start) > ($3, $4, $5) \
-                 AND uploads.key >= $6 AND uploads.key < $7 \
+                 AND LENGTH(uploads.key) > 0 AND uploads.key >= $6 AND uploads.key < $7 \
                  ORDER BY uploads.upload_id, parts.part_number, slices.start LIMIT $8"
             ),
             values![

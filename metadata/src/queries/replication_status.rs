@@ -27,7 +27,14 @@ macro_rules! status_columns {
              WHERE opening.owner = versions.uid AND opening.start = 0 \
              AND NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = versions.uid \
              AND NOT EXISTS (SELECT 1 FROM placements AS there \
-             WHERE there.blob_id = own.blob_id AND there.region = held.region)))"
+             WHERE there.blob_id = own.blob_id AND there.region = held.region))), ",
+            // Whether any bytes of its atomic group are still owed.
+            "CAST(CASE WHEN EXISTS (SELECT 1 FROM group_writes AS mine \
+             JOIN group_writes AS member ON member.group_id = mine.group_id \
+             JOIN slices AS theirs ON theirs.owner = member.uid \
+             JOIN owed_copies AS owed ON owed.blob_id = theirs.blob_id \
+             WHERE mine.uid = versions.uid AND owed.bucket_id = versions.bucket_id) \
+             THEN 1 ELSE 0 END AS BIGINT)"
         )
     };
 }
@@ -50,8 +57,10 @@ pub(crate) fn read(
         &object.written_at(version.last_modified_ms),
     );
     let has_arrived = version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
-    Ok((!wanted.is_empty()).then_some(match has_arrived {
-        true => Replication::Completed,
-        false => Replication::Pending,
-    }))
+    Ok(
+        (!wanted.is_empty()).then_some(match has_arrived && !row.truth(2)? {
+            true => Replication::Completed,
+            false => Replication::Pending,
+        }),
+    )
 }

@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use crate::error::MetadataError;
+use crate::groups::GROUP_KEY;
 use crate::model::{BucketId, Part, Upload, UploadState};
 use crate::queries::scan::{Page, Position, Scan, Source};
 use crate::sql::{Row, Tx, values};
@@ -115,6 +116,10 @@ impl Source for OpenUploads {
         limit: usize,
     ) -> Result<Vec<Upload>, MetadataError> {
         let (key, mut uploads) = match from {
+            // Atomic groups stand before all keys, and are not listed.
+            Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => {
+                (vec![0], Vec::new())
+            }
             Position::From(key) => (key.clone(), Vec::new()),
             Position::Within(key, id) => {
                 let rows = tx

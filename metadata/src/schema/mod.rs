@@ -71,17 +71,23 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0009_replication_rules.sql"),
     },
+    Step {
+        version: 9,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0010_groups.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 9,
+        version: 10,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 10,
+        version: 11,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -93,6 +99,9 @@ pub(crate) const OLDEST_WITH_REGIONS: &str = "0.3.0";
 
 /// The oldest binary that knows replication rules of buckets: others would not copy by them.
 pub(crate) const OLDEST_WITH_RULES: &str = "0.4.0";
+
+/// The oldest binary that knows atomic groups: others would list them as multipart uploads.
+pub(crate) const OLDEST_WITH_GROUPS: &str = "0.4.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");

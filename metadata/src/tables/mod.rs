@@ -11,6 +11,7 @@ pub(crate) mod blobs;
 pub(crate) mod copies;
 pub(crate) mod debts;
 pub(crate) mod fallbacks;
+pub(crate) mod group_writes;
 pub(crate) mod objectives;
 pub(crate) mod placements;
 pub(crate) mod searches;

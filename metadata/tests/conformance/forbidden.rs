@@ -31,6 +31,12 @@ pub(crate) const FORBIDDEN: &[(&str, &str)] = &[
          (SELECT COALESCE(SUM(len), 0) FROM slices WHERE slices.owner = parts.uid)",
     ),
     (
+        "writes of no group, or of an open one without their bytes",
+        "SELECT COUNT(*) FROM group_writes LEFT JOIN uploads ON uploads.upload_id = group_id \
+         WHERE uploads.state IS NULL OR (uploads.state = 'open' \
+         AND NOT EXISTS (SELECT 1 FROM parts WHERE parts.uid = group_writes.uid))",
+    ),
+    (
         "fallbacks whose slices are not their size",
         "SELECT COUNT(*) FROM fallbacks WHERE size <> \
          (SELECT COALESCE(SUM(len), 0) FROM slices WHERE slices.owner = fallbacks.uid)",

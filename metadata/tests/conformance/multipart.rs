@@ -137,6 +137,7 @@ async fn a_completed_upload_remembers_what_it_became(world: World) {
     assert_eq!(
         found.state,
         UploadState::Completed(CompletedUpload {
+            group: None,
             version_id: published.version_id.clone(),
             etag: published.etag,
             checksum: None,

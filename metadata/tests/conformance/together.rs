@@ -67,7 +67,7 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 
 /// Has a database say that the step was never made from which on locks are others.
 const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blobs, \
-    fallbacks, regions_down, missed_objectives; \
+    fallbacks, regions_down, missed_objectives, group_writes; \
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{
-    BucketInput, CorsConfiguration, FixedSetting, ObjectBody, ObjectLock, ObjectLockInput,
+    BucketInput, CorsConfiguration, FixedSetting, GroupId, ObjectBody, ObjectLock, ObjectLockInput,
     PutObjectInput, PutObjectOutput,
 };
 use crate::s3::error::S3Error;
@@ -34,6 +34,8 @@ pub struct RequestContext {
     pub received: Timestamp,
     /// Which other regions must have what it writes before it is answered.
     pub commit: CommitWish,
+    /// The atomic group that its write is staged in.
+    pub group: Option<GroupId>,
 }
 
 /// Makes the enums and the trait of the list in `operations.rs`.

@@ -7,6 +7,7 @@ mod claims;
 mod conditions;
 mod configuration;
 mod encryption;
+mod group;
 mod list;
 mod multipart;
 mod object;

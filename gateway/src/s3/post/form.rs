@@ -132,6 +132,10 @@ impl Form {
     fn headers(&self) -> Result<HeaderMap, S3Error> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.fields {
+            // Each may be a promise that the page counts on.
+            if name.starts_with("x-holdfast-") {
+                return Err(S3Error::header_not_implemented(name, value));
+            }
             let Some(header) = header_of(name) else {
                 continue;
             };

@@ -39,7 +39,8 @@ pub(super) fn not_understood(verb: Verb, level: Level, query: &Query) -> Option<
     let is_presigned = query.is_presigned();
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
-        lower.starts_with("x-")
+        // A promise such as `x-holdfast-commit` is a header: in the query of a write it would not be kept.
+        (lower.starts_with("x-") && (is_read || !lower.starts_with("x-holdfast-")))
             || lower.starts_with("response-")
             || is_word(name)
             || PARAMETERS.contains(&lower.as_str())

@@ -379,6 +379,11 @@ pub const OPERATIONS: &[Entry] = &[
         &["metadataJournalTable"],
     ),
     entry("UpdateObjectEncryption", Put, Object, &["encryption"]),
+    // Holdfast's own. AbortGroup is no DELETE, which a server that ignores the word would take for DeleteBucket.
+    entry("CreateGroup", Post, Bucket, &["x-holdfast-group"]),
+    entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
+    entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
+    entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
 ];
 
 /// `annotationName` names one of an object's annotations.
@@ -439,4 +444,7 @@ pub const WORDS: &[&str] = &[
     "versioning",
     "versions",
     "website",
+    "x-holdfast-group",
+    "x-holdfast-group-abort",
+    "x-holdfast-group-commit",
 ];

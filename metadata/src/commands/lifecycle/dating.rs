@@ -12,7 +12,7 @@ use crate::commands::write::{Existing, NewVersion};
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
 use crate::model::{Bucket, BucketId};
-use crate::sql::{Tx, values};
+use crate::sql::{Statement, Tx, values};
 
 /// The rules of a bucket; `None` where it has none. They are the bucket's own as long as its row is
 /// locked.
@@ -92,28 +92,24 @@ impl Dating {
 
     /// After a write has made one more version noncurrent: those that just so many newer ones are
     /// enough for may now have one too many above them.
-    pub(crate) async fn one_more_noncurrent(
+    pub(crate) fn one_more_noncurrent<'k>(
         &self,
-        tx: &mut Tx<'_>,
+        tx: &Tx<'_>,
         bucket: BucketId,
-        key: &[u8],
-    ) -> Result<(), MetadataError> {
-        let Some(rules) = &self.rules else {
-            return Ok(());
-        };
-        let now_ms = tx.trusted_ms();
-        for keep in rules.kept_newer(key) {
+        key: &'k [u8],
+    ) -> Vec<Statement<'k>> {
+        let (mut writes, now_ms) = (Vec::new(), tx.trusted_ms());
+        for keep in self.rules.iter().flat_map(|rules| rules.kept_newer(key)) {
             // The current one is the first, so the first that has `keep` noncurrent ones above it
             // comes after `keep` and one more.
-            tx.execute(
+            writes.push(Statement::new(
                 "UPDATE versions SET lifecycle_due_ms = $4 WHERE uid = (SELECT uid FROM versions \
                  WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
                  AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
                 values![bucket.0, key, keep + 1, now_ms],
-            )
-            .await?;
+            ));
         }
-        Ok(())
+        writes
     }
 
     /// After a version was removed: the newest one that is left may have become current, or a

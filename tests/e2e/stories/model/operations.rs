@@ -78,9 +78,15 @@ const STEPS: &[&str] = &[
 
 /// Operations that work and are no step, each with the reason.
 const LEFT_OUT: &[(&str, &str)] = &[
+    ("AbortGroup", OF_GROUPS),
+    ("CommitGroup", OF_GROUPS),
+    ("CreateGroup", OF_GROUPS),
+    ("GetGroup", OF_GROUPS),
     ("DeleteBucketReplication", IN_REGIONS),
     ("PutBucketReplication", IN_REGIONS),
 ];
+const OF_GROUPS: &str =
+    "the metadata's conformance suite compares groups with the same writes made singly";
 const IN_REGIONS: &str = "it needs several regions: see `stories::cluster::regions`";
 
 /// AWS's name of what a request asks for.

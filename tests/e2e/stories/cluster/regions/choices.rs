@@ -7,6 +7,7 @@ use crate::support::admin;
 use crate::support::client::{Call, Client};
 use crate::support::cluster::WEST;
 use crate::support::server::Server;
+use crate::support::xml::Element;
 
 const RULES: &[u8] = b"<ReplicationConfiguration><Role/><Rule><Status>Enabled</Status>\
     <Filter><Prefix>still</Prefix></Filter>\
@@ -104,4 +105,23 @@ pub(super) fn when_west_is_back(server: &mut Server) {
     assert_eq!(in_east_alone, ["scratch", "elsewhere"]);
     let status = server.admin_json(&["replication", "status"]);
     assert_eq!(status["missed"][0]["bucket"], "ledger", "{status}");
+    commits_a_group_synchronously(&server.client_of("g1"), &west);
+}
+
+/// The writes were staged with no promise to the west, and the commit asks for one.
+fn commits_a_group_synchronously(east: &Client, west: &Client) {
+    let opened = west.expect(200, &Call::new("POST", "/notes").flag("x-holdfast-group"));
+    let opened = Element::parse(&opened.body);
+    let (group, keys) = (opened.text_of("GroupId"), ["still video", "still manifest"]);
+    for key in keys {
+        east.expect(200, &put("notes", key).header("x-holdfast-group", group));
+        assert_eq!(west.get("notes", key).code(), "NoSuchKey");
+    }
+    let commit = Call::new("POST", "/notes").query("x-holdfast-group-commit", group);
+    east.persisting()
+        .expect(200, &commit.header("x-holdfast-commit", "sync"));
+    for key in keys {
+        assert_eq!(status(west, "notes", key), "COMPLETED");
+        assert_eq!(west.get("notes", key).body, key.as_bytes());
+    }
 }

@@ -1,0 +1,141 @@
+//! Atomic groups: opened, read, committed and aborted. Their writes take the usual way, and are staged at its end.
+
+use std::collections::HashMap;
+
+use futures::{TryStreamExt as _, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::command::{Published, PutObject};
+use holdfast_metadata::destinations::Candidate;
+use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
+use holdfast_metadata::model::{Bucket, OpId};
+use holdfast_metadata::regions::BytesOf;
+use holdfast_types::Region;
+
+use super::error::Target;
+use super::{Gateway, convert};
+use crate::s3::error::S3Error;
+use crate::s3::name::BucketName;
+use crate::s3::op::{CreateGroupInput, GroupEntry, GroupId, GroupInput, GroupOutput};
+
+/// Writes whose bytes a commit waits for at once.
+const AWAITED_AT_ONCE: usize = 16;
+
+impl Gateway {
+    pub(super) async fn create_group(
+        &self,
+        input: CreateGroupInput,
+    ) -> Result<GroupOutput, S3Error> {
+        let opened = self.metadata.open_group(input.bucket.as_str()).await;
+        let id = opened.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        output(GroupId(id), GroupState::Open, Vec::new())
+    }
+
+    pub(super) async fn get_group(&self, input: &GroupInput) -> Result<GroupOutput, S3Error> {
+        let bucket = self.bucket(&input.bucket).await?;
+        let group = self.metadata.group(&bucket.name, input.id.0).await;
+        let group = group.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        Ok(GroupOutput {
+            durable_in: group.durable_in.iter().map(Region::to_string).collect(),
+            ..output(input.id, group.state, group.writes)?
+        })
+    }
+
+    pub(super) async fn commit_group(&self, input: GroupInput) -> Result<GroupOutput, S3Error> {
+        let target = Target::bucket(&input.bucket);
+        let bucket = self.bucket(&input.bucket).await?;
+        let group = self.metadata.group(&bucket.name, input.id.0).await;
+        let group = group.map_err(|e| target.error(e))?;
+        if group.state == GroupState::Open {
+            self.await_writes(&input.bucket, &bucket, &group.writes, &group.durable_in)
+                .await?;
+        }
+        let commit = CommitGroup {
+            op: OpId::generate(),
+            bucket: bucket.name,
+            group: input.id.0,
+            origin: self.origin.clone(),
+        };
+        let writes = self.metadata.commit_group(commit).await;
+        output(
+            input.id,
+            GroupState::Committed,
+            writes.map_err(|e| target.error(e))?,
+        )
+    }
+
+    pub(super) async fn abort_group(&self, input: GroupInput) -> Result<(), S3Error> {
+        let bucket = self.bucket(&input.bucket).await?;
+        let aborted = self.metadata.abort_group(bucket.id, input.id.0).await;
+        aborted.map_err(|e| Target::bucket(&input.bucket).error(e))
+    }
+
+    /// Publishes an object, or stages it if the request names a group.
+    pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
+        match self.group {
+            Some(group) => self.metadata.stage_put(group, put).await,
+            None => self.metadata.put_object(put).await,
+        }
+    }
+
+    /// Fails if the request names a group that is not open, before a body is read for it.
+    pub(super) async fn check_group(&self, bucket: &Bucket) -> Result<(), MetadataError> {
+        match self.group {
+            Some(group)
+                if self.metadata.group_state(&bucket.name, group).await? != GroupState::Open =>
+            {
+                Err(MetadataError::NoSuchGroup)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Keeps the commit mode. Each write kept its own when it was staged, but the policy may ask for more by now, and so
+    /// may this request.
+    async fn await_writes(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        writes: &[GroupWrite],
+        durable_in: &[Region],
+    ) -> Result<(), S3Error> {
+        let (mut policies, mut awaited) = (HashMap::new(), Vec::new());
+        for write in writes.iter().filter(|write| write.size > 0) {
+            let class = &write.attributes.storage_class;
+            if !policies.contains_key(class) {
+                let parsed = convert::storage_class(class.as_deref())?;
+                policies.insert(class, self.policy(name, bucket, Some(&parsed)).await?);
+            }
+            let object = Candidate::new(&write.key, &write.attributes, write.size);
+            let plan = self.plan(policies[class].clone(), bucket, &object)?;
+            let (regions, least) = plan.awaited_of_all(self.metadata.region());
+            if regions.iter().filter(|it| durable_in.contains(it)).count() < least {
+                awaited.push(Ok((plan, BytesOf::Version(write.uid))));
+            }
+        }
+        stream::iter(awaited)
+            .try_for_each_concurrent(AWAITED_AT_ONCE, |(plan, bytes)| async move {
+                self.await_regions(&plan, bucket, bytes, Target::bucket(name))
+                    .await
+            })
+            .await
+    }
+}
+
+fn output(id: GroupId, state: GroupState, writes: Vec<GroupWrite>) -> Result<GroupOutput, S3Error> {
+    let entry = |write: GroupWrite| {
+        Ok(GroupEntry {
+            version_id: convert::maybe_version_id(write.version_id.as_ref())?,
+            object: (!write.is_delete()).then(|| (convert::etag(&write.etag), write.size)),
+            key: convert::object_key(write.key)?,
+        })
+    };
+    Ok(GroupOutput {
+        id,
+        is_committed: state == GroupState::Committed,
+        writes: writes
+            .into_iter()
+            .map(entry)
+            .collect::<Result<_, S3Error>>()?,
+        durable_in: Vec::new(),
+    })
+}

@@ -1,0 +1,234 @@
+//! The commit of an atomic group: one transaction locks all its keys, decides all conditions and publishes all writes.
+//!
+//! Keys are locked in their order, so that two groups never wait for each other. The statements of a hundred keys
+//! travel in one message, because a round trip may take 80 ms. Replaced versions go to the release queue, so that the
+//! transaction does not grow with their parts.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use crate::commands::drop_bytes::Disposal;
+use crate::commands::group_staging::shown_version_id;
+use crate::commands::key_change::{Before, KeyChange};
+use crate::commands::lifecycle::Dating;
+use crate::commands::locks::{self, Lock};
+use crate::commands::open::{Keys, Open};
+use crate::commands::quota::{self, Growth};
+use crate::commands::release::{self, Place};
+use crate::commands::write::{self, Existing, NewVersion, Removal, Writing};
+use crate::commands::{Apply, buckets, condition, object_lock, outcomes};
+use crate::destinations::Candidate;
+use crate::error::MetadataError;
+use crate::groups::{CommitGroup, GroupState, GroupWrite};
+use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::copies::{Owed, Policies};
+use crate::tables::group_writes;
+
+/// Keys whose statements are sent in one message.
+const KEYS_AT_ONCE: usize = 100;
+
+#[async_trait]
+impl Apply for CommitGroup {
+    type Outcome = Vec<GroupWrite>;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<GroupWrite>, MetadataError> {
+        let mut statements = vec![
+            Lock::bucket(&self.bucket).share(),
+            locks::upload_alone(&self.group),
+            buckets::by_name(&self.bucket),
+            group_writes::state(&self.bucket, &self.group),
+            group_writes::all(&self.group),
+            group_writes::lost(&self.group),
+        ];
+        statements.extend(Policies::all(tx));
+        let mut answers = tx.fetch_in_turn(&statements).await?.into_iter().skip(2);
+        let mut next = || answers.next().unwrap_or_default();
+        let bucket = buckets::read(next().first().ok_or(MetadataError::NoSuchBucket)?)?;
+        let state = group_writes::read_state(&next())?;
+        let (writes, lost) = (group_writes::read(&next())?, next());
+        let mut closing = vec![outcomes::record(&self.op, tx.now_ms())];
+        if state == GroupState::Open {
+            if let Some(lost) = lost.first() {
+                return Err(refused(&lost.bytes(0)?, MetadataError::Lost));
+            }
+            let commit = Commit {
+                policies: Policies::read(answers.next())?,
+                dating: Dating::of(tx, &bucket).await?,
+                released: release::queue_empty(tx, Place::OfUpload(&self.group)).await?,
+                bucket: &bucket,
+                origin: &self.origin,
+            };
+            let growth = commit.publish(tx, &writes).await?;
+            quota::check(tx, &bucket, growth).await?;
+            closing.extend(quota::write(&bucket, growth));
+            closing.push(Statement::new(
+                "DELETE FROM parts WHERE upload_id = $1",
+                values![&self.group],
+            ));
+            closing.push(Statement::new(
+                "UPDATE uploads SET state = 'completed', since_ms = $2 WHERE upload_id = $1",
+                values![&self.group, tx.now_ms()],
+            ));
+        }
+        outcomes::check_fence(&tx.execute_all(&closing).await?)?;
+        Ok(writes)
+    }
+}
+
+/// What is the same for all writes of a group.
+struct Commit<'c> {
+    bucket: &'c Bucket,
+    origin: &'c Origin,
+    policies: Policies,
+    dating: Dating,
+    /// The upload in the release queue that takes replaced versions.
+    released: Uuid,
+}
+
+/// A write whose key is locked and whose condition holds.
+struct Locked<'c> {
+    writing: Writing<'c>,
+    current: Option<Existing>,
+    null: Option<Existing>,
+    new: NewVersion<'c>,
+    owed: Owed,
+    bytes: BytesOf,
+}
+
+impl<'c> Commit<'c> {
+    /// Returns what the writes add to the bucket's totals.
+    async fn publish(
+        &self,
+        tx: &mut Tx<'_>,
+        writes: &'c [GroupWrite],
+    ) -> Result<Growth, MetadataError> {
+        let (mut growth, mut part_numbers) = (Growth::default(), 1..);
+        for writes in writes.chunks(KEYS_AT_ONCE) {
+            let keys = self.lock(tx, writes).await?;
+            let (mut changes, mut statements) = (Vec::new(), Vec::new());
+            for (key, part_number) in keys.iter().zip(&mut part_numbers) {
+                let change = self.change(tx, key, part_number);
+                changes.extend(change.map_err(|cause| refused(key.writing.key, cause))?);
+                statements.extend(key.owed.stored(&key.bytes, Turn::Written, tx.now_ms()));
+            }
+            for change in &changes {
+                growth.versions += change.growth.versions;
+                growth.bytes += change.growth.bytes;
+                growth.part_bytes += change.growth.part_bytes;
+                statements.extend(change.in_turn());
+            }
+            if !statements.is_empty() {
+                tx.fetch_in_turn(&statements).await?;
+            }
+        }
+        Ok(growth)
+    }
+
+    async fn lock(
+        &self,
+        tx: &mut Tx<'_>,
+        writes: &'c [GroupWrite],
+    ) -> Result<Vec<Locked<'c>>, MetadataError> {
+        let (mut statements, null) = (Vec::new(), VersionId::null());
+        for write in writes {
+            // A key that is only deleted is locked too, even if it is unknown: another group may be making it.
+            let open = Open::new(&self.bucket.name, &write.key, Keys::All);
+            statements.extend([open.head(tx), open.existing()]);
+            if self.bucket.versioning == Versioning::Suspended {
+                statements.push(open.of_version(Some(&null)).existing());
+            }
+        }
+        let answers = tx.fetch_in_turn(&statements).await?;
+        let of_each = writes
+            .iter()
+            .zip(answers.chunks(statements.len() / writes.len()));
+        of_each
+            .map(|(write, rows)| {
+                self.check(write, rows)
+                    .map_err(|cause| refused(&write.key, cause))
+            })
+            .collect()
+    }
+
+    /// `rows`: the key's head, its current version and, where versioning is suspended, its null version.
+    fn check(&self, write: &'c GroupWrite, rows: &[Vec<Row>]) -> Result<Locked<'c>, MetadataError> {
+        let (bucket, key) = (self.bucket, write.key.as_slice());
+        let row = |at: usize| rows.get(at).and_then(|rows| rows.first());
+        let head = write::read_head(row(0).ok_or(MetadataError::NoSuchBucket)?)?;
+        let current = row(1).map(Existing::read).transpose()?;
+        let null = row(2).map(Existing::read).transpose()?;
+        condition::check(&write.condition, current.as_ref())?;
+        // Versioning was switched since the client was told the id, which another write of the group may hold.
+        if shown_version_id(bucket, &write.uid) != write.version_id {
+            return Err(MetadataError::ChangedMeanwhile);
+        }
+        let (event, lock) = match write.is_delete() {
+            true => (ChangeEvent::Marker, LockState::default()),
+            false => (write.event, object_lock::of_new(bucket, head, &write.lock)?),
+        };
+        let owed = self
+            .policies
+            .owed(bucket, &Candidate::new(key, &write.attributes, write.size));
+        Ok(Locked {
+            writing: Writing { bucket, key, head },
+            null: null.or_else(|| current.clone().filter(|it| it.version_id.is_null())),
+            current,
+            new: NewVersion {
+                uid: write.uid,
+                version_id: write::new_version_id(bucket.versioning, &write.uid),
+                is_marker: write.is_delete(),
+                size: write.size,
+                etag: &write.etag,
+                of_parts: write.size,
+                parts: write.parts,
+                attributes: &write.attributes,
+                lock,
+                is_owed: write.size > 0 && !owed.to.is_empty(),
+                logged: self.origin.logs(event),
+            },
+            owed,
+            bytes: BytesOf::Version(write.uid),
+        })
+    }
+
+    /// `None` for the delete of what is not there.
+    fn change<'k>(
+        &'k self,
+        tx: &Tx<'_>,
+        key: &'k Locked<'k>,
+        part_number: u32,
+    ) -> Result<Option<KeyChange<'k>>, MetadataError> {
+        let disposal = Disposal::Queued {
+            upload: self.released,
+            part_number,
+        };
+        let (current, null) = (key.current.as_ref(), key.null.as_ref());
+        if key.new.is_marker && self.bucket.versioning == Versioning::Unversioned {
+            let how = Removal {
+                bypass: Bypass::No,
+                logged: self.origin.logs(ChangeEvent::Delete),
+            };
+            let remove = |old| KeyChange::removing(tx, key.writing, old, how, disposal);
+            return current.map(remove).transpose();
+        }
+        let before = Before { current, null };
+        KeyChange::replacing(tx, key.writing, before, &key.new, &self.dating, disposal).map(Some)
+    }
+}
+
+fn refused(key: &[u8], cause: MetadataError) -> MetadataError {
+    MetadataError::GroupWrite {
+        key: key.to_vec(),
+        cause: Box::new(cause),
+    }
+}

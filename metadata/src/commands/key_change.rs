@@ -1,0 +1,208 @@
+//! The statements that add a version to a locked key or remove one, worked out before any is sent.
+//!
+//! A single write sends them at once. An atomic group first works out the changes of all its keys, and then sends
+//! many in one message.
+
+use crate::commands::drop_bytes::{Disposal, Dropping};
+use crate::commands::lifecycle::Dating;
+use crate::commands::object_lock;
+use crate::commands::quota::{self, Growth};
+use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
+use crate::error::MetadataError;
+use crate::model::{Bypass, Logged, RemovedLock, Versioning};
+use crate::sql::{Statement, Tx, values};
+use crate::tables::fallbacks;
+
+/// The versions of a key that a new one affects.
+#[derive(Clone, Copy)]
+pub(crate) struct Before<'c> {
+    pub(crate) current: Option<&'c Existing>,
+    /// The null version, current or not. It is not looked at where versioning is enabled.
+    pub(crate) null: Option<&'c Existing>,
+}
+
+/// See the module.
+pub(crate) struct KeyChange<'c> {
+    /// What it adds to the bucket's totals. Checking the quota is up to the caller.
+    pub(crate) growth: Growth,
+    writing: Writing<'c>,
+    dropping: Option<Dropping>,
+    /// What changes in the key's other versions.
+    updates: Vec<Statement<'c>>,
+    added: Option<Added<'c>>,
+    changed: Changed<'c>,
+    logged: Logged<'c>,
+    /// Statements that must see what the others have done.
+    afterwards: Vec<Statement<'c>>,
+}
+
+struct Added<'c> {
+    version: &'c NewVersion<'c>,
+    attributes: String,
+    due_ms: Option<u64>,
+}
+
+impl<'c> KeyChange<'c> {
+    /// Makes `new` the current version. Where the bucket keeps no versions, the null version makes room.
+    pub(crate) fn replacing(
+        tx: &Tx<'_>,
+        writing: Writing<'c>,
+        before: Before<'c>,
+        new: &'c NewVersion<'c>,
+        dating: &Dating,
+        disposal: Disposal,
+    ) -> Result<Self, MetadataError> {
+        let Writing { bucket, key, head } = writing;
+        let replaced = before
+            .null
+            .filter(|_| bucket.versioning != Versioning::Enabled);
+        let stays = before
+            .current
+            .filter(|it| replaced.is_none_or(|old| old.uid != it.uid));
+        let (mut dropping, mut updates, mut afterwards) = (None, Vec::new(), Vec::new());
+        if let Some(old) = replaced {
+            // An old version is no fallback for what takes its place: the one that was current stays.
+            let falls_back = new.is_owed && old.is_current && !old.is_marker;
+            let disposal = if falls_back {
+                Disposal::Fallback
+            } else {
+                disposal
+            };
+            let unlocked = object_lock::release_replaced(tx, bucket, old)?;
+            dropping = Some(Dropping::new(tx, unlocked, disposal));
+            if new.is_marker && tx.has_regions() {
+                updates.push(fallbacks::end(bucket.id, key));
+            }
+        }
+        let now_ms = head.last_modified_ms;
+        if let Some(stays) = stays {
+            updates.push(Statement::new(
+                "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
+                 WHERE uid = $1",
+                values![&stays.uid, now_ms, dating.of_replaced(key, stays, now_ms)],
+            ));
+            afterwards = dating.one_more_noncurrent(tx, bucket.id, key);
+        }
+        let removed = replaced.map_or((0, 0), |old| weight(old.is_marker, old.size));
+        let added = weight(new.is_marker, new.size);
+        let removed_lock = replaced.and_then(|old| RemovedLock::of(&old.lock, Bypass::No));
+        Ok(Self {
+            growth: Growth {
+                versions: added.0 - removed.0,
+                bytes: added.1 - removed.1,
+                part_bytes: -new.of_parts.cast_signed(),
+            },
+            writing,
+            dropping,
+            updates,
+            added: Some(Added {
+                version: new,
+                attributes: new.sealed_attributes(&writing)?,
+                due_ms: dating.of_new(key, new, now_ms, stays.is_none()),
+            }),
+            changed: Changed {
+                version_id: &new.version_id,
+                size: new.size,
+                etag: new.etag,
+                removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
+            },
+            logged: new.logged,
+            afterwards,
+        })
+    }
+
+    /// Removes one version for good, if its lock lets it go; the next newest becomes the current one.
+    pub(crate) fn removing(
+        tx: &Tx<'_>,
+        writing: Writing<'c>,
+        removed: &'c Existing,
+        how: Removal<'c>,
+        disposal: Disposal,
+    ) -> Result<Self, MetadataError> {
+        let Writing { bucket, key, .. } = writing;
+        let unlocked = object_lock::release(tx, bucket, removed, how.bypass)?;
+        let mut updates = Vec::new();
+        if removed.version_id.is_null() && tx.has_regions() {
+            updates.push(fallbacks::end(bucket.id, key));
+        }
+        // Where there never was versioning a key has one version.
+        if removed.is_current && bucket.versioning != Versioning::Unversioned {
+            let next = Statement::new(
+                "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, \
+                 lifecycle_due_ms = NULL WHERE uid = (SELECT next.uid FROM versions AS next \
+                 WHERE next.bucket_id = $1 AND next.key = $2 AND next.uid <> $3 \
+                 ORDER BY next.sequence DESC LIMIT 1)",
+                values![bucket.id.0, key, &removed.uid],
+            );
+            updates.push(next.after_those_before());
+        }
+        let gone = weight(removed.is_marker, removed.size);
+        let removed_lock = RemovedLock::of(&removed.lock, how.bypass);
+        Ok(Self {
+            growth: Growth {
+                versions: -gone.0,
+                bytes: -gone.1,
+                part_bytes: 0,
+            },
+            writing,
+            dropping: Some(Dropping::new(tx, unlocked, disposal)),
+            updates,
+            added: None,
+            changed: Changed {
+                removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
+                ..removed.changed()
+            },
+            logged: how.logged,
+            afterwards: Vec::new(),
+        })
+    }
+
+    /// Sends it behind the writes `with`; how many rows each of those has changed.
+    pub(crate) async fn run(
+        &self,
+        tx: &mut Tx<'_>,
+        with: Vec<Statement<'_>>,
+    ) -> Result<Vec<u64>, MetadataError> {
+        let mut writes = with;
+        let others = writes.len();
+        writes.extend(self.writes());
+        writes.extend(quota::write(self.writing.bucket, self.growth));
+        let mut changed = tx.execute_all(&writes).await?;
+        if let Some(dropping) = &self.dropping {
+            dropping
+                .finish(tx, &self.writing, &changed[others..])
+                .await?;
+        }
+        tx.execute_all(&self.afterwards).await?;
+        changed.truncate(others);
+        Ok(changed)
+    }
+
+    /// Its statements for [`Tx::fetch_in_turn`], without the bucket's totals. Not with [`Disposal::Now`].
+    pub(crate) fn in_turn(&self) -> Vec<Statement<'_>> {
+        [self.writes(), self.afterwards.clone()].concat()
+    }
+
+    fn writes(&self) -> Vec<Statement<'_>> {
+        let mut writes: Vec<_> = self.dropping.iter().flat_map(Dropping::writes).collect();
+        writes.extend_from_slice(&self.updates);
+        if let Some(added) = &self.added {
+            writes.push(
+                added
+                    .version
+                    .insertion(&self.writing, &added.attributes, added.due_ms),
+            );
+        }
+        writes.push(self.changed.write(&self.writing, self.logged));
+        writes
+    }
+}
+
+/// How a version counts in the totals: versions and bytes. Markers don't.
+const fn weight(is_marker: bool, size: u64) -> (i64, i64) {
+    if is_marker {
+        (0, 0)
+    } else {
+        (1, size.cast_signed())
+    }
+}

@@ -1,0 +1,97 @@
+//! Atomic groups: see [`crate::groups`].
+
+use uuid::Uuid;
+
+use super::{Metadata, Result};
+use crate::command::{
+    CompleteUpload, CopyObject, DeleteObject, DeleteOutcome, Published, PutObject,
+};
+use crate::commands::group_staging::{OpenGroup, Staged};
+use crate::error::MetadataError;
+use crate::groups::{CommitGroup, GROUP_KEY, Group, GroupState, GroupWrite};
+use crate::model::BucketId;
+use crate::tables::group_writes;
+
+/// Atomic groups. All of these answer `Unavailable` and `Database` when the database can't be asked.
+impl Metadata {
+    /// Opens a group, and returns its id.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `OlderProcess`.
+    pub async fn open_group(&self, bucket: &str) -> Result<Uuid> {
+        let (bucket, group) = (bucket.to_owned(), Uuid::now_v7());
+        self.run(OpenGroup { bucket, group }).await?;
+        Ok(group)
+    }
+
+    /// Stages in a group what [`Metadata::put_object`] would do at once.
+    ///
+    /// # Errors
+    /// As that, and `NoSuchGroup`, `GroupFull`.
+    pub async fn stage_put(&self, group: Uuid, write: PutObject) -> Result<Published> {
+        if let Some(blob) = &write.blob {
+            self.number_drives(blob.drives()).await?;
+        }
+        self.run(Staged { group, write }).await
+    }
+
+    /// Stages in a group what [`Metadata::copy_object`] would do at once.
+    ///
+    /// # Errors
+    /// As that, and `NoSuchGroup`, `GroupFull`.
+    pub async fn stage_copy(&self, group: Uuid, write: CopyObject) -> Result<Published> {
+        self.run(Staged { group, write }).await
+    }
+
+    /// Stages in a group what [`Metadata::complete_upload`] would do at once.
+    ///
+    /// # Errors
+    /// As that, and `NoSuchGroup`, `GroupFull`.
+    pub async fn stage_complete(&self, group: Uuid, write: CompleteUpload) -> Result<Published> {
+        self.run(Staged { group, write }).await
+    }
+
+    /// Stages in a group what [`Metadata::delete_object`] would do at once.
+    ///
+    /// # Errors
+    /// As that, and `NoSuchGroup`, `GroupFull`; `NoSuchVersion` if it names a version.
+    pub async fn stage_delete(&self, group: Uuid, write: DeleteObject) -> Result<DeleteOutcome> {
+        self.run(Staged { group, write }).await
+    }
+
+    /// Publishes all writes of a group, and returns them by key.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota` and `Fenced` nothing is
+    /// published, and the group is still open.
+    pub async fn commit_group(&self, commit: CommitGroup) -> Result<Vec<GroupWrite>> {
+        self.run(commit).await
+    }
+
+    /// Drops an open group with its writes.
+    ///
+    /// # Errors
+    /// `NoSuchGroup`.
+    pub async fn abort_group(&self, bucket: BucketId, group: Uuid) -> Result<()> {
+        match self.abort_upload(bucket, GROUP_KEY, group).await {
+            Err(MetadataError::NoSuchUpload) => Err(MetadataError::NoSuchGroup),
+            aborted => aborted,
+        }
+    }
+
+    /// How a group stands.
+    ///
+    /// # Errors
+    /// `NoSuchGroup`.
+    pub async fn group_state(&self, bucket: &str, group: Uuid) -> Result<GroupState> {
+        query!(self.reader, group_writes::state_of(bucket, &group))
+    }
+
+    /// A group with its writes.
+    ///
+    /// # Errors
+    /// `NoSuchGroup`, `Corrupt`.
+    pub async fn group(&self, bucket: &str, group: Uuid) -> Result<Group> {
+        query!(self.reader, group_writes::group(bucket, &group))
+    }
+}

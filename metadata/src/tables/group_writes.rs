@@ -1,0 +1,141 @@
+//! The writes of atomic groups: see [`crate::groups`].
+//!
+//! - A group has one write a key: a later one replaces the earlier, so that clients can retry.
+//! - Rows change only while the group is open, under its upload's shared lock.
+
+use uuid::Uuid;
+
+use crate::error::MetadataError;
+use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
+use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::copies;
+
+/// Reads how a group of a bucket stands, for [`read_state`].
+pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
+    Statement::new(
+        "SELECT state FROM uploads WHERE upload_id = $1 AND key = $2 \
+         AND bucket_id = (SELECT bucket_id FROM buckets WHERE name = $3)",
+        values![group, GROUP_KEY, bucket],
+    )
+}
+
+/// One that was aborted or has expired is `NoSuchGroup`.
+pub(crate) fn read_state(rows: &[Row]) -> Result<GroupState, MetadataError> {
+    match rows.first().map(|row| row.text(0)).transpose()?.as_deref() {
+        Some("open") => Ok(GroupState::Open),
+        Some("completed") => Ok(GroupState::Committed),
+        _ => Err(MetadataError::NoSuchGroup),
+    }
+}
+
+/// How a group of a bucket stands.
+pub(crate) async fn state_of(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    group: &Uuid,
+) -> Result<GroupState, MetadataError> {
+    read_state(&tx.fetch_statement(&state(bucket, group)).await?)
+}
+
+/// Counts a group's writes to other keys than this one.
+pub(crate) fn count_others<'v>(group: &'v Uuid, key: &'v [u8]) -> Statement<'v> {
+    Statement::new(
+        "SELECT COUNT(*) FROM group_writes WHERE group_id = $1 AND key <> $2",
+        values![group, key],
+    )
+}
+
+/// Reads a group's writes in the order of their keys, for [`read`].
+pub(crate) fn all(group: &Uuid) -> Statement<'_> {
+    Statement::new(
+        "SELECT key, uid, detail FROM group_writes WHERE group_id = $1 ORDER BY key",
+        values![group],
+    )
+}
+
+/// See [`all`].
+pub(crate) fn read(rows: &[Row]) -> Result<Vec<GroupWrite>, MetadataError> {
+    let write = |row: &Row| {
+        Ok(GroupWrite {
+            key: row.bytes(0)?,
+            uid: row.uuid(1)?,
+            ..row.json(2)?
+        })
+    };
+    rows.iter().map(write).collect()
+}
+
+/// Records a write, whose JSON is `detail`. Returns the number of its part, which stays the same for its key.
+pub(crate) async fn upsert(
+    tx: &mut Tx<'_>,
+    group: &Uuid,
+    write: &GroupWrite,
+    detail: &str,
+) -> Result<u32, MetadataError> {
+    // Numbers from the database need no lock on the group. A part's has 32 bits: two of a group would be the same
+    // only with 2^32 staged writes between them, and the commit would refuse that group.
+    let row = tx
+        .fetch_one(
+            "INSERT INTO group_writes (group_id, key, uid, detail) VALUES ($1, $2, $3, $4) \
+             ON CONFLICT (group_id, key) DO UPDATE SET uid = excluded.uid, detail = excluded.detail \
+             RETURNING write_number % 4294967296",
+            values![group, &write.key, &write.uid, detail],
+        )
+        .await?;
+    row.ok_or(MetadataError::SourceChanged)?.small(0)
+}
+
+/// Reads the key of a write whose bytes are gone, as with a region that was given up.
+pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
+    Statement::new(
+        "SELECT staged.key FROM group_writes AS staged WHERE staged.group_id = $1 \
+         AND (NOT EXISTS (SELECT 1 FROM parts WHERE parts.uid = staged.uid) \
+         OR EXISTS (SELECT 1 FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
+         WHERE slices.owner = staged.uid)) LIMIT 1",
+        values![group],
+    )
+}
+
+/// A group of a bucket.
+pub(crate) async fn group(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    id: &Uuid,
+) -> Result<Group, MetadataError> {
+    let regions = Statement::new(
+        "WITH own AS (SELECT DISTINCT slices.blob_id FROM group_writes \
+         JOIN slices ON slices.owner = group_writes.uid WHERE group_writes.group_id = $1) \
+         SELECT placements.region FROM own JOIN placements ON placements.blob_id = own.blob_id \
+         GROUP BY placements.region HAVING COUNT(DISTINCT own.blob_id) = (SELECT COUNT(*) FROM own) \
+         ORDER BY placements.region",
+        values![id],
+    );
+    let answers = tx
+        .fetch_in_turn(&[state(bucket, id), all(id), regions])
+        .await?;
+    let mut durable_in = Vec::new();
+    for row in &answers[2] {
+        durable_in.extend(copies::parse_names(&row.text(0)?)?);
+    }
+    Ok(Group {
+        state: read_state(&answers[0])?,
+        writes: read(&answers[1])?,
+        durable_in,
+    })
+}
+
+/// Removes up to `limit` writes of the groups among the first `limit` uploads that ended in `state` by `before_ms`.
+pub(crate) async fn forget(
+    tx: &mut Tx<'_>,
+    state: &str,
+    before_ms: u64,
+    limit: usize,
+) -> Result<u64, MetadataError> {
+    tx.execute(
+        "DELETE FROM group_writes WHERE write_number IN (SELECT write_number FROM group_writes \
+         WHERE group_id IN (SELECT upload_id FROM uploads WHERE state = $1 AND since_ms > 0 \
+         AND since_ms <= $2 ORDER BY since_ms LIMIT $3) LIMIT $3)",
+        values![state, before_ms, limit],
+    )
+    .await
+}
