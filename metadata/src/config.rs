@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::GARBAGE_GRACE;
 use crate::lifecycle::LifecycleDay;
 use crate::samples::SampleRule;
+use crate::servers::DatabaseServer;
 
 /// Where the metadata is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +33,12 @@ pub struct MetadataConfig {
     /// Whether several regions may share it. A store whose drives are one process's is spared the work.
     #[serde(default)]
     pub in_regions: bool,
+    /// In which region each PostgreSQL server is. Without it all reads are strong.
+    #[serde(default)]
+    pub servers: Vec<DatabaseServer>,
+    /// Whether this process connects to its region's server for reads that need not be strong.
+    #[serde(default)]
+    pub local_reads: bool,
 }
 
 impl MetadataConfig {
@@ -46,6 +53,8 @@ impl MetadataConfig {
             samples: SampleRule::default(),
             reserve_bytes: 0,
             in_regions: false,
+            servers: Vec::new(),
+            local_reads: false,
         }
     }
 

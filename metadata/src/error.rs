@@ -138,6 +138,9 @@ pub enum OpenError {
     /// Its address can't be read.
     #[error("`{0}` is not a metadata address: write sqlite:PATH or postgres://...")]
     Address(String),
+    /// The list of its servers does not fit its address.
+    #[error("metadata.servers: {0}")]
+    Servers(String),
     /// The database does not keep the promise that Holdfast makes: a setting is wrong.
     #[error("the metadata database is not safe to use: {0}")]
     Unsafe(String),

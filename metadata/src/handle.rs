@@ -14,6 +14,7 @@ use crate::commands::leases::LeaseTerm;
 use crate::config::MetadataConfig;
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::engine::database_clock::DatabaseClock;
+use crate::engine::postgres::Replica;
 use crate::engine::{self, Engine, Surroundings};
 use crate::error::{MetadataError, OpenError};
 use crate::hook::StatementHook;
@@ -23,6 +24,7 @@ use crate::rule_cache::RuleCache;
 use crate::tables::placements::PackedBlob;
 
 pub use self::journal::ImageStream;
+pub use self::read_modes::LocalView;
 
 /// One thing on a page of uploads.
 // Nearly all entries are of the larger kind.
@@ -57,6 +59,8 @@ pub struct Metadata {
     inner: Arc<Inner>,
     /// What every command of this handle is under.
     fence: Option<Fence>,
+    /// Where its queries go instead of the leader.
+    replica: Option<Arc<Replica>>,
 }
 
 struct Inner {
@@ -129,7 +133,7 @@ impl Metadata {
             samples: config.samples,
             in_regions: config.in_regions,
         };
-        let engine = Engine::open(config, surroundings).await?;
+        let engine = Engine::open(config, &region, surroundings).await?;
         // From here on the clock shows what it will.
         guard.begin_anew();
         let metadata = Self {
@@ -141,6 +145,7 @@ impl Metadata {
                 guard,
             }),
             fence: None,
+            replica: None,
         };
         metadata.resume_clock().await?;
         // Saves the first requests a query. Where it fails they ask again.
@@ -185,7 +190,7 @@ impl Metadata {
 /// and compiling those types takes minutes.
 macro_rules! query {
     ($self:ident . $how:ident, $($query:ident)::+ ( $($argument:expr),* )) => {{
-        let engine = &$self.inner.engine;
+        let engine = $self.query_source();
         let mut tries = crate::engine::postgres::Tries::default();
         loop {
             let mut reader = engine.$how().await?;
@@ -221,6 +226,7 @@ mod objects;
 mod placements;
 mod policies;
 mod rate_limits;
+mod read_modes;
 mod reencode;
 mod regions;
 mod repair;

@@ -101,6 +101,8 @@ mod quotas;
 mod races;
 #[path = "conformance/rate_limits.rs"]
 mod rate_limits;
+#[path = "conformance/read_modes.rs"]
+mod read_modes;
 #[path = "conformance/reencode.rs"]
 mod reencode;
 #[path = "conformance/reencode_races.rs"]

@@ -247,7 +247,8 @@ impl Pair {
         1 - self.leader()
     }
 
-    fn socket(&self, server: usize) -> String {
+    /// The folder of a server's socket.
+    pub(crate) fn socket(&self, server: usize) -> String {
         self.folder.join(server.to_string()).display().to_string()
     }
 
@@ -339,6 +340,38 @@ impl Pair {
     /// Has the standby confirm what the leader commits, and not show it.
     pub(crate) fn pause_standby(&self) {
         self.ask_standby("SELECT pg_wal_replay_pause()").unwrap();
+        // Before PostgreSQL 14 there is no such state to wait for.
+        while self
+            .ask_standby("SELECT pg_get_wal_replay_pause_state()")
+            .is_ok_and(|state| state != "paused")
+        {}
+    }
+
+    /// Lets the standby replay again.
+    pub(crate) fn resume_standby(&self) {
+        self.ask_standby("SELECT pg_wal_replay_resume()").unwrap();
+    }
+
+    /// Sets the leader's `synchronous_standby_names`, and waits for the reload.
+    pub(crate) fn set_standby_names(&self, names: &str) {
+        let set = format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'");
+        self.sql("postgres", &set);
+        self.sql("postgres", "SELECT pg_reload_conf()");
+        while self.sql("postgres", "SHOW synchronous_standby_names") != names {}
+    }
+
+    /// After [`Pair::usurp`]: makes the former leader a standby that is stuck on the old timeline, at a higher
+    /// LSN than the new leader's.
+    pub(crate) fn restart_diverged(&self) {
+        let lsn = self.sql("postgres", "SELECT pg_current_wal_lsn()");
+        let is_ahead = format!("SELECT pg_current_wal_lsn() - '{lsn}' > 1000000");
+        while self.ask_standby(&is_ahead).unwrap() != "t" {
+            self.ask_standby("SELECT pg_switch_wal(); CHECKPOINT")
+                .unwrap();
+        }
+        self.stop_standby();
+        std::fs::write(self.data(self.standby()) + "/standby.signal", "").unwrap();
+        self.start_standby();
     }
 
     /// Brings both back to what they were at the start, whatever was done to them.
@@ -394,6 +427,13 @@ impl Pair {
     pub(crate) fn url(&self, database: &str) -> String {
         let (one, other) = (self.socket(0), self.socket(1));
         format!("postgres://holdfast@localhost/{database}?host={one},{other}")
+    }
+
+    /// The address of a database that names the leader alone. Commits then wait for the standby to flush
+    /// them, not to replay them, so it can lag.
+    pub(crate) fn leader_url(&self, database: &str) -> String {
+        let leader = self.socket(self.leader());
+        format!("postgres://holdfast@localhost/{database}?host={leader}")
     }
 
     /// The address of a database that names one place, as behind a load balancer. [`Pair::lead_to_leader`]

@@ -20,14 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_types::Clock;
+use holdfast_types::{Clock, Region};
 use sqlx::pool::PoolConnection;
 use sqlx::{Postgres, Sqlite, Transaction};
 use tokio::time::Instant;
 
 use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
-use self::postgres::{Leader, PostgresEngine, Tries};
+use self::postgres::{Leader, PostgresEngine, Replica, Tries};
 use self::reserve::Reserve;
 use self::sole_server::{Sharing, SoleServer};
 use self::sqlite::SqliteEngine;
@@ -93,6 +93,7 @@ impl Engine {
     /// Opens the database of `config`, makes its schema new and checks its settings.
     pub(crate) async fn open(
         config: &MetadataConfig,
+        region: &Region,
         surroundings: Surroundings,
     ) -> Result<Self, OpenError> {
         if let Some(path) = config.url.strip_prefix("sqlite:") {
@@ -104,7 +105,7 @@ impl Engine {
             }
         } else if is_postgres(&config.url) {
             return Ok(Self::Postgres(
-                PostgresEngine::open(config, surroundings).await?,
+                PostgresEngine::open(config, region, surroundings).await?,
             ));
         }
         Err(OpenError::Address(config.url.clone()))
@@ -164,6 +165,14 @@ impl Engine {
                 Self::Postgres(engine) => engine.asks_again(error, tries).await,
             }
         })
+    }
+
+    /// PostgreSQL, if the configuration says where its servers are.
+    pub(crate) fn with_servers(&self) -> Option<&PostgresEngine> {
+        match self {
+            Self::Postgres(engine) if engine.has_servers() => Some(engine),
+            _ => None,
+        }
     }
 
     /// Which database it is.
@@ -263,11 +272,16 @@ pub(crate) struct Reader {
     surroundings: Surroundings,
     lent: Box<dyn Lent>,
     /// The server that it is a connection to.
-    leader: Option<Arc<Leader>>,
+    bounds: Bounds,
 }
 
 /// How long a query may take at most, and while which server leads.
-pub(crate) struct Bounds(Option<Arc<Leader>>);
+#[derive(Clone)]
+pub(crate) enum Bounds {
+    None,
+    Leader(Arc<Leader>),
+    Replica(Arc<Replica>),
+}
 
 impl Bounds {
     /// Awaits a query. A server whose machine has died says nothing more, not even that it is gone.
@@ -275,10 +289,11 @@ impl Bounds {
         &self,
         query: impl Future<Output = Result<T, MetadataError>>,
     ) -> Result<T, MetadataError> {
-        match &self.0 {
-            None => query.await,
+        match self {
+            Self::None => query.await,
+            Self::Replica(replica) => replica.during(query).await?,
             // The server itself gives up on a statement after one such time.
-            Some(leader) => leader.during(Instant::now() + 2 * DEADLINE, query).await?,
+            Self::Leader(leader) => leader.during(Instant::now() + 2 * DEADLINE, query).await?,
         }
     }
 }
@@ -321,6 +336,6 @@ impl Reader {
 
     /// What its queries are to keep to.
     pub(crate) fn bounds(&self) -> Bounds {
-        Bounds(self.leader.clone())
+        self.bounds.clone()
     }
 }

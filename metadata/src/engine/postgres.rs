@@ -9,13 +9,19 @@
 
 mod hosts;
 mod leader;
+mod local;
 mod notices;
+mod progress;
+mod replica;
+mod sessions;
 mod settings;
+mod standby_rule;
 mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::Postgres;
 use sqlx::pool::PoolConnection;
@@ -31,7 +37,7 @@ use self::settings::Look;
 use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
 use super::sole_server::{self, Sharing, SoleServer};
-use super::{DEADLINE, Reader, Snapshot, Surroundings};
+use super::{Bounds, DEADLINE, Reader, Snapshot, Surroundings};
 use crate::command::Resolved;
 use crate::commands::outcomes;
 use crate::config::MetadataConfig;
@@ -42,6 +48,8 @@ use crate::sql::{Connection, Tx};
 
 pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
+pub(crate) use self::local::LocalReads;
+pub(crate) use self::replica::Replica;
 
 /// How often a command that lost a deadlock, a race or its server is run at most.
 const ATTEMPTS: u32 = 10;
@@ -66,6 +74,8 @@ const CLOSED: &str = "the metadata is closed";
 /// See the module.
 pub(crate) struct PostgresEngine {
     shared: Arc<Shared>,
+    hosts: Arc<Hosts>,
+    local: Option<Arc<LocalReads>>,
     tasks: TaskTracker,
     asks: mpsc::Sender<Ask>,
     closed: CancellationToken,
@@ -97,9 +107,11 @@ impl PostgresEngine {
     /// believed.
     pub(super) async fn open(
         config: &MetadataConfig,
+        region: &Region,
         surroundings: Surroundings,
     ) -> Result<Self, OpenError> {
-        let hosts = Arc::new(Hosts::parse(&config.url)?.with_settings());
+        let hosts = Hosts::parse(&config.url)?.with_settings();
+        let hosts = Arc::new(hosts.with_servers(&config.servers)?);
         let mut found = hosts.wait_for_leader().await?;
         let asked = std::time::Instant::now();
         let look = Look::at(&mut found.connection).await?;
@@ -107,7 +119,7 @@ impl PostgresEngine {
         if let Some(clock) = &surroundings.database_clock {
             clock.note(asked, look.now_ms());
         }
-        if let Some(trouble) = look.trouble(hosts.are_several()) {
+        if let Some(trouble) = hosts.trouble(&look, &found.options) {
             return Err(OpenError::Unsafe(trouble));
         }
         schema::migrate_postgres(&mut found.connection).await?;
@@ -116,7 +128,7 @@ impl PostgresEngine {
         let (asks, asked) = mpsc::channel(1);
         let closed = CancellationToken::new();
         let watch = Watch {
-            hosts,
+            hosts: Arc::clone(&hosts),
             seen: Arc::clone(&seen),
             clock: surroundings.database_clock.clone(),
             drives: Arc::clone(&surroundings.drives),
@@ -125,7 +137,9 @@ impl PostgresEngine {
             claim: None,
         };
         tokio::spawn(watch.run(found));
-        let engine = Self {
+        let mut engine = Self {
+            hosts,
+            local: None,
             shared: Arc::new(Shared { seen, surroundings }),
             tasks: TaskTracker::new(),
             asks,
@@ -133,7 +147,21 @@ impl PostgresEngine {
             closed,
         };
         engine.first_connection().await?;
+        let nearby = engine.hosts.in_region(region);
+        if config.local_reads && !nearby.is_empty() {
+            let (shared, closed) = (Arc::clone(&engine.shared), engine.closed.clone());
+            engine.local = Some(LocalReads::start(shared, nearby, max_connections, closed));
+        }
         Ok(engine)
+    }
+
+    pub(super) fn has_servers(&self) -> bool {
+        self.hosts.has_servers()
+    }
+
+    /// `None` where this process reads from the leader only.
+    pub(crate) fn local_reads(&self) -> Option<&LocalReads> {
+        self.local.as_deref()
     }
 
     /// The first one is lent when a standby has confirmed what the leader shows.
@@ -201,7 +229,7 @@ impl PostgresEngine {
         Ok(Reader {
             surroundings: self.shared.surroundings.clone(),
             lent: Box::new(connection),
-            leader: Some(leader),
+            bounds: Bounds::Leader(leader),
         })
     }
 
@@ -211,7 +239,7 @@ impl PostgresEngine {
         Ok(Reader {
             surroundings: self.shared.surroundings.clone(),
             lent: Box::new(transaction),
-            leader: Some(leader),
+            bounds: Bounds::Leader(leader),
         })
     }
 
@@ -356,12 +384,17 @@ impl Shared {
 
     async fn commit(&self, leader: &Leader, tx: &mut Tx<'_>, deadline: Instant) -> Ended {
         let began = Instant::now();
-        let committing = hearing(tx.control("COMMIT"));
+        let committing = hearing(leader.commit(tx));
         let (attempt, reusable) = match leader.during(deadline, committing).await {
-            Ok((Ok(()), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
-            Ok((Ok(()), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
-            Ok((Ok(()), None)) => (self.late_commit(deadline).await, true),
-            Ok((Ok(()), Some(warning))) => {
+            Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
+            Ok((Ok(Some(violation)), None)) => {
+                tracing::error!("a commit is not acknowledged: {violation}");
+                self.seen.look_again(deadline).await;
+                (Attempt::Unknown, true)
+            }
+            Ok((Ok(None), None)) if began.elapsed() < PROMPT_COMMIT => (Attempt::Done, true),
+            Ok((Ok(None), None)) => (self.late_commit(leader, deadline).await, true),
+            Ok((Ok(_), Some(warning))) => {
                 tracing::error!(
                     "PostgreSQL acknowledged a COMMIT that no standby may have (does somebody cancel \
                      backends?): {warning}"
@@ -391,8 +424,8 @@ impl Shared {
     }
 
     /// What to make of a COMMIT that took long: see [`PROMPT_COMMIT`].
-    async fn late_commit(&self, deadline: Instant) -> Attempt {
-        if self.seen.are_several() {
+    async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
+        if self.seen.are_several() || leader.has_standby_rule() {
             self.seen.look_again(deadline).await;
             if self.seen.refusal(Need::Writes).is_err() {
                 return Attempt::Unknown;

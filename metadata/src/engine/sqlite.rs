@@ -151,7 +151,7 @@ impl SqliteEngine {
         Ok(Reader {
             surroundings: self.surroundings.clone(),
             lent: Box::new(connection),
-            leader: None,
+            bounds: super::Bounds::None,
         })
     }
 
@@ -161,7 +161,7 @@ impl SqliteEngine {
         Ok(Reader {
             surroundings: self.surroundings.clone(),
             lent: Box::new(transaction),
-            leader: None,
+            bounds: super::Bounds::None,
         })
     }
 

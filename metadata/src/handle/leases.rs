@@ -20,6 +20,7 @@ impl Metadata {
         Self {
             inner: self.inner.clone(),
             fence: Some(fence.clone()),
+            replica: None,
         }
     }
 

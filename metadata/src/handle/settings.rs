@@ -126,7 +126,7 @@ impl Metadata {
     /// Reads all committed numbers of drives.
     pub(super) async fn learn_drives(&self) -> Result<()> {
         let numbers = query!(self.reader, access::drive_numbers())?;
-        self.inner.drives.remember(numbers);
+        self.queried_drives().remember(numbers);
         Ok(())
     }
 
@@ -150,11 +150,11 @@ impl Metadata {
         &self,
         unpack: impl Fn(&DriveNumbers) -> std::result::Result<T, UnknownNumber>,
     ) -> Result<T> {
-        if let Ok(done) = unpack(&self.inner.drives) {
+        if let Ok(done) = unpack(self.queried_drives()) {
             return Ok(done);
         }
         self.learn_drives().await?;
-        unpack(&self.inner.drives).map_err(|UnknownNumber(number)| {
+        unpack(self.queried_drives()).map_err(|UnknownNumber(number)| {
             MetadataError::Corrupt(format!("there is no drive number {number}"))
         })
     }

@@ -56,6 +56,22 @@ pub(crate) async fn setting(
     row.map(|row| row.text(0)).transpose()
 }
 
+/// The same for the bucket of this name.
+pub(crate) async fn setting_by_name(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    name: &str,
+) -> Result<Option<String>, MetadataError> {
+    let row = tx
+        .fetch_one(
+            "SELECT own.value FROM buckets LEFT JOIN bucket_settings AS own \
+             ON own.bucket_id = buckets.bucket_id AND own.name = $2 WHERE buckets.name = $1",
+            values![bucket, name],
+        )
+        .await?;
+    row.ok_or(MetadataError::NoSuchBucket)?.optional_text(0)
+}
+
 /// The bucket of this number, unless it was deleted.
 pub(crate) async fn of_id(tx: &mut Tx<'_>, id: BucketId) -> Result<Option<Bucket>, MetadataError> {
     let row = tx.fetch_statement(&by_id(id)).await?.pop();

@@ -368,6 +368,24 @@ impl<'c> Tx<'c> {
         Ok(())
     }
 
+    /// Commits, and reads PostgreSQL's `synchronous_standby_names` in the same round trip. `None` if there
+    /// was nothing to commit.
+    pub(crate) async fn commit_showing_standbys(&mut self) -> Result<Option<String>, sqlx::Error> {
+        let hook = self.hook.clone();
+        let (Connection::Postgres(connection), Begin::Done | Begin::Unanswered) =
+            (&mut self.connection, self.begin)
+        else {
+            return self.control("COMMIT").await.map(|()| None);
+        };
+        if let Some(hook) = hook {
+            hook.before("COMMIT").await?;
+        }
+        let both = sqlx::raw_sql("COMMIT; SHOW synchronous_standby_names");
+        let row = both.fetch_all(&mut **connection).await?.pop();
+        self.after("COMMIT", 0).await?;
+        sqlx::Row::try_get(&row.ok_or(sqlx::Error::RowNotFound)?, 0).map(Some)
+    }
+
     async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
         match &self.hook {
             Some(hook) => hook.before(sql).await,

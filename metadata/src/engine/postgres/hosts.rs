@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
 use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::settings::Look;
+use super::standby_rule::StandbyRule;
 use crate::engine::DEADLINE;
 use crate::error::OpenError;
 use crate::postgres_url;
+use crate::servers::{self, DatabaseServer};
 
 /// Prepared statements kept a connection: more than all that exist here.
 const STATEMENTS: usize = 256;
@@ -30,6 +34,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// See the module.
 pub(crate) struct Hosts {
     each: Vec<PgConnectOptions>,
+    /// Where they and their standbys are, if the configuration says so.
+    servers: Vec<DatabaseServer>,
     /// What the first leader and its standbys have in common.
     system: OnceLock<i64>,
 }
@@ -104,6 +110,7 @@ impl Hosts {
         let each = each.into_iter().map(|one| one.disable_statement_logging());
         Ok(Self {
             each: each.collect(),
+            servers: Vec::new(),
             system: OnceLock::new(),
         })
     }
@@ -114,6 +121,46 @@ impl Hosts {
         let each = self.each.into_iter();
         self.each = each.map(|one| with_settings(one, &deadline_ms)).collect();
         self
+    }
+
+    /// The same, knowing in which region each server is.
+    pub(super) fn with_servers(mut self, servers: &[DatabaseServer]) -> Result<Self, OpenError> {
+        servers::check(servers, &self.each).map_err(OpenError::Servers)?;
+        self.servers = servers.to_vec();
+        Ok(self)
+    }
+
+    pub(super) const fn has_servers(&self) -> bool {
+        !self.servers.is_empty()
+    }
+
+    /// The servers of a region by name, and how to connect to them for local reads.
+    pub(super) fn in_region(&self, region: &Region) -> Vec<(String, PgConnectOptions)> {
+        // A query on a standby can hold up replay, and with it the leader's commits.
+        let limits = ["statement_timeout", "idle_in_transaction_session_timeout"]
+            .map(|name| (name, PATIENCE.as_millis()));
+        let nearby = self
+            .servers
+            .iter()
+            .filter(|server| server.region == *region);
+        nearby
+            .filter_map(|server| {
+                Some((
+                    server.name.clone(),
+                    server.options(&self.each)?.options(limits),
+                ))
+            })
+            .collect()
+    }
+
+    pub(super) fn standby_rule(&self, leader: &PgConnectOptions) -> Option<StandbyRule> {
+        StandbyRule::new(&self.servers, leader)
+    }
+
+    /// Why commits of `leader` may be lost under its settings, if they may.
+    pub(super) fn trouble(&self, look: &Look, leader: &PgConnectOptions) -> Option<String> {
+        look.trouble(self.are_several())
+            .or_else(|| self.standby_rule(leader)?.violation(look.standbys()))
     }
 
     /// Whether one may take another's place.

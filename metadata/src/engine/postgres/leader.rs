@@ -14,8 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::hosts::PATIENCE;
 use super::late;
+use super::standby_rule::StandbyRule;
 use crate::engine::DEADLINE;
 use crate::error::MetadataError;
+use crate::sql::Tx;
 
 /// Connections that were idle for longer are asked whether they still live before they are used.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
@@ -37,6 +39,7 @@ pub(crate) struct Leader {
     /// The lock that all its connections share.
     marker: i64,
     pool: PgPool,
+    standby_rule: Option<StandbyRule>,
     /// Another one leads: whatever is under way here is given up.
     over: CancellationToken,
 }
@@ -125,6 +128,20 @@ impl Leader {
         }
     }
 
+    /// Commits. Says why the commit may be in the leader's region alone, if a reload has allowed that since
+    /// the watch last looked.
+    pub(super) async fn commit(&self, tx: &mut Tx<'_>) -> Result<Option<String>, sqlx::Error> {
+        let Some(rule) = &self.standby_rule else {
+            return tx.control("COMMIT").await.map(|()| None);
+        };
+        let setting = tx.commit_showing_standbys().await?;
+        Ok(setting.and_then(|setting| rule.violation(&setting)))
+    }
+
+    pub(super) const fn has_standby_rule(&self) -> bool {
+        self.standby_rule.is_some()
+    }
+
     pub(super) const fn pool(&self) -> &PgPool {
         &self.pool
     }
@@ -183,6 +200,11 @@ impl Seen {
             Some(leader) if !view.is_exposed => Advice::Go(Arc::clone(leader)),
             _ => Advice::Wait(STALLED),
         }
+    }
+
+    /// Whether a query would be sent to a leader without waiting for one.
+    pub(super) fn is_ready(&self) -> bool {
+        matches!(self.advise(Need::Reads), Advice::Go(_))
     }
 
     /// Why a request would be refused now. One that would wait is none.
@@ -310,11 +332,17 @@ impl Seen {
     }
 
     /// Takes note that another server leads, or one that crashed. Gives up what is under way at the former.
-    pub(super) fn lead(self: &Arc<Self>, options: &PgConnectOptions, marker: i64) {
+    pub(super) fn lead(
+        self: &Arc<Self>,
+        options: &PgConnectOptions,
+        marker: i64,
+        standby_rule: Option<StandbyRule>,
+    ) {
         let over = CancellationToken::new();
         let leader = Leader {
             marker,
             pool: self.pool(options, marker, &over),
+            standby_rule,
             over,
         };
         let mut former = None;

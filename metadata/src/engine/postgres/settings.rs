@@ -24,6 +24,11 @@ impl Look {
         self.0.6.try_into().unwrap_or(0)
     }
 
+    /// `synchronous_standby_names`.
+    pub(super) fn standbys(&self) -> &str {
+        &self.0.5
+    }
+
     /// Why commits may be lost, if they may; with `several` hosts one can die at any time, and another
     /// must have them.
     pub(super) fn trouble(&self, several: bool) -> Option<String> {

@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::hosts::{Found, Hosts, PATIENCE};
 use super::leader::{SHARE, Seen, pin};
 use super::notices::hearing;
+use super::progress::RECORD_TIMELINE;
 use super::settings::Look;
 use crate::commands::outcomes::BARRIER;
 use crate::drive_numbers::DriveNumbers;
@@ -102,7 +103,8 @@ impl Watch {
             return End::Gone;
         };
         if is_new {
-            self.seen.lead(&options, marker);
+            self.seen
+                .lead(&options, marker, self.hosts.standby_rule(&options));
             if let Some(claim) = &mut self.claim {
                 claim.server_changed();
             }
@@ -171,11 +173,7 @@ impl Watch {
         if share.fetch_one(&mut *connection).await? {
             return Ok((known, false));
         }
-        let (high, low) = Uuid::new_v4().as_u64_pair();
-        let marker = (high ^ low.rotate_left(32)).cast_signed();
-        let mark = sqlx::query("SELECT pg_advisory_lock_shared($1)").bind(marker);
-        mark.execute(connection).await?;
-        Ok((marker, true))
+        Ok((new_marker(connection).await?, true))
     }
 
     /// Looks at the leader; whether it answers.
@@ -187,12 +185,11 @@ impl Watch {
         if let Some(clock) = &self.clock {
             clock.note(asked, look.now_ms());
         }
-        let several = self.hosts.are_several();
-        let mut trouble = look.trouble(several);
+        let mut trouble = self.hosts.trouble(&look, options);
         // A role's and a database's own settings hold for connections that are made later.
         if self.seen.take_suspicion() || trouble.is_some() {
             match timeout(PATIENCE, look_afresh(options)).await {
-                Ok(Ok(look)) => trouble = look.trouble(several),
+                Ok(Ok(look)) => trouble = self.hosts.trouble(&look, options),
                 _ => return false,
             }
         }
@@ -207,11 +204,11 @@ impl Watch {
 
     fn barrier(&self, options: &PgConnectOptions, marker: i64, is_new: bool) -> Barrier {
         let (options, drives) = (options.clone(), is_new.then(|| Arc::clone(&self.drives)));
-        let several = self.hosts.are_several();
+        let hosts = Arc::clone(&self.hosts);
         Barrier {
             // It waits for as long as no standby confirms: one connection, not one after the other.
             under_way: Box::pin(async move {
-                let confirmed = confirm(&options, marker, several, drives.as_deref()).await;
+                let confirmed = confirm(&options, marker, &hosts, drives.as_deref()).await;
                 if let Err(why) = &confirmed {
                     tracing::warn!("PostgreSQL did not confirm what it shows: {why}");
                 }
@@ -236,6 +233,15 @@ impl Watch {
         // Who does not wait for the answer any more lets go of the lock with it.
         let _ = ask.answer.send(answer);
     }
+}
+
+/// Gives a server a marker, which lasts while any connection shares it.
+pub(super) async fn new_marker(connection: &mut PgConnection) -> Result<i64, sqlx::Error> {
+    let (high, low) = Uuid::new_v4().as_u64_pair();
+    let marker = (high ^ low.rotate_left(32)).cast_signed();
+    let mark = sqlx::query("SELECT pg_advisory_lock_shared($1)").bind(marker);
+    mark.execute(connection).await?;
+    Ok(marker)
 }
 
 async fn released(claim: Option<&Claim>) {
@@ -295,7 +301,7 @@ const NUMBERS: &str = "SELECT drive_number, drive_id FROM drives";
 async fn confirm(
     options: &PgConnectOptions,
     marker: i64,
-    several: bool,
+    hosts: &Hosts,
     drives: Option<&DriveNumbers>,
 ) -> Result<(), String> {
     let connecting = timeout(PATIENCE, options.connect()).await;
@@ -308,7 +314,13 @@ async fn confirm(
         return Err("the address leads to another server by now".to_owned());
     }
     if !mutant::active(Mutant::SkipBarrier) {
-        pin(&mut connection, several).await.map_err(said)?;
+        pin(&mut connection, hosts.are_several())
+            .await
+            .map_err(said)?;
+        if hosts.has_servers() {
+            let recording = sqlx::query(RECORD_TIMELINE).execute(&mut connection);
+            recording.await.map_err(said)?;
+        }
         let committing = sqlx::query(BARRIER).execute(&mut connection);
         let (committed, warning) = hearing(committing).await;
         committed.map_err(said)?;

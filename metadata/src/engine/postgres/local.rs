@@ -1,0 +1,233 @@
+//! Decides whether the region's own server may answer a read.
+//!
+//! One task samples the leader's log position, and notes the time before it asks. Another follows the local
+//! server. Once that has replayed a sample, it has every write that was acknowledged before the sample's
+//! time. Only this process's monotonic clock is involved, and no request waits for the leader.
+
+use std::collections::{HashMap, VecDeque};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, PgConnection};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use super::hosts::PATIENCE;
+use super::progress::Progress;
+use super::replica::{Replica, ReplicaState};
+use crate::read_mode::{self, ReadMode};
+use crate::session::{LogPosition, SessionToken};
+
+/// See the module.
+pub(crate) struct LocalReads {
+    shared: Arc<Shared>,
+    max_connections: u32,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Positions of the leader, oldest first.
+    samples: VecDeque<(Instant, LogPosition)>,
+    replica: Option<Arc<Replica>>,
+    /// Default modes by bucket name.
+    defaults: HashMap<String, ReadMode>,
+}
+
+/// What requests ask.
+impl LocalReads {
+    /// The local server, if it answers and belongs to the leader's cluster.
+    pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
+        let known = self.known();
+        let (_, leader) = known.samples.back()?;
+        let replica = known.replica.clone();
+        replica.filter(|replica| replica.state().progress.position.system == leader.system)
+    }
+
+    /// A bucket's default mode, as the local server had it about a second ago.
+    pub(crate) fn default_mode(&self, bucket: &str) -> ReadMode {
+        self.known()
+            .defaults
+            .get(bucket)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// The local server if it qualifies, and how stale it is at most.
+    pub(crate) async fn choose(
+        &self,
+        mode: ReadMode,
+        token: Option<SessionToken>,
+    ) -> Option<(Arc<Replica>, Option<Duration>)> {
+        let (bound, floor) = match (mode, token) {
+            (ReadMode::Strong, _) | (ReadMode::Session, None) => return None,
+            (ReadMode::Bounded(bound), token) => (Some(bound), token),
+            (ReadMode::Session | ReadMode::Local, token) => (None, token),
+        };
+        let floor = match floor {
+            Some(token) => Some(token.position?),
+            None => None,
+        };
+        let replica = self.replica()?;
+        let mut state = *replica.state();
+        let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
+        loop {
+            let staleness = state.complete_until.map(|moment| moment.elapsed());
+            let is_within = |bound| staleness.is_some_and(|staleness| staleness <= bound);
+            let Progress {
+                position,
+                is_standby,
+                ..
+            } = state.progress;
+            let prefers_leader = !is_standby || !is_within(MAX_STALENESS_WITH_LEADER);
+            // The log position of a server that is no standby includes commits that it does not show yet.
+            if (prefers_leader && self.shared.seen.is_ready()) || (!is_standby && floor.is_some()) {
+                return None;
+            }
+            if bound.is_none_or(is_within) && floor.is_none_or(|floor| position.includes(floor)) {
+                return Some((replica, staleness));
+            }
+            match pauses.next()? {
+                0 => {}
+                ms => sleep(Duration::from_millis(ms)).await,
+            }
+            state = self.record(&replica, replica.progress().await.ok()?);
+        }
+    }
+
+    fn record(&self, replica: &Replica, progress: Progress) -> ReplicaState {
+        let known = self.known();
+        let at = progress.position;
+        // A sample from an earlier timeline may be from a leader that had been replaced already.
+        let mut samples = known.samples.iter().rev();
+        let replayed =
+            samples.find(|(_, sample)| sample.timeline == at.timeline && at.includes(*sample));
+        let mut state = replica.state();
+        state.progress = progress;
+        state.complete_until = state.complete_until.max(replayed.map(|(asked, _)| *asked));
+        *state
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The background tasks.
+impl LocalReads {
+    /// Follows the first of the region's `servers` that answers, until `closed`.
+    pub(super) fn start(
+        shared: Arc<Shared>,
+        servers: Vec<(String, PgConnectOptions)>,
+        max_connections: u32,
+        closed: CancellationToken,
+    ) -> Arc<Self> {
+        let local = Arc::new(Self {
+            shared,
+            max_connections,
+            known: Mutex::default(),
+        });
+        let this = Arc::clone(&local);
+        tokio::spawn(async move {
+            let both = async { tokio::join!(this.sample_leader(), this.follow_any(&servers)) };
+            closed.run_until_cancelled(both).await;
+            this.retire_replica();
+        });
+        local
+    }
+
+    async fn sample_leader(&self) {
+        loop {
+            let asked = Instant::now();
+            if let Ok(Ok(position)) = timeout(PATIENCE, self.shared.position()).await {
+                let samples = &mut self.known().samples;
+                if samples.len() == MAX_SAMPLES {
+                    samples.pop_front();
+                }
+                samples.push_back((asked, position));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn follow_any(&self, servers: &[(String, PgConnectOptions)]) {
+        for (attempt, (name, options)) in servers.iter().cycle().enumerate() {
+            let Err(error) = self.follow(name, options).await;
+            if self.retire_replica() || attempt < servers.len() {
+                tracing::warn!(
+                    "the PostgreSQL server {name} serves no local reads for now: {error}"
+                );
+            }
+            sleep(RECONNECT_INTERVAL).await;
+        }
+    }
+
+    async fn follow(
+        &self,
+        name: &str,
+        options: &PgConnectOptions,
+    ) -> Result<Infallible, sqlx::Error> {
+        let mut monitor = in_time(options.connect()).await?;
+        let opening = Replica::open(
+            &mut monitor,
+            options,
+            self.max_connections,
+            &self.shared.surroundings,
+        );
+        let replica = Arc::new(in_time(opening).await?);
+        self.known().replica = Some(Arc::clone(&replica));
+        tracing::info!("the PostgreSQL server {name} serves local reads");
+        loop {
+            let defaults = in_time(default_modes(&mut monitor)).await?;
+            self.known().defaults = defaults;
+            for _ in 0..POLLS_PER_DEFAULTS {
+                self.record(&replica, in_time(Progress::of(&mut monitor)).await?);
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Whether there was one.
+    fn retire_replica(&self) -> bool {
+        let replica = self.known().replica.take();
+        replica.inspect(|replica| replica.retire()).is_some()
+    }
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, sqlx::Error> {
+    timeout(PATIENCE, work)
+        .await
+        .map_err(std::io::Error::from)?
+}
+
+async fn default_modes(
+    connection: &mut PgConnection,
+) -> Result<HashMap<String, ReadMode>, sqlx::Error> {
+    let query = sqlx::query_as(
+        "SELECT buckets.name, value FROM bucket_settings JOIN buckets USING (bucket_id) \
+         WHERE bucket_settings.name = $1",
+    );
+    let rows: Vec<(String, String)> = query.bind(read_mode::SETTING).fetch_all(connection).await?;
+    let modes = rows
+        .into_iter()
+        .map(|(bucket, mode)| (bucket, mode.parse().unwrap_or_default()));
+    Ok(modes.collect())
+}
+
+/// Bounds below this plus the round trip to the leader are often not met.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLLS_PER_DEFAULTS: u32 = 4;
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Four minutes of them. A standby that lags by more keeps the last time that it was known to be complete.
+const MAX_SAMPLES: usize = 1000;
+
+/// A standby that just misses is asked again after each of these: that is cheaper than a distant leader.
+const CATCH_UP_PAUSES_MS: [u64; 3] = [0, 2, 8];
+
+/// A staler standby serves nothing while the leader can. Otherwise one whose replication has broken would
+/// accept deleted access keys for ever.
+const MAX_STALENESS_WITH_LEADER: Duration = Duration::from_secs(60);

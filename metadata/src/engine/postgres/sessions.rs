@@ -1,0 +1,76 @@
+//! Sessions on the leader: its position for their tokens, and waiting until it shows what they have seen.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use sqlx::PgConnection;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::hosts::PATIENCE;
+use super::leader::Need;
+use super::progress::{Progress, committing};
+use super::{Held, PostgresEngine, Shared, late};
+use crate::engine::DEADLINE;
+use crate::error::MetadataError;
+use crate::session::{LogPosition, SessionToken};
+
+impl PostgresEngine {
+    /// A position that includes all that the leader has shown so far, if it says so in time.
+    pub(crate) async fn position(&self) -> Option<LogPosition> {
+        timeout(PATIENCE, self.shared.position()).await.ok()?.ok()
+    }
+
+    /// Waits until the leader shows all that a session has seen.
+    pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<(), MetadataError> {
+        if let Some(seen) = token.position {
+            let leader = self.shared.position().await?;
+            if seen.system == leader.system && seen.timeline > leader.timeline {
+                let why = "the session has seen a later leader of PostgreSQL than this process";
+                return Err(MetadataError::Unavailable(why.to_owned()));
+            }
+        }
+        if token.xid_horizon == 0 {
+            return Ok(());
+        }
+        let deadline = Instant::now() + DEADLINE;
+        let mut pending = self.shared.committing().await?;
+        pending.retain(|xid| token.may_have_seen(*xid));
+        let mut pause = Duration::from_millis(1);
+        while !pending.is_empty() {
+            if Instant::now() >= deadline {
+                return Err(late());
+            }
+            sleep(pause).await;
+            pause = MAX_PAUSE.min(2 * pause);
+            let still = self.shared.committing().await?;
+            pending.retain(|xid| still.contains(xid));
+        }
+        Ok(())
+    }
+}
+
+impl Shared {
+    pub(super) async fn position(&self) -> Result<LogPosition, MetadataError> {
+        let progress = self.ask(|connection| Box::pin(Progress::of(connection)));
+        Ok(progress.await?.position)
+    }
+
+    async fn committing(&self) -> Result<Vec<u32>, MetadataError> {
+        self.ask(|connection| Box::pin(committing(connection)))
+            .await
+    }
+
+    async fn ask<T>(
+        &self,
+        query: fn(&mut PgConnection) -> BoxFuture<'_, Result<T, sqlx::Error>>,
+    ) -> Result<T, MetadataError> {
+        let (leader, connection) = self.connection(Need::Reads).await?;
+        let mut held = Held(None);
+        let asked = query(held.0.insert(connection));
+        let answer = leader.during(Instant::now() + DEADLINE, asked).await??;
+        held.give_back();
+        Ok(answer)
+    }
+}
+
+const MAX_PAUSE: Duration = Duration::from_millis(200);

@@ -1,0 +1,120 @@
+//! Checks that `synchronous_standby_names` makes each commit wait for a standby outside the leader's region.
+
+use sqlx::postgres::PgConnectOptions;
+
+use crate::servers::DatabaseServer;
+
+/// The check for one leader.
+pub(super) struct StandbyRule {
+    leader: DatabaseServer,
+    servers: Vec<DatabaseServer>,
+}
+
+impl StandbyRule {
+    /// `None` unless the servers are in several regions.
+    pub(super) fn new(servers: &[DatabaseServer], leader: &PgConnectOptions) -> Option<Self> {
+        let leader = servers.iter().find(|server| server.is_at(leader))?;
+        let is_stretched = servers.iter().any(|server| server.region != leader.region);
+        is_stretched.then(|| Self {
+            leader: leader.clone(),
+            servers: servers.to_vec(),
+        })
+    }
+
+    /// Why the loss of the leader's region could lose commits under this setting, if it could.
+    ///
+    /// `FIRST n` is no safer than `ANY n`: when a standby disconnects, the next in the list takes its place.
+    /// `*` stands for the configured servers. A name that is not configured may be anywhere.
+    pub(super) fn violation(&self, setting: &str) -> Option<String> {
+        let (needed, names) = parse(setting);
+        let is_named = |server: &DatabaseServer, name: &str| {
+            name == "*" || name.eq_ignore_ascii_case(&server.name)
+        };
+        let mut nearby = Vec::new();
+        for server in &self.servers {
+            let is_neighbour = server.region == self.leader.region && *server != self.leader;
+            if is_neighbour && names.iter().any(|name| is_named(server, name)) {
+                nearby.push(server.name.clone());
+            }
+        }
+        for name in &names {
+            if !self.servers.iter().any(|server| is_named(server, name)) {
+                nearby.push(format!("{name} (not in metadata.servers)"));
+            }
+        }
+        (nearby.len() >= needed).then(|| {
+            nearby.insert(0, self.leader.name.clone());
+            format!(
+                "PostgreSQL's synchronous_standby_names is `{setting}`, so a commit may be on {} alone \
+                 and be lost with the region {}: make it wait for a standby in another region",
+                nearby.join(" and "),
+                self.leader.region
+            )
+        })
+    }
+}
+
+/// How many standbys a commit waits for, and which may count. The server has checked the syntax:
+/// `[FIRST | ANY] n (name, ...)` or `name, ...`.
+fn parse(setting: &str) -> (usize, Vec<String>) {
+    let (mut needed, mut words, mut word) = (None, Vec::<String>::new(), String::new());
+    let mut is_quoted = false;
+    let mut characters = setting.chars().chain([' ']).peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' if is_quoted && characters.next_if_eq(&'"').is_some() => word.push('"'),
+            '"' => is_quoted = !is_quoted,
+            _ if is_quoted || !(character.is_whitespace() || "(),".contains(character)) => {
+                word.push(character)
+            }
+            _ => {
+                if !word.is_empty() {
+                    words.push(std::mem::take(&mut word));
+                }
+                if character == '(' {
+                    needed = words.last().and_then(|count| count.parse().ok());
+                    words.clear();
+                }
+            }
+        }
+    }
+    (needed.unwrap_or(words.len().min(1)), words)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Region;
+
+    use super::*;
+
+    #[test]
+    fn a_setting_is_safe_if_the_leaders_region_cannot_meet_it() {
+        let servers = [("e1", "east"), ("e2", "east"), ("w-1", "west")];
+        let servers = servers.map(|(name, region)| DatabaseServer {
+            name: name.to_owned(),
+            region: Region::parse(region).unwrap(),
+            host: None,
+        });
+        let at = |host| PgConnectOptions::new().host(host);
+        for (leader, setting, is_safe) in [
+            ("e1", r#""w-1""#, true),
+            ("e1", r#"ANY 1 (e1,"W-1")"#, true),
+            ("e1", r#"any 2(e2, "w-1")"#, true),
+            ("e1", "2 (*)", true),
+            ("w-1", "*", true),
+            ("w-1", "ANY 1 (e1,e2)", true),
+            ("e1", "", false),
+            ("e1", "*", false),
+            ("e1", r#""w-1", E2"#, false),
+            ("e1", r#"FIRST 1 ("w-1", e2)"#, false),
+            ("e1", r#"ANY 2 ("w-1", e2, stranger)"#, false),
+            ("w-1", r#""9 (""e1"")""#, false),
+        ] {
+            let violation = StandbyRule::new(&servers, &at(leader))
+                .unwrap()
+                .violation(setting);
+            assert_eq!(violation.is_none(), is_safe, "{leader}: {setting}");
+        }
+        assert!(StandbyRule::new(&servers[..2], &at("e1")).is_none());
+    }
+}

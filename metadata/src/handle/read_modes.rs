@@ -1,0 +1,155 @@
+//! Read modes: buckets' defaults, handles that query the region's own server, and session tokens.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use super::{Metadata, Result};
+use crate::drive_numbers::DriveNumbers;
+use crate::engine::postgres::{LocalReads, Replica, Tries};
+use crate::engine::{Engine, Reader};
+use crate::error::MetadataError;
+use crate::queries::buckets;
+use crate::read_mode::{ReadMode, SETTING};
+use crate::session::SessionToken;
+
+/// The region's own server, found fresh enough for one request.
+#[derive(Debug)]
+pub struct LocalView {
+    /// Sends its queries to that server. They fail once the server has restarted.
+    pub metadata: Metadata,
+    /// It has all writes that were acknowledged at least this long ago. `None` if that is not known.
+    pub staleness: Option<Duration>,
+}
+
+/// Read modes.
+impl Metadata {
+    /// Sets the mode of a bucket's reads that don't ask for one.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    pub async fn set_read_mode(&self, bucket: &str, mode: ReadMode) -> Result<()> {
+        let value = (mode != ReadMode::Strong).then(|| mode.to_string());
+        self.set_bucket_setting(bucket, SETTING, value).await
+    }
+
+    /// A bucket's default mode. One that this release does not know counts as strong.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`; `Unavailable`, `Database`.
+    pub async fn read_mode(&self, bucket: &str) -> Result<ReadMode> {
+        let value = query!(self.reader, buckets::setting_by_name(bucket, SETTING))?;
+        Ok(value.and_then(|text| text.parse().ok()).unwrap_or_default())
+    }
+
+    /// The same from memory, so that strong reads cost no query for it. It is only a hint, and always
+    /// strong where the region has no server.
+    #[must_use]
+    pub fn cached_read_mode(&self, bucket: &str) -> ReadMode {
+        self.local_reads()
+            .map_or(ReadMode::Strong, |local| local.default_mode(bucket))
+    }
+
+    /// The region's own server, if it meets `mode` and has all that `token` covers. Never asks the leader.
+    pub fn local_view(
+        &self,
+        mode: ReadMode,
+        token: Option<SessionToken>,
+    ) -> BoxFuture<'_, Option<LocalView>> {
+        Box::pin(async move {
+            let (replica, staleness) = self.local_reads()?.choose(mode, token).await?;
+            let metadata = Self {
+                replica: Some(replica),
+                ..self.clone()
+            };
+            Some(LocalView {
+                metadata,
+                staleness,
+            })
+        })
+    }
+
+    /// Whether the region's own server could answer reads without the leader.
+    #[must_use]
+    pub fn serves_local_reads(&self) -> bool {
+        self.local_reads().and_then(LocalReads::replica).is_some()
+    }
+
+    /// Waits until the leader shows all that `token` covers: call it before a session reads there. Returns the
+    /// same token without what had to be waited for.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub fn catch_up(&self, token: SessionToken) -> BoxFuture<'_, Result<SessionToken>> {
+        Box::pin(async move {
+            if let Some(engine) = self.inner.engine.with_servers() {
+                engine.catch_up(token).await?;
+            }
+            Ok(SessionToken {
+                xid_horizon: 0,
+                ..token
+            })
+        })
+    }
+
+    /// A token that covers `previous` and all that this handle has read or written so far. If the server
+    /// does not answer, the token sends the next read to the leader.
+    pub fn session_token(&self, previous: SessionToken) -> BoxFuture<'_, SessionToken> {
+        Box::pin(async move {
+            match (&self.replica, self.inner.engine.with_servers()) {
+                (Some(replica), _) => replica.token().await,
+                (None, Some(engine)) => previous.advanced_to(engine.position().await),
+                (None, None) => previous.leader_only(),
+            }
+        })
+    }
+
+    fn local_reads(&self) -> Option<&LocalReads> {
+        self.inner.engine.with_servers()?.local_reads()
+    }
+
+    pub(super) fn query_source(&self) -> QuerySource<'_> {
+        match &self.replica {
+            Some(replica) => QuerySource::Replica(replica),
+            None => QuerySource::Leader(&self.inner.engine),
+        }
+    }
+
+    /// The drive numbers that go with the rows that this handle reads.
+    pub(super) fn queried_drives(&self) -> &DriveNumbers {
+        self.replica
+            .as_deref()
+            .map_or(&self.inner.drives, Replica::drive_numbers)
+    }
+}
+
+/// Where a handle sends its queries. The methods are those of [`Engine`].
+#[derive(Clone, Copy)]
+pub(super) enum QuerySource<'a> {
+    Leader(&'a Engine),
+    Replica(&'a Arc<Replica>),
+}
+
+impl<'a> QuerySource<'a> {
+    pub(super) fn reader(self) -> BoxFuture<'a, Result<Reader>> {
+        match self {
+            Self::Leader(engine) => engine.reader(),
+            Self::Replica(replica) => replica.reader(),
+        }
+    }
+
+    pub(super) fn snapshot(self) -> BoxFuture<'a, Result<Reader>> {
+        match self {
+            Self::Leader(engine) => engine.snapshot(),
+            Self::Replica(replica) => replica.snapshot(),
+        }
+    }
+
+    pub(super) async fn asks_again(self, error: &MetadataError, tries: &mut Tries) -> bool {
+        match self {
+            Self::Leader(engine) => engine.asks_again(error, tries).await,
+            Self::Replica(_) => false,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! In which region each PostgreSQL server is, as the configuration says.
+
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+use sqlx::postgres::PgConnectOptions;
+
+use crate::postgres_url::{self, PostgresUrl};
+
+/// One PostgreSQL server, leader or standby.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DatabaseServer {
+    /// Its name in `synchronous_standby_names`.
+    pub name: String,
+    /// A region of the cluster, or any other name for a witness.
+    pub region: Region,
+    /// `HOST`, `HOST:PORT` or the folder of a Unix socket. By default the name.
+    #[serde(default)]
+    pub host: Option<String>,
+}
+
+impl DatabaseServer {
+    /// Checks a list of servers, and that it describes each host of `url`.
+    ///
+    /// # Errors
+    /// What to correct, in words for an operator.
+    pub fn check(servers: &[Self], url: Option<&PostgresUrl>) -> Result<(), String> {
+        let hosts = url.and_then(|url| postgres_url::options(url.secret()));
+        check(servers, &hosts.unwrap_or_default())
+    }
+
+    fn address(&self) -> (&str, Option<u16>) {
+        let address = self.host.as_deref().unwrap_or(&self.name).trim();
+        let split = address.rsplit_once(':');
+        let split = split.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+        split.unwrap_or((address, None))
+    }
+
+    /// Whether `options` connect to this server.
+    pub(crate) fn is_at(&self, options: &PgConnectOptions) -> bool {
+        let (host, port) = self.address();
+        host.eq_ignore_ascii_case(&host_of(options))
+            && port.is_none_or(|port| port == options.get_port())
+    }
+
+    /// How to connect to it: as the URL says, or for a standby that is not in the URL, like its first host.
+    pub(crate) fn options(&self, hosts: &[PgConnectOptions]) -> Option<PgConnectOptions> {
+        if let Some(named) = hosts.iter().find(|options| self.is_at(options)) {
+            return Some(named.clone());
+        }
+        let (host, port) = self.address();
+        let options = hosts.first()?.clone().port(port.unwrap_or(DEFAULT_PORT));
+        if host.starts_with('/') {
+            return Some(options.socket(host));
+        }
+        // A socket can't be unset, and would win over the host.
+        options.get_socket().is_none().then(|| options.host(host))
+    }
+}
+
+/// See [`DatabaseServer::check`].
+pub(crate) fn check(servers: &[DatabaseServer], hosts: &[PgConnectOptions]) -> Result<(), String> {
+    if servers.is_empty() {
+        return Ok(());
+    }
+    for (index, server) in servers.iter().enumerate() {
+        let name = &server.name;
+        if servers[..index]
+            .iter()
+            .any(|other| other.name.eq_ignore_ascii_case(name))
+        {
+            return Err(format!("two servers are named `{name}`"));
+        }
+        let (host, _) = server.address();
+        if host.is_empty() || (host.contains(':') && !host.ends_with(']')) {
+            return Err(format!("write the host of `{name}` as HOST or HOST:PORT"));
+        }
+        if hosts.iter().filter(|host| server.is_at(host)).count() > 1 {
+            return Err(format!(
+                "`{name}` matches several hosts of the URL: write its host as HOST:PORT"
+            ));
+        }
+        if !hosts.is_empty() && server.options(hosts).is_none() {
+            return Err(format!(
+                "`{name}` is reached over TCP and the URL names a Unix socket: use TCP for both"
+            ));
+        }
+    }
+    for host in hosts {
+        let count = servers.iter().filter(|server| server.is_at(host)).count();
+        if count != 1 {
+            return Err(format!(
+                "the URL names {}:{}, and {count} servers have that host: list each server once, with its \
+                 host written as in the URL",
+                host_of(host),
+                host.get_port()
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn host_of(options: &PgConnectOptions) -> String {
+    let socket = options.get_socket().map(|path| path.display().to_string());
+    socket.unwrap_or_else(|| options.get_host().to_owned())
+}
+
+const DEFAULT_PORT: u16 = 5432;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_host_of_the_url_is_one_server() {
+        let checked = |hosts: &str, second: &str| {
+            let servers =
+                [("db1", None), ("db2", Some(second))].map(|(name, host)| DatabaseServer {
+                    name: name.to_owned(),
+                    region: Region::parse("east").unwrap(),
+                    host: host.map(str::to_owned),
+                });
+            let url = format!("postgres://me@{hosts}/h").parse().unwrap();
+            DatabaseServer::check(&servers, Some(&url))
+        };
+        assert_eq!(checked("db1:6000,[::1]:7000", "[::1]:7000"), Ok(()));
+        assert_eq!(checked("db1", "standby"), Ok(()));
+        for (hosts, second, said) in [
+            ("db1,other", "db2", "other:5432, and 0 servers"),
+            ("db1", "db1:5432", "and 2 servers"),
+            ("db1:1,db1:2", "db1:2", "matches several"),
+            ("db1", "postgres://db2/h", "HOST:PORT"),
+        ] {
+            let refused = checked(hosts, second).unwrap_err();
+            assert!(refused.contains(said), "{refused}");
+        }
+    }
+}
