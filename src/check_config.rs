@@ -1,6 +1,7 @@
 //! `holdfast check-config FILE`: what is wrong with a configuration file, before it matters.
 
 use anyhow::Context;
+use holdfast_metadata::DatabaseServer;
 use holdfast_net::server::Tls;
 
 use crate::cli::CheckConfigArgs;
@@ -15,6 +16,8 @@ pub(crate) fn run(args: &CheckConfigArgs) -> anyhow::Result<()> {
     }
     config.admin.metrics_readers(None)?;
     let name = args.file.display();
+    DatabaseServer::check(&config.metadata.servers, config.metadata.url.as_ref())
+        .map_err(|reason| anyhow::anyhow!("{name}: metadata.servers: {reason}"))?;
     for warning in &warnings {
         println!("{name}: warning: {warning}");
     }

@@ -75,9 +75,16 @@ impl GatewayFront {
     }
 
     fn readiness(&self) -> Readiness {
+        // A gateway that is cut off from the leader must stay in its balancer for the reads that it can serve.
+        let (reads, writes) = match self.metadata.healthy() {
+            Err(why) if self.metadata.serves_local_reads() => {
+                (Ok(()), Err(format!("{why}; strong reads are refused too")))
+            }
+            healthy => (healthy, self.metadata.writable()),
+        };
         readiness(
-            self.metadata.healthy(),
-            self.metadata.writable(),
+            reads,
+            writes,
             self.master_keys.missing(),
             None,
             self.facts.layout,

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use holdfast_admin::AdminFacts;
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
-use holdfast_metadata::{Metadata, MetadataConfig, MetadataError, SoleServer};
+use holdfast_metadata::{DatabaseServer, Metadata, MetadataConfig, MetadataError, SoleServer};
 use holdfast_net::peers::PeerRole;
 use holdfast_remote::RemoteStore;
 use holdfast_types::Clock;
@@ -61,6 +61,8 @@ impl Joined {
         config.samples = settings.worker.sample_rule();
         config.lifecycle_day_seconds = lifecycle_day::announce(&settings.worker);
         config.in_regions = true;
+        config.servers.clone_from(&settings.metadata_servers);
+        config.local_reads = role == ProcessRole::Gateway;
         let open = async |region| {
             let opened = Metadata::open(&config, region, Arc::clone(&clock)).await;
             opened.map_err(|error| anyhow!("{url}: {error}"))
@@ -72,6 +74,7 @@ impl Joined {
             metadata.close().await;
             metadata = open(region.clone()).await?;
         }
+        warn_of_servers(&metadata, &config.servers).await?;
         let sharing = metadata.serve_together().await?;
         first_start::default_policy(&metadata, &fixed).await?;
         root_key::record(&metadata, &root, clock.now_ms()).await?;
@@ -163,6 +166,28 @@ impl Joined {
         tracing::info!("stopped");
         Ok(())
     }
+}
+
+/// Says what a cluster of several regions goes without under this `[metadata] servers`.
+async fn warn_of_servers(
+    metadata: &Metadata,
+    servers: &[DatabaseServer],
+) -> Result<(), MetadataError> {
+    let own = metadata.region();
+    if !servers.is_empty() && servers.iter().all(|server| server.region != *own) {
+        tracing::warn!("metadata.servers has no server in {own}: all reads here go to the leader");
+    }
+    let is_stretched = servers
+        .iter()
+        .any(|server| server.region != servers[0].region);
+    if !is_stretched && !metadata.regions().await?.is_empty() {
+        tracing::warn!(
+            "nothing checks that commits reach a second region, so the loss of the database leader's \
+             region may lose acknowledged writes: list PostgreSQL servers of several regions in \
+             metadata.servers"
+        );
+    }
+    Ok(())
 }
 
 /// Where other processes reach a listener of this one: by its host's name, unless it is for this

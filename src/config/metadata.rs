@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use anyhow::anyhow;
-use holdfast_metadata::PostgresUrl;
+use holdfast_metadata::{DatabaseServer, PostgresUrl};
 use serde::{Deserialize, Deserializer};
 
 /// Says where the metadata is; wins over the file. An address has a password in it, which need not
@@ -17,6 +17,8 @@ pub(crate) struct MetadataConfig {
     /// A PostgreSQL database; `None` for the embedded one.
     #[serde(deserialize_with = "url")]
     pub(crate) url: Option<PostgresUrl>,
+    /// In which region each of its servers is.
+    pub(crate) servers: Vec<DatabaseServer>,
 }
 
 impl MetadataConfig {
@@ -27,7 +29,10 @@ impl MetadataConfig {
         };
         let url = set.to_string_lossy().parse();
         let url = url.map_err(|error| anyhow!("{METADATA_URL}: {error}"))?;
-        Ok(Self { url: Some(url) })
+        Ok(Self {
+            url: Some(url),
+            ..file
+        })
     }
 }
 
@@ -45,6 +50,7 @@ mod tests {
         let url = |text: &str| text.parse::<PostgresUrl>().ok();
         let file = || MetadataConfig {
             url: url("postgres://file/h"),
+            servers: Vec::new(),
         };
         let over = MetadataConfig::over(Some("postgres://env/h".into()), file()).unwrap();
         assert_eq!(over.url, url("postgres://env/h"));

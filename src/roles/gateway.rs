@@ -76,7 +76,7 @@ impl Gateway {
     /// What the S3 listener serves. `node` is named in answers; buckets are host names below `domains`.
     pub(crate) fn service(&self, node: &str, domains: &[String]) -> Arc<Pipeline> {
         let region = self.cluster.first_region.as_str().to_owned();
-        Arc::new(Pipeline::new(PipelineParts {
+        let pipeline = Pipeline::new(PipelineParts {
             service: Arc::new(self.operations.clone()),
             verifier: self.verifier(S3_SERVICE),
             addressing: Addressing::new(domains.iter().cloned()),
@@ -85,7 +85,8 @@ impl Gateway {
             clock: Arc::clone(&self.cluster.clock),
             metrics: self.metrics.clone(),
             limits: self.rate_limits.limits().clone(),
-        }))
+        });
+        Arc::new(pipeline.with_read_modes(Arc::new(self.operations.clone())))
     }
 
     /// Checks requests that are signed for `service` by the keys that the metadata knows.

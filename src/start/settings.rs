@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use holdfast_admin::MetricsReaders;
-use holdfast_metadata::PostgresUrl;
 use holdfast_metadata::journal::Permission;
+use holdfast_metadata::{DatabaseServer, PostgresUrl};
 use holdfast_net::server::{Proxies, TlsFiles};
 use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
@@ -32,6 +32,7 @@ pub(crate) struct Settings {
     pub(crate) data: PathBuf,
     /// Where the metadata is, unless it is in the data folder.
     pub(crate) metadata_url: Option<PostgresUrl>,
+    pub(crate) metadata_servers: Vec<DatabaseServer>,
     pub(crate) listen: SocketAddr,
     pub(crate) admin_listen: SocketAddr,
     pub(crate) domains: Vec<String>,
@@ -121,9 +122,11 @@ impl Settings {
                  good at the first start, so let both say the same"
             );
         }
+        let metadata = MetadataConfig::over(env(METADATA_URL), config.metadata)?;
         let settings = Self {
             data: data.clone(),
-            metadata_url: MetadataConfig::over(env(METADATA_URL), config.metadata)?.url,
+            metadata_url: metadata.url,
+            metadata_servers: metadata.servers,
             listen: args.listen.unwrap_or(config.gateway.listen),
             admin_listen: args
                 .admin_listen

@@ -1,7 +1,10 @@
 //! [`Gateway`] as an [`S3Service`](op::S3Service): each operation of the list is the gateway's own
 //! method of that name, on a clone that works for the request.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
+use holdfast_metadata::Metadata;
 use holdfast_metadata::model::ChangeCause;
 
 use super::Gateway;
@@ -12,6 +15,7 @@ use crate::s3::op::{
     OperationKind, PutObjectInput, PutObjectOutput, RequestContext,
 };
 use crate::s3::operations::operations;
+use crate::s3::pipeline::LocalStore;
 
 /// What set off an operation's changes, for the change log.
 const fn cause(kind: OperationKind) -> ChangeCause {
@@ -123,3 +127,16 @@ macro_rules! serve {
 }
 
 operations!(serve);
+
+impl LocalStore for Gateway {
+    fn leader(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    fn reading_from(&self, metadata: Metadata) -> Arc<dyn op::S3Service> {
+        Arc::new(Self {
+            metadata,
+            ..self.clone()
+        })
+    }
+}

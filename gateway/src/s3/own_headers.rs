@@ -1,12 +1,60 @@
 //! Headers of Holdfast's own, which begin with `x-holdfast-`. One that this release does not know may be a promise
 //! that the client counts on, so it is refused and not ignored.
 
-use http::HeaderMap;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use holdfast_metadata::{ReadMode, SessionToken};
+use http::{HeaderMap, HeaderName};
 
 use crate::s3::error::S3Error;
 use crate::s3::header;
 
 const PREFIX: &str = "x-holdfast-";
+
+/// In a request the read mode that it asks for; in a response the one that it got.
+pub(super) const READ: HeaderName = HeaderName::from_static("x-holdfast-read");
+pub(super) const SESSION: HeaderName = HeaderName::from_static("x-holdfast-session");
+pub(super) const STALENESS: HeaderName = HeaderName::from_static("x-holdfast-staleness-ms");
+
+/// How fresh a request wants its read to be.
+pub(super) struct ReadHeaders {
+    pub(super) mode: Option<ReadMode>,
+    pub(super) session: Option<SessionToken>,
+}
+
+impl ReadHeaders {
+    /// # Errors
+    /// `InvalidArgument`.
+    pub(super) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
+        Ok(Self {
+            mode: parsed(headers, &READ)?,
+            session: parsed(headers, &SESSION)?,
+        })
+    }
+}
+
+/// A header that is sent several times counts as one with commas between its values.
+fn parsed<T: FromStr<Err: Display>>(
+    headers: &HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<T>, S3Error> {
+    let values = headers.get_all(name).iter();
+    let values: Vec<_> = values
+        .map(|value| String::from_utf8_lossy(value.as_bytes()))
+        .collect();
+    if values.is_empty() {
+        return Ok(None);
+    }
+    let text = values.join(",");
+    text.parse().map(Some).map_err(|error| {
+        S3Error::invalid_argument(
+            format!("The value of {name} is {error}."),
+            name.as_str(),
+            &text,
+        )
+    })
+}
 
 /// Which other regions must have the bytes of a write before it is answered, beyond what the policy says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -28,7 +76,7 @@ impl CommitWish {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let mut wish = Self::Policy;
         for (name, value) in headers {
-            if !name.as_str().starts_with(PREFIX) || *name == header::GROUP {
+            if !name.as_str().starts_with(PREFIX) || [READ, SESSION, header::GROUP].contains(name) {
                 continue;
             }
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -53,8 +101,6 @@ impl CommitWish {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderName;
-
     use super::*;
     use crate::s3::error::ErrorCode;
 

@@ -6,6 +6,8 @@
 //! up nobody's limit.
 //! Every answer carries `x-amz-request-id` and `x-amz-id-2`.
 
+mod read_modes;
+
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use http_body_util::BodyExt;
 use tokio::time::Instant;
 use tracing::Span;
 
+use self::read_modes::ReadPlan;
 use super::address::{Addressing, Target, host};
 use super::cors::{self, Preflight};
 use super::dispatch::{Asked, dispatch};
@@ -42,7 +45,9 @@ use super::time::Timestamp;
 use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
 use crate::s3::body::{object_body, read_small};
-use crate::s3::own_headers::CommitWish;
+use crate::s3::own_headers::{CommitWish, ReadHeaders};
+
+pub use self::read_modes::LocalStore;
 
 /// What a pipeline is made of.
 pub struct PipelineParts {
@@ -65,8 +70,10 @@ pub struct PipelineParts {
 }
 
 /// Serves S3 over a store.
+#[derive(Clone)]
 pub struct Pipeline {
     service: Arc<dyn S3Service>,
+    local_store: Option<Arc<dyn LocalStore>>,
     verifier: Verifier,
     addressing: Addressing,
     region: Arc<str>,
@@ -82,6 +89,7 @@ impl Pipeline {
     pub fn new(parts: PipelineParts) -> Self {
         Self {
             service: parts.service,
+            local_store: None,
             verifier: parts.verifier,
             addressing: parts.addressing,
             region: parts.region.into(),
@@ -104,12 +112,16 @@ impl Pipeline {
             .copied()
             .unwrap_or_else(RequestId::generate);
         let id = id.to_string();
-        let (addressing, route) = match self.addressing_of(&head).await {
-            Ok(addressing) => {
+        let (addressing, route, mut plan) = match self.addressing_of(&head).await {
+            Ok((addressing, plan)) => {
                 let route = Route::of(&head, &addressing);
-                (addressing, route)
+                (addressing, route, plan)
             }
-            Err(error) => (Cow::Borrowed(&self.addressing), Err(error)),
+            Err(error) => (
+                Cow::Borrowed(&self.addressing),
+                Err(error),
+                ReadPlan::default(),
+            ),
         };
         let is_preflight = head.method == Method::OPTIONS;
         let operation = match &route {
@@ -126,10 +138,12 @@ impl Pipeline {
         if let Some(bucket) = bucket {
             line.record("bucket", bucket.as_str());
         }
-        let answer = if is_preflight {
-            self.preflight(&head, &addressing).await
-        } else {
-            self.answer(&head, &addressing, route, body, &id).await
+        let answer = match plan.answer_locally(&head, &addressing, &id).await {
+            Some(answer) => answer,
+            None => {
+                self.answer(&head, &addressing, route, body, &id, &mut plan)
+                    .await
+            }
         };
         let mut response = answer.unwrap_or_else(|error| {
             line.record("code", error.code().as_str());
@@ -138,8 +152,12 @@ impl Pipeline {
             let is_head = head.method == Method::HEAD;
             response::error(&error, is_head, head.uri.path(), &id, &self.host_id)
         });
+        plan.finish(&mut response).await;
         if !is_preflight {
-            self.let_page_read(&head, &addressing, &mut response).await;
+            let pipeline = plan.local_pipeline().unwrap_or(self);
+            pipeline
+                .let_page_read(&head, &addressing, &mut response)
+                .await;
         }
         // Of a bucket below `localhost` too that is not there: strangers learn of none whether it is.
         if (bucket.is_some() || self.addressing.below_localhost(&head).is_some())
@@ -158,19 +176,23 @@ impl Pipeline {
     }
 
     /// How this request names its bucket: below `localhost` by the host, if that bucket is there,
-    /// or where there is none in the path and nothing else could be meant.
-    async fn addressing_of(&self, head: &Parts) -> Result<Cow<'_, Addressing>, S3Error> {
-        let by_path = Cow::Borrowed(&self.addressing);
-        let Some(bucket) = self.addressing.below_localhost(head) else {
-            return Ok(by_path);
-        };
-        let names_none = head.uri.path().len() <= 1 && head.method != Method::GET;
-        Ok(
-            match names_none || self.service.has_bucket(&bucket).await? {
-                true => Cow::Owned(self.addressing.with_localhost()),
-                false => by_path,
-            },
-        )
+    /// or where there is none in the path and nothing else could be meant. And how it is served, which
+    /// depends on the bucket.
+    async fn addressing_of(
+        &self,
+        head: &Parts,
+    ) -> Result<(Cow<'_, Addressing>, ReadPlan), S3Error> {
+        if let Some(bucket) = self.addressing.below_localhost(head) {
+            let by_host = self.addressing.with_localhost();
+            let plan = self.plan(head, &by_host).await;
+            let service = &plan.local_pipeline().unwrap_or(self).service;
+            let names_none = head.uri.path().len() <= 1 && head.method != Method::GET;
+            if names_none || service.has_bucket(&bucket).await? {
+                return Ok((Cow::Owned(by_host), plan));
+            }
+        }
+        let plan = self.plan(head, &self.addressing).await;
+        Ok((Cow::Borrowed(&self.addressing), plan))
     }
 
     /// Refuses to make, delete or list a bucket that may be an object: the host begins with the name
@@ -203,15 +225,19 @@ impl Pipeline {
         route: Result<Route, S3Error>,
         body: B,
         id: &str,
+        plan: &mut ReadPlan,
     ) -> Result<Response<ResponseBody>, S3Error>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
     {
+        if head.method == Method::OPTIONS {
+            return self.preflight(head, addressing).await;
+        }
         if let Ok(route) = &route
             && route.kind == OperationKind::PostObject
             && FormReader::is_form(head)
         {
-            return self.post(head, &route.target, body, id).await;
+            return self.post(head, &route.target, body, id, plan).await;
         }
         let asks_for_region =
             matches!(&route, Ok(route) if route.kind == OperationKind::GetBucketLocation);
@@ -249,6 +275,7 @@ impl Pipeline {
         let (operation, bytes) = take(head, &headers, &route, &authenticated, body).await?;
         permissions.check_source(&operation)?;
         let location = location(head, &route);
+        plan.begin().await?;
         let asked = Asked {
             service: self.service.as_ref(),
             context: &context,
@@ -265,6 +292,7 @@ impl Pipeline {
         target: &Target,
         body: B,
         id: &str,
+        plan: &mut ReadPlan,
     ) -> Result<Response<ResponseBody>, S3Error>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
@@ -301,6 +329,7 @@ impl Pipeline {
         let take = move |piece: &Bytes| meters.take_bytes(piece.len() as u64, Instant::now());
         body.stream = body.stream.inspect_ok(take).boxed();
         let location = location_of(head, &input.put.key);
+        plan.begin().await?;
         let asked = Asked {
             service: self.service.as_ref(),
             context: &context,
@@ -329,6 +358,7 @@ impl Pipeline {
         access_key: &str,
         permissions: &Permissions,
     ) -> Result<RequestContext, S3Error> {
+        ReadHeaders::of(&head.headers)?;
         let client = head.extensions.get::<SocketAddr>();
         Ok(RequestContext {
             request_id: id.into(),

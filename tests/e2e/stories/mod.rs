@@ -20,6 +20,7 @@ mod model;
 mod postgres;
 mod power_cut;
 mod rates;
+mod read_modes;
 mod reencode;
 mod released;
 mod restore;

@@ -49,6 +49,7 @@ pub struct Authenticated {
 }
 
 /// Authenticates the requests of one service in one region.
+#[derive(Clone)]
 pub struct Verifier {
     service: String,
     region: String,
@@ -81,6 +82,15 @@ impl Verifier {
     pub fn also_for(mut self, region: impl Into<String>) -> Self {
         self.also_for = Some(region.into());
         self
+    }
+
+    /// The same with keys from another store.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Arc<dyn CredentialStore>) -> Self {
+        Self {
+            credentials,
+            ..self
+        }
     }
 
     /// Checks a request's signature. The head must be as it was received.

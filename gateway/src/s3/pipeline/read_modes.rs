@@ -1,0 +1,211 @@
+//! Chooses between the leader and the region's own database server for a request, and says so in the answer.
+//!
+//! The choice comes before authentication, because a local read takes the access key from the local server
+//! too. It then runs through a copy of the pipeline whose store and credentials query only that server.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_metadata::{LocalView, Metadata, ReadMode, SessionToken};
+use holdfast_net::server::BodyError;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response};
+use http_body_util::{BodyExt, Empty};
+
+use super::Pipeline;
+use crate::credentials::MetadataCredentials;
+use crate::s3::address::{Addressing, Target};
+use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::op::{OperationKind, S3Service};
+use crate::s3::own_headers::{READ, ReadHeaders, SESSION, STALENESS};
+use crate::s3::response::ResponseBody;
+use crate::s3::route::Route;
+
+/// A store that can be read through another metadata handle than its own.
+pub trait LocalStore: Send + Sync + 'static {
+    /// The handle that asks the leader.
+    fn leader(&self) -> &Metadata;
+
+    /// The same store over `metadata`.
+    fn reading_from(&self, metadata: Metadata) -> Arc<dyn S3Service>;
+}
+
+/// How one request is served. The default is a strong request outside a session.
+#[derive(Default)]
+pub(super) struct ReadPlan {
+    /// What the request or its bucket asks for. `None` for writes.
+    mode: Option<ReadMode>,
+    session: Option<(SessionToken, Metadata)>,
+    local: Option<Arc<(LocalView, Pipeline)>>,
+    /// Until then the answer says nothing of modes and sessions.
+    is_authorized: bool,
+}
+
+impl Pipeline {
+    /// Lets reads that need not be strong be served from the region's own database server.
+    #[must_use]
+    pub fn with_read_modes(mut self, store: Arc<dyn LocalStore>) -> Self {
+        self.local_store = Some(store);
+        self
+    }
+
+    /// Invalid headers count as absent here: they are refused after authentication.
+    pub(super) async fn plan(&self, head: &Parts, addressing: &Addressing) -> ReadPlan {
+        let (Some(store), Ok(asked)) = (&self.local_store, ReadHeaders::of(&head.headers)) else {
+            return ReadPlan::default();
+        };
+        let leader = store.leader();
+        let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method);
+        let default = match asked.mode {
+            None if is_read => bucket_default(leader, head, addressing),
+            _ => None,
+        };
+        let mode = asked.mode.or(default.as_ref().map(|(_, mode)| *mode));
+        let starts_session = (mode == Some(ReadMode::Session)).then_some(SessionToken::NEW);
+        let token = asked.session.or(starts_session);
+        let mode = mode.or(token.map(|_| ReadMode::Strong)).filter(|_| is_read);
+        let mut view = match mode {
+            Some(mode) => leader.local_view(mode, token).await,
+            None => None,
+        };
+        // The default came from a cache, and may have been made stricter since.
+        if let (Some(local), Some((bucket, cached))) = (&view, &default)
+            && local.metadata.read_mode(bucket).await.ok() != Some(*cached)
+        {
+            view = None;
+        }
+        let local = view.map(|view| {
+            let credentials = Arc::new(MetadataCredentials::new(view.metadata.clone()));
+            let mut pipeline = self.clone();
+            pipeline.service = store.reading_from(view.metadata.clone());
+            pipeline.verifier = pipeline.verifier.with_credentials(credentials);
+            Arc::new((view, pipeline))
+        });
+        ReadPlan {
+            mode,
+            session: token.map(|token| (token, leader.clone())),
+            local,
+            is_authorized: false,
+        }
+    }
+}
+
+impl ReadPlan {
+    /// The pipeline over the local server, if the request is served there.
+    pub(super) fn local_pipeline(&self) -> Option<&Pipeline> {
+        self.local.as_deref().map(|(_, pipeline)| pipeline)
+    }
+
+    /// The local server's answer, or `None` if the leader is to be asked. That includes local failures: the
+    /// server may have gone, or a stale row may name bytes that were moved or swept.
+    pub(super) async fn answer_locally(
+        &mut self,
+        head: &Parts,
+        addressing: &Addressing,
+        id: &str,
+    ) -> Option<Result<Response<ResponseBody>, S3Error>> {
+        let local = self.local.clone()?;
+        let (_, pipeline) = &*local;
+        let body = Empty::<Bytes>::new().map_err(no_error);
+        let route = Route::of(head, addressing);
+        match Box::pin(pipeline.answer(head, addressing, route, body, id, self)).await {
+            Err(error)
+                if matches!(
+                    error.code(),
+                    ErrorCode::ServiceUnavailable | ErrorCode::InternalError
+                ) =>
+            {
+                tracing::debug!(%error, "a local read failed and goes to the leader");
+                (self.local, self.is_authorized) = (None, false);
+                None
+            }
+            answer => Some(answer),
+        }
+    }
+
+    /// To be called when the request is authorized, before its operation runs.
+    pub(super) async fn begin(&mut self) -> Result<(), S3Error> {
+        if let (Some(_), Some((token, leader)), None) = (self.mode, &mut self.session, &self.local)
+        {
+            *token = leader.catch_up(*token).await.map_err(|error| {
+                let message =
+                    "No metadata server in reach has all that this session has seen. Please retry.";
+                S3Error::message(ErrorCode::ServiceUnavailable, message).because(error)
+            })?;
+        }
+        self.is_authorized = true;
+        Ok(())
+    }
+
+    /// Adds the session's next token, and how the read was served. A 404 or 412 is an observation too.
+    pub(super) async fn finish(&self, response: &mut Response<ResponseBody>) {
+        if !self.is_authorized {
+            return;
+        }
+        let has_failed = response.status().is_server_error();
+        let view = self.local.as_deref().map(|(view, _)| view);
+        let token = match &self.session {
+            None => None,
+            Some(_) if has_failed && self.mode.is_some() => None,
+            // The write may have happened all the same.
+            Some((token, _)) if has_failed => Some(token.leader_only()),
+            Some((token, leader)) => {
+                let server = view.map_or(leader, |view| &view.metadata);
+                Some(server.session_token(*token).await)
+            }
+        };
+        let served = self.mode.filter(|_| !has_failed);
+        let served = served.map(|mode| view.map_or(ReadMode::Strong, |_| mode));
+        let staleness = view.and_then(|view| view.staleness);
+        for (name, text) in [
+            (SESSION, token.map(|token| token.to_string())),
+            (READ, served.map(|mode| mode.to_string())),
+            (
+                STALENESS,
+                staleness.map(|age| age.as_micros().div_ceil(1000).to_string()),
+            ),
+        ] {
+            if let Some(value) = text.and_then(|text| HeaderValue::try_from(text).ok()) {
+                response.headers_mut().insert(name, value);
+            }
+        }
+    }
+}
+
+/// The request's bucket and its default mode, if that applies and is not strong.
+fn bucket_default(
+    metadata: &Metadata,
+    head: &Parts,
+    addressing: &Addressing,
+) -> Option<(String, ReadMode)> {
+    if !metadata.serves_local_reads() {
+        return None;
+    }
+    let target = Target::of(head, addressing).ok()?;
+    let bucket = target.bucket()?.as_str();
+    let mode = metadata.cached_read_mode(bucket);
+    let applies = mode != ReadMode::Strong
+        && (head.method == Method::OPTIONS
+            || follows_default(Route::of(head, addressing).ok()?.kind));
+    applies.then(|| (bucket.to_owned(), mode))
+}
+
+/// Not a bucket's configuration or open uploads: tools read those in order to write them back.
+const fn follows_default(kind: OperationKind) -> bool {
+    matches!(
+        kind,
+        OperationKind::GetObject
+            | OperationKind::HeadObject
+            | OperationKind::GetObjectAttributes
+            | OperationKind::GetObjectTagging
+            | OperationKind::ListObjects
+            | OperationKind::ListObjectsV2
+            | OperationKind::ListObjectVersions
+            | OperationKind::HeadBucket
+            | OperationKind::GetBucketLocation
+    )
+}
+
+const fn no_error(never: std::convert::Infallible) -> BodyError {
+    match never {}
+}
