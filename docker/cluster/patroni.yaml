@@ -24,6 +24,8 @@ bootstrap:
         # A standby that went without a word holds up no commit for longer.
         wal_sender_timeout: 10s
         wal_receiver_timeout: 10s
+        # Commits wait for replay, so a read on a standby must not hold that up for long.
+        max_standby_streaming_delay: 1s
   initdb: [encoding: UTF8, locale: C, data-checksums]
   post_init: sh /cluster/make-database.sh
 postgresql:

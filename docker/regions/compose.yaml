@@ -52,13 +52,12 @@ services:
     hostname: gateway1
     environment: &first
       ZONE: a
-      # That of cluster/gateway.toml is for gateways behind a balancer.
-      HOLDFAST_CONFIG: /cluster/worker.toml
+      HOLDFAST_CONFIG: /regions/holdfast.toml
     ports:
       - "127.0.0.1:${HOLDFAST_S3_PORT:-9000}:9000"
       - "127.0.0.1:${HOLDFAST_ADMIN_PORT:-9001}:9001"
-    volumes: ["gateway1:/data"]
-  worker1: {<<: *worker, hostname: worker1, environment: {ZONE: a}, volumes: ["worker1:/data"]}
+    volumes: ["./:/regions:ro", "gateway1:/data"]
+  worker1: {<<: *worker, hostname: worker1, environment: *first, volumes: ["./:/regions:ro", "worker1:/data"]}
   node1: {<<: *node, hostname: node1, environment: {ZONE: a}, volumes: ["node1:/data"]}
   node2: {<<: *node, hostname: node2, environment: {ZONE: b}, volumes: ["node2:/data"]}
   node3: {<<: *node, hostname: node3, environment: {ZONE: c}, volumes: ["node3:/data"]}
@@ -74,13 +73,13 @@ services:
     ports:
       - "127.0.0.1:${HOLDFAST_WEST_S3_PORT:-9002}:9000"
       - "127.0.0.1:${HOLDFAST_WEST_ADMIN_PORT:-9003}:9001"
-    volumes: ["gateway2:/data"]
+    volumes: ["./:/regions:ro", "gateway2:/data"]
   worker2:
     <<: *worker
     hostname: worker2
-    environment: {ZONE: a, REGION: west}
+    environment: {<<: *first, REGION: west}
     depends_on: *after_region
-    volumes: ["worker2:/data"]
+    volumes: ["./:/regions:ro", "worker2:/data"]
   node4: {<<: *node, hostname: node4, environment: {ZONE: a, REGION: west}, volumes: ["node4:/data"]}
   node5: {<<: *node, hostname: node5, environment: {ZONE: b, REGION: west}, volumes: ["node5:/data"]}
   node6: {<<: *node, hostname: node6, environment: {ZONE: c, REGION: west}, volumes: ["node6:/data"]}
