@@ -53,7 +53,7 @@ pub(crate) struct Process {
     /// Whether it is in the second region.
     is_west: bool,
     /// The folders of its drives.
-    drives: Vec<PathBuf>,
+    pub(super) drives: Vec<PathBuf>,
     /// Whether a node is one of the cluster's by now, or will be after the first start.
     is_member: bool,
     /// All that it writes.
@@ -91,6 +91,28 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Chooses ports and folders below `folder`. Nothing is started.
     pub(crate) fn prepare(folder: &Path) -> Self {
+        let nodes = (0..ZONES.len() * NODES_IN_ZONE).map(|at| {
+            (
+                Role::Node,
+                format!("n{}", at + 1),
+                ZONES[at / NODES_IN_ZONE],
+            )
+        });
+        let others = [
+            (Role::Worker, "w1"),
+            (Role::Worker, "w2"),
+            (Role::Gateway, "g1"),
+            (Role::Gateway, "g2"),
+        ]
+        .map(|(role, name)| (role, name.to_owned(), ""));
+        Self::of(folder, nodes.chain(others))
+    }
+
+    /// The same for any processes, each given by role, name and zone.
+    pub(super) fn of(
+        folder: &Path,
+        members: impl Iterator<Item = (Role, String, &'static str)>,
+    ) -> Self {
         let leader = Command::new("sh")
             .args(["-c", "cat >/dev/null; kill -9 0"])
             .stdin(Stdio::piped())
@@ -126,23 +148,8 @@ impl Cluster {
                 clock: None,
             }
         };
-        let nodes = (0..ZONES.len() * NODES_IN_ZONE).map(|at| {
-            (
-                Role::Node,
-                format!("n{}", at + 1),
-                ZONES[at / NODES_IN_ZONE],
-            )
-        });
-        let others = [
-            (Role::Worker, "w1"),
-            (Role::Worker, "w2"),
-            (Role::Gateway, "g1"),
-            (Role::Gateway, "g2"),
-        ]
-        .map(|(role, name)| (role, name.to_owned(), ""));
         Self {
-            processes: nodes
-                .chain(others)
+            processes: members
                 .map(|(role, name, zone)| process(role, name, zone))
                 .collect(),
             is_whole: false,
@@ -495,7 +502,7 @@ impl Process {
     }
 
     /// Writes its configuration: what all have, and what a node is.
-    fn configure(&mut self, config: &str, environment: &[(String, String)]) {
+    pub(super) fn configure(&mut self, config: &str, environment: &[(String, String)]) {
         fs::create_dir_all(&self.folder).expect("a folder can be made");
         self.environment = environment.to_vec();
         let mut text = config.to_owned();
@@ -536,7 +543,7 @@ impl Process {
     }
 
     /// All processes have the same master keys, which an operator brings there.
-    fn take_keys(&self, keys: &Path) {
+    pub(super) fn take_keys(&self, keys: &Path) {
         let own = self.folder.join("data");
         if own.join("master-keys").exists() {
             return;
@@ -609,7 +616,7 @@ impl Process {
         http::get(self.admin, path).is_ok_and(|answer| answer.status == 200)
     }
 
-    fn wait_until_up(&mut self) {
+    pub(super) fn wait_until_up(&mut self) {
         let began = Instant::now();
         while !self.is_up() {
             let ended = self.ended();

@@ -458,7 +458,7 @@ pub(crate) fn binary() -> PathBuf {
 }
 
 /// Where test folders are: on a disk, because fsync on a RAM disk proves nothing.
-fn root_folder() -> PathBuf {
+pub(super) fn root_folder() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("e2e")
 }
 
