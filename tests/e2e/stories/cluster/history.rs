@@ -18,6 +18,8 @@ pub(super) type Value = Option<String>;
 pub(super) enum Act {
     Write(Value),
     Read(Value),
+    /// A conditional write that succeeded: the value that it required, and the one that it wrote.
+    Swap(Value, Value),
 }
 
 #[derive(Debug, Clone)]
@@ -73,6 +75,7 @@ impl History {
     pub(super) fn check(&self) -> usize {
         let mut keys = self.keys.lock().unwrap();
         for (key, events) in keys.iter_mut() {
+            drop_unobserved(events);
             events.sort_by_key(|event| event.began);
             if let Err(at) = explain(events) {
                 let near = &events[at.saturating_sub(12)..events.len().min(at + 4)];
@@ -81,6 +84,18 @@ impl History {
         }
         keys.values().map(Vec::len).sum()
     }
+}
+
+/// An unanswered write whose value nobody saw may as well not have happened. Each would double the search.
+fn drop_unobserved(events: &mut Vec<Event>) {
+    let observed = events.iter().filter_map(|event| match &event.act {
+        Act::Read(value) | Act::Swap(value, _) => Some(value.clone()),
+        Act::Write(_) => None,
+    });
+    let observed: HashSet<Value> = observed.collect();
+    events.retain(|it| {
+        it.is_answered || matches!(&it.act, Act::Write(value) if observed.contains(value))
+    });
 }
 
 /// Events that have got their moment, and what the key holds after them.
@@ -126,7 +141,7 @@ fn explain(events: &[Event]) -> Result<(), usize> {
         let may_be_next = |at: &usize| events[*at].began < first_end && events[*at].ended > latest;
         let next: Vec<usize> = left().filter(may_be_next).collect();
         let fits = |at: &usize| match &events[*at].act {
-            Act::Read(value) => *value == state.value,
+            Act::Read(value) | Act::Swap(value, _) => *value == state.value,
             Act::Write(_) => true,
         };
         // A read that fits has its moment now, unless that would be too late for something else.
@@ -137,7 +152,7 @@ fn explain(events: &[Event]) -> Result<(), usize> {
         let next = free.map_or(next.clone(), |at| vec![at]);
         for at in next.into_iter().filter(fits) {
             let after = match &events[at].act {
-                Act::Read(value) | Act::Write(value) => state.with(at, value),
+                Act::Read(value) | Act::Write(value) | Act::Swap(_, value) => state.with(at, value),
             };
             if met.insert(after.clone()) {
                 open.push(after);
@@ -155,13 +170,14 @@ mod tests {
         (!name.is_empty()).then(|| name.to_owned())
     }
 
-    /// `w` and `r` with a value; `w?` is a write without an answer.
+    /// `w` and `r` with a value; `w?` is a write without an answer, `new` one that requires an absent key.
     fn explained(events: &[(&str, &str, u64, u64)]) -> bool {
         let events: Vec<Event> = events
             .iter()
             .map(|&(kind, name, began, ended)| Event {
                 act: match kind {
                     "r" => Act::Read(value(name)),
+                    "new" => Act::Swap(None, value(name)),
                     _ => Act::Write(value(name)),
                 },
                 began,
@@ -200,6 +216,13 @@ mod tests {
             !explained(&[("w", "a", 0, 1), ("w", "b", 2, 3), ("r", "a", 4, 5)]),
             "a stale read"
         );
+    }
+
+    #[test]
+    fn two_writes_with_the_same_condition_can_not_both_succeed() {
+        let (first, second) = (("new", "a", 0, 8), ("new", "b", 1, 9));
+        assert!(!explained(&[first, second]));
+        assert!(explained(&[first, second, ("w", "", 2, 3)]));
     }
 
     #[test]

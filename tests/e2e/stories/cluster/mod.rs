@@ -18,6 +18,7 @@ mod patroni;
 mod processes;
 mod recovered;
 mod regions;
+mod wan;
 mod workers;
 mod zones;
 

@@ -1,0 +1,171 @@
+//! Clients in all regions see one history while links, workers and the database's leader fail.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::bodies::Scan;
+use super::clients::{Clients, Operation};
+use super::watermark::Auditor;
+use super::{ASYNC, await_copies, create_buckets, items};
+use crate::stories::cluster::seeds;
+use crate::support::cluster::Role;
+use crate::support::lab::network::Quality;
+use crate::support::lab::{Lab, Site, THREE_REGIONS, TWO_REGIONS, wait_until};
+use crate::support::random::Random;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    /// All links lose 1 % of their packets.
+    PacketLoss,
+    /// All connections between sites break.
+    ConnectionReset,
+    /// A region without the database's leader is cut off.
+    Partition,
+    /// A region's requests reach the leader's site, and nothing comes back.
+    OneWayPartition,
+    WorkerKilled,
+    /// The leader's site is cut off, a standby is promoted, and the old leader returns.
+    LeaderFailover,
+}
+
+/// Each run has all of these, in an order that the seed decides.
+const FAULTS: [Fault; 7] = [
+    Fault::PacketLoss,
+    Fault::ConnectionReset,
+    Fault::Partition,
+    Fault::OneWayPartition,
+    Fault::WorkerKilled,
+    Fault::WorkerKilled,
+    Fault::LeaderFailover,
+];
+
+const ASYNC_WRITE: Operation = Operation::AddVersion(ASYNC);
+
+/// Odd seeds have three regions, even ones two and a witness.
+#[test]
+fn all_regions_see_one_history_under_partitions_and_failovers() {
+    for seed in seeds() {
+        let regions = [TWO_REGIONS, THREE_REGIONS][seed as usize % 2];
+        let mut lab = Lab::start("wan-histories", regions, seed);
+        create_buckets(&lab);
+        let (clients, mut auditor) = (Clients::new(&lab, seed), Auditor::new(&lab));
+        await_copies(&lab);
+        lab.network.heal();
+        auditor.during(&clients, || {
+            clients.during(|| inject_all(&mut lab, &clients, seed))
+        });
+        println!("seed {seed}: {auditor}");
+        clients.check(regions);
+        every_debt_is_settled(&lab, &clients);
+    }
+}
+
+fn inject_all(lab: &mut Lab, clients: &Clients, seed: u64) {
+    let (mut random, mut left) = (Random::new(seed), FAULTS.to_vec());
+    let mut counts: BTreeMap<Fault, u32> = BTreeMap::new();
+    clients.await_full_service();
+    while !left.is_empty() {
+        let fault = left.swap_remove(random.below(left.len() as u64) as usize);
+        let began = Instant::now();
+        inject(fault, lab, clients, &mut random);
+        lab.network.heal();
+        let lasted = began.elapsed();
+        clients.await_full_service();
+        println!(
+            "seed {seed}: {fault:?} for {lasted:.1?}, full service {:.1?} later",
+            began.elapsed() - lasted
+        );
+        *counts.entry(fault).or_default() += 1;
+    }
+    println!(
+        "seed {seed}: {} regions, faults {counts:?}, {} packets lost",
+        lab.regions.len(),
+        lab.network.lost_packets()
+    );
+}
+
+fn inject(fault: Fault, lab: &mut Lab, clients: &Clients, random: &mut Random) {
+    let leader = lab.database.leader();
+    let follower = *random.pick(&regions_but(lab, leader));
+    // Some partitions end before the timeouts for nodes (4 s) and the database (5 s), and some after.
+    let duration = Duration::from_millis(random.between(2000, 8000));
+    match fault {
+        Fault::PacketLoss => {
+            lab.network.set_all(Quality {
+                loss_per_mille: 10,
+                ..Quality::round_trip_ms(80)
+            });
+            clients.await_success(lab.regions, &[ASYNC_WRITE, Operation::Get]);
+            wait_until("packets are lost", || lab.network.lost_packets() >= 20);
+        }
+        Fault::ConnectionReset => lab.network.reset_connections(),
+        Fault::Partition => {
+            lab.network.isolate(follower);
+            let since = clients.now();
+            thread::sleep(duration);
+            clients.await_success(&regions_but(lab, follower), &[ASYNC_WRITE]);
+            assert_eq!(
+                clients.succeeded_since(follower, since),
+                [],
+                "{follower:?} is cut off"
+            );
+        }
+        Fault::OneWayPartition => {
+            lab.network.cut(leader, follower);
+            thread::sleep(duration);
+        }
+        Fault::WorkerKilled => {
+            let site = *random.pick(lab.regions);
+            lab.kill(site, &[Role::Worker]);
+            clients.await_success(lab.regions, &[ASYNC_WRITE]);
+            lab.restart(site, &[Role::Worker]);
+        }
+        Fault::LeaderFailover => fail_over(lab, clients, duration / 2),
+    }
+}
+
+/// The leader collects commits that no standby gets, and is stopped before another is promoted, as Patroni does it.
+/// Then it starts again as a leader: at first as the only server that its region reaches, later beside the new one.
+fn fail_over(lab: &mut Lab, clients: &Clients, undetected_for: Duration) {
+    let old = lab.database.leader();
+    lab.network.isolate(old);
+    thread::sleep(undetected_for);
+    lab.database.crash(old);
+    let since = clients.now();
+    lab.database.fail_over();
+    lab.database.restart(old);
+    clients.await_success(&regions_but(lab, old), &[ASYNC_WRITE, Operation::Put]);
+    assert_eq!(
+        clients.succeeded_since(old, since),
+        [],
+        "the old leader has served"
+    );
+    lab.network.heal();
+    clients.await_success(lab.regions, &[ASYNC_WRITE, Operation::List]);
+    lab.database.crash(old);
+    lab.database.rebuild(old);
+}
+
+fn every_debt_is_settled(lab: &Lab, clients: &Clients) {
+    // Only the outcome matters from here on, and it comes sooner without delay.
+    lab.network.set_all(Quality::default());
+    await_copies(lab);
+    for &site in lab.regions {
+        let (scan, mut missing) = (Scan::of(&lab.drives(site)), clients.acknowledged());
+        missing.retain(|it| !scan.has(it.body));
+        assert!(
+            missing.is_empty(),
+            "{site:?} is owed nothing, but lacks {missing:?}"
+        );
+        let plan = lab.admin(site, &["region", "plan", site.name()]);
+        assert_eq!(items(&plan["buckets"]).count(), 0, "{plan}");
+        lab.admin_eventually(site, &["verify", "--deep"]);
+    }
+}
+
+fn regions_but(lab: &Lab, site: Site) -> Vec<Site> {
+    site.others()
+        .filter(|it| lab.regions.contains(it))
+        .collect()
+}
