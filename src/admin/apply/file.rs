@@ -9,7 +9,7 @@ use holdfast_admin::policies::{PolicyChange, RuleView};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_remote::NodeAddress;
-use holdfast_types::{FailureDomain, Layout};
+use holdfast_types::{FailureDomain, Layout, Region};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -64,6 +64,8 @@ pub(super) struct BucketEntry {
     pub(super) policy: Option<String>,
     #[serde(default, deserialize_with = "quota")]
     pub(super) quota: Option<QuotaView>,
+    /// The regions that its bytes never leave; empty: they may be anywhere.
+    pub(super) regions: Option<BTreeSet<Region>>,
 }
 
 impl NodeEntry {

@@ -4,6 +4,7 @@ use holdfast_admin::buckets::{BucketChange, BucketView};
 use holdfast_admin::drives::{AddDrive, DriveView};
 use holdfast_admin::nodes::{AddNode, NodeView};
 use holdfast_admin::policies::{PolicyChange, PolicyView};
+use holdfast_admin::regions::BucketRegions;
 use holdfast_types::{DriveState, FailureDomain};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -159,6 +160,9 @@ impl Lab {
                 self.bucket(name).policy = body::<BucketChange>(change).policy.unwrap();
             }
             ("PUT", ["buckets", name, "quota"]) => self.bucket(name).quota = body(change),
+            ("PUT", ["buckets", name, "regions"]) => {
+                self.bucket(name).regions = body::<BucketRegions>(change).regions;
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -490,4 +494,26 @@ fn what_the_file_does_not_name_stays_unless_it_is_pruned() {
     assert_eq!(lab.0.drives.len(), 1);
     assert_eq!(lab.0.buckets.len(), 3, "a bucket is never deleted");
     assert_eq!(lab.0.policies.len(), 4, "the file is not about policies");
+}
+
+#[test]
+fn a_bucket_is_confined_as_the_file_says() {
+    let file = |regions: &str| format!("[[bucket]]\nname = \"patients\"\n{regions}");
+    let mut lab = Lab::new();
+    let confined = file(r#"regions = ["west", "east", "west"]"#);
+    assert_eq!(
+        lab.run(&confined, PLAIN).done[1..],
+        ["keep the bytes of bucket patients in east, west"]
+    );
+    assert!(lab.run(&confined, PLAIN).done.is_empty());
+    assert!(lab.run(&file(""), YES).done.is_empty());
+
+    // What was confined by hand is not released unasked.
+    lab.bucket("patients").regions.pop();
+    let anywhere = file("regions = []");
+    assert_eq!(lab.run(&anywhere, PLAIN).last.left.len(), 1);
+    assert_eq!(lab.bucket("patients").regions, ["east"]);
+    lab.run(&anywhere, YES);
+    assert!(lab.bucket("patients").regions.is_empty());
+    assert!(ClusterFile::parse(&file(r#"regions = ["West!"]"#)).is_err());
 }

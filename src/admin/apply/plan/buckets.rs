@@ -1,8 +1,9 @@
-//! Buckets and their quotas. None is ever deleted.
+//! Buckets, their regions and their quotas. None is ever deleted.
 
 use holdfast_admin::DEFAULT_POLICY;
 use holdfast_admin::buckets::{BucketChange, BucketView};
 use holdfast_admin::quotas::QuotaView;
+use holdfast_admin::regions::BucketRegions;
 use http::Method;
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change};
@@ -54,7 +55,9 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
         name: Some(name.to_owned()),
         policy: Some(policy.to_owned()),
     };
-    // The quota is set once the bucket is there.
+    // Regions and quota are set once the bucket is there.
+    let regions = regions_of(entry).filter(|it| !it.is_empty());
+    let regions = regions.map_or_else(String::new, |it| format!(", confined to {}", places(&it)));
     let quota = entry.quota.filter(|it| *it != QuotaView::default());
     let quota = quota.map_or_else(String::new, |it| {
         format!(", with a quota of {}", limits(&it))
@@ -62,12 +65,12 @@ fn create(entry: &BucketEntry, plan: &mut Plan) {
     let words = format!("make bucket {name}, which follows policy {policy}");
     let path = "/admin/v1/buckets".to_owned();
     plan.changes.push(Change {
-        then: quota,
+        then: regions + &quota,
         ..change(Stage::Bucket, words, Method::POST, path, &body)
     });
 }
 
-fn settings(entry: &BucketEntry, bucket: &BucketView) -> [Setting; 2] {
+fn settings(entry: &BucketEntry, bucket: &BucketView) -> [Setting; 3] {
     let setting = |name: &str, now, wanted, untouched| Setting {
         note: format!("{}/{name}", note_of(&bucket.name)),
         now,
@@ -76,7 +79,10 @@ fn settings(entry: &BucketEntry, bucket: &BucketView) -> [Setting; 2] {
     };
     let no_limit = limits(&QuotaView::default());
     let quota = entry.quota.as_ref().map(limits);
+    let regions = regions_of(entry).map(|it| places(&it));
     [
+        // First: it can be confined only while it is empty.
+        setting("regions", places(&bucket.regions), regions, places(&[])),
         setting(
             "policy",
             bucket.policy.clone(),
@@ -85,6 +91,19 @@ fn settings(entry: &BucketEntry, bucket: &BucketView) -> [Setting; 2] {
         ),
         setting("quota", limits(&bucket.quota), quota, no_limit),
     ]
+}
+
+/// By name, as the cluster lists them.
+fn regions_of(entry: &BucketEntry) -> Option<Vec<String>> {
+    let regions = entry.regions.as_ref()?;
+    Some(regions.iter().map(ToString::to_string).collect())
+}
+
+fn places(regions: &[String]) -> String {
+    match regions {
+        [] => "any region".to_owned(),
+        regions => regions.join(", "),
+    }
 }
 
 /// To the byte: what is rounded could hide a change.
@@ -110,6 +129,7 @@ fn update(
     for setting in changing {
         match (setting.name(), &entry.quota) {
             ("quota", Some(quota)) => set_quota(name, quota, plan),
+            ("regions", _) => confine(name, regions_of(entry).unwrap_or_default(), plan),
             _ => {
                 let (now, wanted) = (&setting.now, setting.wanted());
                 let body = BucketChange {
@@ -131,5 +151,13 @@ fn set_quota(bucket: &str, quota: &QuotaView, plan: &mut Plan) {
     let words = format!("set the quota of bucket {bucket}: {}", limits(quota));
     let path = format!("/admin/v1/buckets/{}/quota", sign::encode(bucket));
     let set = change(Stage::BucketSetting, words, Method::PUT, path, quota);
+    plan.changes.push(set);
+}
+
+fn confine(bucket: &str, regions: Vec<String>, plan: &mut Plan) {
+    let words = format!("keep the bytes of bucket {bucket} in {}", places(&regions));
+    let path = format!("/admin/v1/buckets/{}/regions", sign::encode(bucket));
+    let body = BucketRegions { regions };
+    let set = change(Stage::BucketSetting, words, Method::PUT, path, &body);
     plan.changes.push(set);
 }
