@@ -2,6 +2,7 @@
 //! for people or, with `--json`, as it came.
 
 mod apply;
+mod bandwidth;
 mod certs;
 mod client;
 mod clock;

@@ -13,6 +13,7 @@
 pub mod applied;
 mod auth;
 pub mod backups;
+pub mod bandwidth;
 pub mod buckets;
 pub mod clock;
 pub mod drives;

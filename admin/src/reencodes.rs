@@ -80,10 +80,15 @@ pub struct ReencodeView {
     pub waiting_for: String,
     /// The last blobs that could not be moved, and why.
     pub errors: Vec<JobError>,
+    /// In a store of several regions, those that have not finished.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_in: Vec<String>,
 }
 
-impl From<ReencodeJob> for ReencodeView {
-    fn from(job: ReencodeJob) -> Self {
+impl ReencodeView {
+    fn of(admin: &Admin, job: ReencodeJob) -> Self {
+        let regions = job.unfinished_in.iter();
+        let regions = regions.map(|it| it.as_ref().unwrap_or(&admin.facts.first_region));
         let progress = job.progress;
         let is_open = job.state.is_open();
         Self {
@@ -109,6 +114,7 @@ impl From<ReencodeJob> for ReencodeView {
                 .collect(),
             waiting_for: progress.waiting_for,
             errors: progress.errors,
+            unfinished_in: regions.map(ToString::to_string).collect(),
         }
     }
 }
@@ -124,14 +130,17 @@ impl From<Amount> for CountView {
 
 async fn list(admin: &Admin, _: &Asked) -> Answered {
     let jobs = admin.metadata.reencodes(MAX_REENCODES).await?;
-    let reencodes = jobs.into_iter().map(ReencodeView::from).collect();
+    let reencodes = jobs
+        .into_iter()
+        .map(|job| ReencodeView::of(admin, job))
+        .collect();
     ok(&ReencodesView { reencodes })
 }
 
 async fn show(admin: &Admin, asked: &Asked) -> Answered {
     let bucket = admin.metadata.bucket(asked.at("bucket")).await?;
     match admin.metadata.reencode_of(bucket.id).await? {
-        Some(job) => ok(&ReencodeView::from(job)),
+        Some(job) => ok(&ReencodeView::of(admin, job)),
         None => Err(AdminError::not_found(format!(
             "bucket {} was never re-encoded",
             bucket.name
@@ -148,7 +157,7 @@ async fn start(admin: &Admin, asked: &Asked) -> Answered {
     };
     let prefix = start.prefix.as_bytes();
     match admin.metadata.start_reencode(bucket, prefix, kind).await {
-        Ok(job) => created(&ReencodeView::from(job)),
+        Ok(job) => created(&ReencodeView::of(admin, job)),
         Err(MetadataError::Exists(_)) => Err(AdminError::exists(format!(
             "bucket {bucket} is being re-encoded already: look at it with `status`, end it with \
              `cancel`"
@@ -172,7 +181,7 @@ async fn cancel(admin: &Admin, asked: &Asked) -> Answered {
 async fn tell(admin: &Admin, asked: &Asked, state: JobState) -> Answered {
     let bucket = asked.at("bucket");
     match admin.metadata.tell_reencode(bucket, state).await {
-        Ok(job) => ok(&ReencodeView::from(job)),
+        Ok(job) => ok(&ReencodeView::of(admin, job)),
         Err(MetadataError::NotFound(_)) => Err(AdminError::exists(format!(
             "bucket {bucket} is not being re-encoded"
         ))),

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::AdminError;
 use crate::open::Openness;
 use crate::{
-    Admin, applied, backups, buckets, clock, drives, keys, master_keys, nodes, policies, probes,
-    quotas, rate_limits, reencodes, regions, status, verification, webhooks, workers,
+    Admin, applied, backups, bandwidth, buckets, clock, drives, keys, master_keys, nodes, policies,
+    probes, quotas, rate_limits, reencodes, regions, status, verification, webhooks, workers,
 };
 
 /// A row of the table.
@@ -49,7 +49,7 @@ macro_rules! routes {
 pub(crate) use routes;
 
 /// The whole table, by topic.
-const TABLE: [&[Route]; 19] = [
+const TABLE: [&[Route]; 20] = [
     probes::ROUTES,
     status::ROUTES,
     clock::ROUTES,
@@ -69,6 +69,7 @@ const TABLE: [&[Route]; 19] = [
     verification::ROUTES,
     applied::ROUTES,
     regions::ROUTES,
+    bandwidth::ROUTES,
 ];
 
 /// All rows.

@@ -54,6 +54,8 @@ pub struct Blobs {
     pub(crate) sharer: Sharer,
     /// Under which term of a lease fragments are moved and deleted.
     generation: Option<u64>,
+    /// See [`Blobs::for_region_copies`].
+    pub(crate) copies_regions: bool,
 }
 
 pub(crate) struct Shared {
@@ -119,6 +121,7 @@ impl Blobs {
             shared: Arc::new(shared),
             sharer: Sharer::default(),
             generation: None,
+            copies_regions: false,
         }
     }
 
@@ -139,6 +142,23 @@ impl Blobs {
             generation,
             ..self.clone()
         }
+    }
+
+    /// A clone for background copies between regions. Its puts may pause for many minutes, and its reads wait seconds
+    /// before they fetch parity in place of a late block: on a full link that would only make all reads later.
+    #[must_use]
+    pub fn for_region_copies(&self) -> Self {
+        Self {
+            copies_regions: true,
+            ..self.clone()
+        }
+    }
+
+    /// Where a put writes.
+    pub(crate) fn store_for_puts(&self) -> Arc<dyn FragmentStore> {
+        let store = &self.shared.store;
+        let slow = self.copies_regions.then(|| store.for_slow_writes());
+        slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }
 
     /// Where fragments are written one by one, and deleted.

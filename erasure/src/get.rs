@@ -206,8 +206,10 @@ impl Open {
             .reads
             .acquire_within(patience, needed, blobs.sharer)
             .await?;
+        let mut reading = Reading::new(shared, location, &[]);
+        reading.is_region_copy = blobs.copies_regions;
         Ok(Self {
-            reading: Arc::new(Reading::new(shared, location, &[])),
+            reading: Arc::new(reading),
             range,
             begun,
             next_stripe: stripes.start,

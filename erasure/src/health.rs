@@ -7,13 +7,14 @@
 //!
 //! A read is late after a multiple of the *median* of recent reads of all drives. The median stays
 //! where it is while fewer than half of the drives are slow (a mean or a high percentile would
-//! follow the one slow drive), and rises when all are, so that load does not feed itself.
+//! follow the one slow drive), and rises when all are, so that load does not feed itself. Each far
+//! region has a median of its own: by that of local reads, every read over the link would be late.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use holdfast_types::DriveId;
+use holdfast_types::{DriveId, Region};
 use tokio::time::Instant;
 
 /// How long a drive is suspect at first. Long enough to spare thousands of requests, short enough
@@ -33,6 +34,12 @@ pub(crate) const HEDGE_MIN: Duration = Duration::from_millis(50);
 pub(crate) const HEDGE_MAX: Duration = Duration::from_secs(1);
 /// While too little is known.
 pub(crate) const HEDGE_INITIAL: Duration = Duration::from_millis(250);
+/// The round trip from which on a region is far.
+pub(crate) const FAR: Duration = Duration::from_millis(3);
+/// A read from a far region is always late after this. On a full link all reads take seconds.
+const HEDGE_FAR_MAX: Duration = Duration::from_secs(15);
+/// A read for a copy between regions is never late before this.
+pub(crate) const HEDGE_REGION_COPY: Duration = Duration::from_secs(5);
 /// Reads that the median is taken over.
 const SAMPLES: usize = 64;
 /// Fewer are too little to know.
@@ -49,6 +56,7 @@ pub(crate) enum Use {
 pub(crate) struct Health {
     drives: Mutex<HashMap<(DriveId, Use), Standing>>,
     reads: Mutex<Recent>,
+    far_reads: Mutex<HashMap<Region, Recent>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -109,6 +117,20 @@ impl Health {
             Some(median) => (median * LATE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX),
             None => HEDGE_INITIAL,
         }
+    }
+
+    /// [`Health::read_took`] for a far region.
+    pub(crate) fn far_read_took(&self, region: &Region, elapsed: Duration) {
+        let mut reads = self.far_reads.lock().expect(NO_PANIC);
+        reads.entry(region.clone()).or_default().push(elapsed);
+    }
+
+    /// [`Health::hedge_after`] for a far region. A new connection needs several round trips for its first read.
+    pub(crate) fn hedge_far_after(&self, region: &Region, round_trip: Duration) -> Duration {
+        let reads = self.far_reads.lock().expect(NO_PANIC);
+        let median = reads.get(region).and_then(Recent::median);
+        let usual = median.unwrap_or_default().max(round_trip);
+        (usual * LATE_FACTOR).clamp(HEDGE_INITIAL, HEDGE_FAR_MAX)
     }
 
     fn change(&self, drive: DriveId, what: Use, change: impl FnOnce(&mut Standing)) {

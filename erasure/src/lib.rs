@@ -19,6 +19,7 @@ mod failure;
 mod get;
 mod health;
 mod location;
+mod nearest;
 mod parity;
 mod placement;
 mod put;

@@ -334,7 +334,7 @@ impl Blobs {
         let (layout, expected) = (spec.layout, spec.len);
         let body = pin!(body);
         let mut body = StripeReader::new(body, layout, spec.len);
-        let mut writing = Writing::start(shared, spec, plan, others);
+        let mut writing = Writing::start(shared, self.store_for_puts(), spec, plan, others);
         let of_body = |error| BodyErrorOf { error, expected };
         while let Some(data) = body.next().await.map_err(of_body)? {
             writing

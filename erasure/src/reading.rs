@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
+use crate::health::{FAR, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
 
@@ -16,6 +18,10 @@ pub(crate) struct Reading {
     pub(crate) location: BlobLocation,
     /// The fragments in the zone of this process.
     pub(crate) near: FragmentSet,
+    /// The round trip to the blob's region, if that is far away.
+    far: Option<Duration>,
+    /// See [`crate::Blobs::for_region_copies`].
+    pub(crate) is_region_copy: bool,
     found: Mutex<Found>,
 }
 
@@ -65,11 +71,36 @@ impl Reading {
         }
         let placed = location.placement.drives.iter().enumerate();
         let near = placed.filter(|(_, drive)| drive.is_some_and(|it| shared.store.is_near(it)));
+        let round_trip = shared.store.round_trip(&location.placement.region);
         Self {
+            far: round_trip.filter(|it| *it >= FAR),
+            is_region_copy: false,
             near: near.map(|(index, _)| index).collect(),
             shared,
             location,
             found: Mutex::new(found),
+        }
+    }
+
+    /// After how long a call to a drive is late.
+    pub(crate) fn hedge_after(&self) -> Duration {
+        let (health, region) = (&self.shared.health, &self.location.placement.region);
+        let usual = match self.far {
+            Some(round_trip) => health.hedge_far_after(region, round_trip),
+            None => health.hedge_after(),
+        };
+        match self.is_region_copy {
+            true => usual.max(HEDGE_REGION_COPY),
+            false => usual,
+        }
+    }
+
+    /// A call to a drive took this long.
+    pub(crate) fn call_took(&self, elapsed: Duration) {
+        let (health, region) = (&self.shared.health, &self.location.placement.region);
+        match self.far {
+            Some(_) => health.far_read_took(region, elapsed),
+            None => health.read_took(elapsed),
         }
     }
 

@@ -201,7 +201,7 @@ impl Run {
     fn call(&mut self, fragment: usize, drive: DriveId, stripes: Range<usize>) {
         self.reading.shared.counting.reads.add(1);
         let started = Instant::now();
-        let late_at = started + self.reading.shared.health.hedge_after();
+        let late_at = started + self.reading.hedge_after();
         let store = Arc::clone(&self.reading.shared.store);
         let header = self.reading.location.header(fragment);
         let first = self.first + stripes.start as u64;
@@ -274,7 +274,7 @@ impl Run {
         let elapsed = call.started.elapsed();
         match answer.result {
             Ok(read) => {
-                self.reading.shared.health.read_took(elapsed);
+                self.reading.call_took(elapsed);
                 if Instant::now() < call.late_at {
                     self.reading.shared.health.good(call.drive, Use::Read);
                 }

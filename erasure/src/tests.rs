@@ -15,6 +15,7 @@ use crate::{Blobs, Config, DebtObserver, FragmentReport, GetError, PutError, Put
 mod chaos;
 mod check;
 mod comings;
+mod far;
 mod get;
 mod layouts;
 mod memory;

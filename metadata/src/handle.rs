@@ -213,6 +213,7 @@ mod bucket_replication;
 mod buckets;
 mod clock;
 mod cluster;
+mod copying;
 mod dead_letters;
 mod duty;
 mod groups;

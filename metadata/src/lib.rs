@@ -10,11 +10,13 @@
 
 pub mod audit;
 pub mod backup;
+pub mod bandwidth;
 pub mod clock_guard;
 pub mod cluster;
 pub mod command;
 mod commands;
 mod config;
+pub mod copying;
 pub mod destinations;
 mod drive_numbers;
 pub mod drives;

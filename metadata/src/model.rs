@@ -262,8 +262,21 @@ pub struct Found {
     pub version: Version,
     /// The slice that has the byte that was asked for, if one was and the version goes so far.
     pub first: Option<LocatedSlice>,
-    /// Whether all regions have it that are to get it. `None`: none are, or a byte was asked for.
+    /// Whether all regions have it that are to get it. `None` if none are, and for a read that does not ask:
+    /// one from the middle, or of bytes without [`Detail::WithRegions`].
     pub replication: Option<Replication>,
+    /// With [`Detail::WithRegions`], the regions that have all its bytes, by name. Empty if it has no bytes, or has
+    /// more than 100 parts and another byte than the first was asked for.
+    pub durable_in: Vec<Region>,
+}
+
+/// How much a [`Found`] is to say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// What every read needs.
+    Plain,
+    /// Also which regions have the version.
+    WithRegions,
 }
 
 /// One part of a completed object.

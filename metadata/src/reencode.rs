@@ -168,8 +168,10 @@ pub struct ReencodeJob {
     pub created_ms: u64,
     /// When it ended.
     pub ended_ms: Option<u64>,
-    /// How far it is.
+    /// How far it is: in all regions together, and for a worker that takes it in that worker's region.
     pub progress: JobProgress,
+    /// Of an open job in several regions, those that have not finished. `None` is the first region.
+    pub unfinished_in: Vec<Option<Region>>,
 }
 
 /// How far a job is: what its worker saves, all at once.
@@ -200,6 +202,32 @@ pub struct JobProgress {
 }
 
 impl JobProgress {
+    /// Adds what another region has done in the same time.
+    pub(crate) fn add_region(&mut self, region: &Region, other: Self) {
+        let add = |sum: &mut Amount, more: Amount| {
+            sum.blobs += more.blobs;
+            sum.bytes += more.bytes;
+        };
+        for (change, amount) in other.planned {
+            add(self.planned.entry(change).or_default(), amount);
+        }
+        add(&mut self.met, other.met);
+        add(&mut self.settled, other.settled);
+        add(&mut self.moved, other.moved);
+        add(&mut self.failed, other.failed);
+        self.worked_ms = self.worked_ms.max(other.worked_ms);
+        if other.stage == Stage::Moving {
+            self.stage = Stage::Moving;
+        }
+        for error in other.errors {
+            let reason = format!("in region {region}: {}", error.reason);
+            self.errors.push(JobError { reason, ..error });
+        }
+        if self.waiting_for.is_empty() && !other.waiting_for.is_empty() {
+            self.waiting_for = format!("in region {region}: {}", other.waiting_for);
+        }
+    }
+
     /// All that was planned.
     #[must_use]
     pub fn planned_in_all(&self) -> Amount {

@@ -10,8 +10,6 @@ use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::model::BucketId;
-
 /// A region beside the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownRegion {
@@ -39,21 +37,6 @@ impl Turn {
     pub(crate) const fn number(self) -> u64 {
         self as u64
     }
-}
-
-/// A blob that a region is to get.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwedCopy {
-    /// The blob.
-    pub blob: BlobId,
-    /// The bucket whose versions need it there.
-    pub bucket: BucketId,
-    /// The policy that says so.
-    pub policy: String,
-    /// Since when.
-    pub since_ms: u64,
-    /// Whether a version still has it: else it is about to die.
-    pub is_needed: bool,
 }
 
 /// Asks for drives to write a copy of a blob to.

@@ -41,6 +41,8 @@ mod changes;
 mod clock;
 #[path = "conformance/copied_parts.rs"]
 mod copied_parts;
+#[path = "conformance/copying.rs"]
+mod copying;
 #[path = "conformance/destinations.rs"]
 mod destinations;
 #[path = "conformance/drive_duty.rs"]

@@ -6,7 +6,8 @@
 //! layout is not the policy's for its key, class and size is read, written as a new generation of
 //! its placement, and switched to when that is durable (`one.rs`); whoever reads or writes goes on.
 //! A blob that several objects share is moved once a job, through the first of them that is met:
-//! each placement says which job has made it.
+//! each placement says which job has made it. With several regions, each one's worker does this for the
+//! placements of its own region.
 //!
 //! Drives that are too few, or a store that is busy, only make the job wait; a blob that can't be
 //! read is counted, named, and passed over.
@@ -255,6 +256,10 @@ impl Reencoder {
 impl Worker for Reencoder {
     fn name(&self) -> &'static str {
         "re-encode"
+    }
+
+    fn is_regional(&self) -> bool {
+        true
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {

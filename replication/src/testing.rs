@@ -39,6 +39,7 @@ pub(crate) struct World {
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 const LOCAL: &str = "local";
 pub(crate) const WEST: &str = "west";
+pub(crate) const NORTH: &str = "north";
 
 impl World {
     pub(crate) async fn new() -> Self {
@@ -65,6 +66,21 @@ impl World {
             drive.region = Region::parse(WEST).unwrap();
         }
         Self::build(MemoryStore::new(drives), samples, WEST).await
+    }
+
+    /// The same with a third region, `north`.
+    pub(crate) async fn with_north() -> Self {
+        let world = Self::from_west().await;
+        for mut drive in MemoryStore::with_drives(6, 1).drives() {
+            drive.region = Region::parse(NORTH).unwrap();
+            world.store.add_drive(drive);
+        }
+        world
+            .metadata
+            .upsert_drives(world.store.drives())
+            .await
+            .unwrap();
+        world
     }
 
     /// One whose writes are read again by a rule.
@@ -172,18 +188,26 @@ impl World {
             copies: Vec::new(),
         };
         let put = PutObject {
-            op: OpId::from(blob.id),
+            blob: Some(blob),
+            ..Self::put_of(receipt.blob, key)
+        };
+        self.metadata.put_object(put).await.map(|_| ())
+    }
+
+    /// The command that publishes a blob, still without it.
+    pub(crate) fn put_of(blob: BlobId, key: &str) -> PutObject {
+        PutObject {
+            op: OpId::from(blob),
             bucket: "films".to_owned(),
             key: key.as_bytes().to_vec(),
-            blob: Some(blob),
+            blob: None,
             taken_len: None,
             etag: "e".to_owned(),
             attributes: Attributes::default(),
             condition: WriteCondition::default(),
             lock: Default::default(),
             origin: Origin::default(),
-        };
-        self.metadata.put_object(put).await.map(|_| ())
+        }
     }
 
     /// Writes 100,000 bytes that nobody has published.

@@ -658,6 +658,9 @@ fn reencode(view: &ReencodeView) -> String {
         }
         text.push('\n');
     }
+    if !view.unfinished_in.is_empty() {
+        let _ = writeln!(text, "  not finished in {}", view.unfinished_in.join(", "));
+    }
     if !view.waiting_for.is_empty() {
         let _ = writeln!(text, "  ! waits: {}", view.waiting_for);
     }

@@ -17,6 +17,7 @@ use holdfast_admin::route::DoneView;
 use http::Method;
 use serde::Serialize;
 
+use super::bandwidth::LimitArgs;
 use super::show::{bytes, duration, headed, number};
 use super::{Admin, Answer, out};
 use crate::sign;
@@ -102,6 +103,8 @@ pub(crate) enum ReplicationCommand {
     Lost,
     /// Give lost objects back the versions that they had before, where these were kept.
     Restore(RestoreArgs),
+    /// Limit how fast one region copies from another. Without options: list the limits.
+    Limit(LimitArgs),
 }
 
 #[derive(Debug, Args)]
@@ -238,6 +241,7 @@ impl Admin {
             }
             ReplicationCommand::Lost => self.listed("lost?limit=1000").await,
             ReplicationCommand::Restore(args) => self.restore(args).await,
+            ReplicationCommand::Limit(args) => self.limit_bandwidth(args).await,
         }
     }
 

@@ -146,10 +146,7 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
     let (reencoder, reencode) =
         Reencoder::new(metadata.clone(), blobs.clone(), cluster.region.clone());
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
-    // A job is one worker's, and knows the placements of one region.
-    if cluster.region == cluster.first_region {
-        workers.start(reencoder);
-    }
+    workers.start(reencoder);
     workers.start(repairer);
     let zone_gone_after = Duration::from_secs(config.zone_gone_seconds);
     let lost = LostDrives::new(metadata.clone(), fragments, gone_after);

@@ -11,6 +11,7 @@ use std::io;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -61,6 +62,8 @@ struct Inner {
     reads: Vec<MemoryRead>,
     /// The zone of the process that reads and writes.
     near: Option<String>,
+    round_trips: BTreeMap<Region, Duration>,
+    bytes_read: BTreeMap<DriveId, usize>,
 }
 
 struct MemoryDrive {
@@ -152,6 +155,11 @@ impl MemoryStore {
         self.lock().near = Some(zone.to_owned());
     }
 
+    /// Sets what the store reports as the round trip to a region. It delays nothing.
+    pub fn set_round_trip(&self, region: Region, round_trip: Duration) {
+        self.lock().round_trips.insert(region, round_trip);
+    }
+
     /// Adds a drive.
     pub fn add_drive(&self, drive: Drive) {
         self.lock().drives.push(MemoryDrive::new(drive));
@@ -231,6 +239,12 @@ impl MemoryStore {
     /// What was read since the last time.
     pub fn take_reads(&self) -> Vec<MemoryRead> {
         std::mem::take(&mut self.lock().reads)
+    }
+
+    /// Bytes of all blocks that a drive has given.
+    #[must_use]
+    pub fn bytes_read(&self, drive: DriveId) -> usize {
+        self.lock().bytes_read.get(&drive).copied().unwrap_or(0)
     }
 
     /// Fragments that are being written.
@@ -493,7 +507,12 @@ impl FragmentStore for MemoryStore {
             Ok(Some((first..first + count).map(block).collect()))
         })?;
         match read {
-            Some(blocks) => Ok(ReadBlocks { blocks }),
+            Some(blocks) => {
+                let read = ReadBlocks { blocks };
+                let bytes: usize = read.blocks.iter().flatten().map(Bytes::len).sum();
+                *self.lock().bytes_read.entry(drive).or_default() += bytes;
+                Ok(read)
+            }
             None => self.refuse(StoreError::Corrupt {
                 drive,
                 id: header.id.clone(),
@@ -538,6 +557,16 @@ impl FragmentStore for MemoryStore {
     fn drives(&self) -> Vec<Drive> {
         let inner = self.lock();
         inner.drives.iter().map(|it| it.drive.clone()).collect()
+    }
+
+    fn region_count(&self) -> usize {
+        let inner = self.lock();
+        let regions = inner.drives.iter().map(|it| &it.drive.region);
+        regions.collect::<BTreeSet<_>>().len()
+    }
+
+    fn round_trip(&self, region: &Region) -> Option<Duration> {
+        self.lock().round_trips.get(region).copied()
     }
 
     fn is_near(&self, drive: DriveId) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId};
+use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId, FragmentStore};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -90,6 +90,7 @@ impl Fragment {
 
 pub(super) struct Writing<'a> {
     shared: &'a Arc<Shared>,
+    store: Arc<dyn FragmentStore>,
     spec: PutSpec,
     others: Others,
     rule: WriteRule,
@@ -107,6 +108,7 @@ pub(super) struct Writing<'a> {
 impl<'a> Writing<'a> {
     pub(super) fn start(
         shared: &'a Arc<Shared>,
+        store: Arc<dyn FragmentStore>,
         spec: PutSpec,
         plan: Plan,
         others: Others,
@@ -114,6 +116,7 @@ impl<'a> Writing<'a> {
         let rule = WriteRule::new(spec.layout, spec.protect, spec.quorum, &plan.chosen);
         let mut writing = Self {
             shared,
+            store,
             spec,
             others,
             rule,
@@ -208,7 +211,7 @@ impl<'a> Writing<'a> {
         attempt: Attempt,
     ) -> FragmentTask {
         FragmentTask::start(
-            Arc::clone(&self.shared.store),
+            Arc::clone(&self.store),
             drive,
             self.header(index),
             backlog,

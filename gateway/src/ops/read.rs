@@ -43,8 +43,10 @@ impl Gateway {
             start.first = found.first.take();
             let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
             let key = input.customer_key.as_ref();
-            let opened = self.open(start, &found.version, view.bytes(), key).await;
-            if let Some(body) = opened.map_err(|failure| failure.of(&target))? {
+            let opened = self
+                .open_located(start, &found.version, view.bytes(), key)
+                .await;
+            if let Some((body, region)) = opened.map_err(|failure| failure.of(&target))? {
                 let body = if view.bytes() == (0..found.version.size) {
                     let (bucket, key) = (input.bucket.as_str(), input.key.as_str());
                     let version = &found.version.version_id.0;
@@ -53,7 +55,8 @@ impl Gateway {
                 } else {
                     body
                 };
-                let View { head, range } = view;
+                let View { mut head, range } = view;
+                head.served_from = (self.blobs.region_count() > 1).then(|| region.to_string());
                 return Ok(GetObjectOutput { head, range, body });
             }
         }
@@ -70,16 +73,29 @@ impl Gateway {
 
     /// The bytes of a range, the first of them at hand; `None` if the version has gone away. `key`: the
     /// customer's, which has been checked, where the version needs one.
-    #[tracing::instrument(level = "debug", skip_all, fields(?range))]
     pub(super) async fn open(
+        &self,
+        start: Start,
+        version: &Version,
+        range: Range<u64>,
+        key: Option<&CustomerKey>,
+    ) -> Result<Option<ByteStream>, Failure> {
+        let opened = self.open_located(start, version, range, key).await?;
+        Ok(opened.map(|(body, _)| body))
+    }
+
+    /// The same, and the region that the first bytes came from.
+    #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
+    async fn open_located(
         &self,
         Start { reader, first }: Start,
         version: &Version,
         range: Range<u64>,
         key: Option<&CustomerKey>,
-    ) -> Result<Option<ByteStream>, Failure> {
+    ) -> Result<Option<(ByteStream, Region)>, Failure> {
+        let own = self.metadata.region();
         if range.is_empty() {
-            return Ok(Some(stream::empty().boxed()));
+            return Ok(Some((stream::empty().boxed(), own.clone())));
         }
         let has_first =
             |slice: &LocatedSlice| (slice.start..slice.start + slice.len).contains(&range.start);
@@ -112,6 +128,10 @@ impl Gateway {
         let Some(first) = first? else {
             return Err(Failure::Hole { at: range.start });
         };
+        let current = reading.current.as_ref();
+        let region = current
+            .map_or(own, |it| &it.placed.placement.region)
+            .clone();
         let later = stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
             match reading.next().await {
@@ -133,7 +153,22 @@ impl Gateway {
                     sent.inc_by(bytes.len() as u64);
                 }
             });
-        Ok(Some(body.boxed()))
+        Ok(Some((body.boxed(), region)))
+    }
+
+    /// The slice as the nearest region has it. The metadata has named this region if it has the blob, else any other.
+    async fn nearest(&self, slice: LocatedSlice) -> LocatedSlice {
+        if slice.blob.placement.region == *self.metadata.region() || self.blobs.region_count() < 3 {
+            return slice;
+        }
+        // Without an answer, the place that is known will do.
+        let places = self.metadata.everywhere(slice.blob.blob).await;
+        let mut places = places.unwrap_or_default();
+        self.blobs.sort_nearest_first(&mut places);
+        match places.into_iter().next() {
+            Some(blob) => LocatedSlice { blob, ..slice },
+            None => slice,
+        }
     }
 }
 
@@ -228,6 +263,7 @@ impl Reading {
                     .slices
                     .pop_front()
                     .ok_or(Failure::Hole { at: self.at })?;
+                let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
                     Err(Failure::Key(Unopened::MasterKey(_))) => self.begin_rewrapped().await?,
                     begun => begun?,
@@ -304,7 +340,7 @@ impl Reading {
     }
 
     /// Reads the placement once more: the blob may have been moved since. If it was, the read goes
-    /// on from where it is; else from another region that has it.
+    /// on from where it is; else from the nearest other region that has it.
     async fn look_again(&mut self, error: GetError) -> Result<(), Failure> {
         let Some(current) = self.current.take() else {
             return Err(error.into());
@@ -317,14 +353,19 @@ impl Reading {
         let Some(slice) = slices.into_iter().next() else {
             return Err(error.into());
         };
-        if current.looked_again == LookedAgain::No && slice.blob != current.placed {
-            return self.begin(slice, LookedAgain::Yes);
+        let mut places = metadata.everywhere(slice.blob.blob).await?;
+        let region = &current.placed.placement.region;
+        let in_region = places.iter().find(|it| it.placement.region == *region);
+        if current.looked_again == LookedAgain::No
+            && let Some(blob) = in_region.filter(|it| **it != current.placed).cloned()
+        {
+            return self.begin(LocatedSlice { blob, ..slice }, LookedAgain::Yes);
         }
         let mut given_up = current.given_up;
         given_up.push(current.placed.placement.region);
-        let places = metadata.everywhere(slice.blob.blob).await?.into_iter();
-        let mut others = places.filter(|it| !given_up.contains(&it.placement.region));
-        let Some(blob) = others.next() else {
+        places.retain(|it| !given_up.contains(&it.placement.region));
+        self.gateway.blobs.sort_nearest_first(&mut places);
+        let Some(blob) = places.into_iter().next() else {
             return Err(error.into());
         };
         tracing::debug!(region = %blob.placement.region, "a read goes on in another region: {error}");

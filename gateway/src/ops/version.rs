@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use holdfast_metadata::model::{Bucket, LocatedSlice, ObjectPart, Version};
+use holdfast_metadata::model::{Bucket, Detail, LocatedSlice, ObjectPart, Version};
 use holdfast_metadata::regions::Replication;
+use holdfast_types::Region;
 
 use super::Gateway;
 use super::convert;
@@ -31,6 +32,8 @@ pub(super) struct Found {
     pub(super) first: Option<LocatedSlice>,
     /// Whether all regions have it that are to get it: for who asked for no byte.
     pub(super) replication: Option<Replication>,
+    /// The regions that have all its bytes, if that was asked.
+    durable_in: Vec<Region>,
 }
 
 /// What a read of a version shows.
@@ -81,6 +84,8 @@ impl Found {
             encryption: None,
             lock: object_lock::shown_lock(&self.version.lock),
             expiration: None,
+            durable_in: self.durable_in.iter().map(Region::to_string).collect(),
+            served_from: None,
             replication: self.replication.map(|replication| match replication {
                 Replication::Pending => ReplicationStatus::Pending,
                 Replication::Completed => ReplicationStatus::Completed,
@@ -102,7 +107,8 @@ impl Gateway {
         key: &ObjectKey,
         version_id: Option<&VersionId>,
     ) -> Result<Found, S3Error> {
-        self.find_with(bucket_name, key, version_id, None).await
+        self.find_with(bucket_name, key, version_id, None, Detail::Plain)
+            .await
     }
 
     /// The same, and where its byte `at` is.
@@ -112,11 +118,12 @@ impl Gateway {
         key: &ObjectKey,
         version_id: Option<&VersionId>,
         at: Option<u64>,
+        detail: Detail,
     ) -> Result<Found, S3Error> {
         let selector = convert::selector(version_id)?;
         let found = self
             .metadata
-            .find(bucket_name.as_str(), key.as_bytes(), &selector, at)
+            .find_with(bucket_name.as_str(), key.as_bytes(), &selector, at, detail)
             .await;
         let target = Target::object(bucket_name, key, version_id);
         let found = found.map_err(|e| target.error(e))?;
@@ -136,6 +143,7 @@ impl Gateway {
             version,
             first: found.first,
             replication: found.replication,
+            durable_in: found.durable_in,
         })
     }
 
@@ -146,9 +154,15 @@ impl Gateway {
         input: &GetObjectInput,
         at: Option<u64>,
     ) -> Result<(Found, View), S3Error> {
+        let detail = match self.blobs.region_count() {
+            0 | 1 => Detail::Plain,
+            _ => Detail::WithRegions,
+        };
         for _ in 0..LOOKUPS {
             let (key, version_id) = (&input.key, input.version_id.as_ref());
-            let found = self.find_with(&input.bucket, key, version_id, at).await?;
+            let found = self
+                .find_with(&input.bucket, key, version_id, at, detail)
+                .await?;
             if let Some(view) = self.view(&found, input).await? {
                 return Ok((found, view));
             }

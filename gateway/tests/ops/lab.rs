@@ -54,11 +54,16 @@ pub(crate) const STRIPE: usize = 4 * 4096;
 
 impl Lab {
     pub(crate) async fn new() -> Self {
+        Self::configured(|_| {}).await
+    }
+
+    pub(crate) async fn configured(change: impl FnOnce(&mut MetadataConfig)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let region = Region::parse("us-east-1").unwrap();
         let clock = Arc::new(ManualClock::new(1_700_000_000_000));
         let url = format!("sqlite:{}", folder.path().join("meta.db").display());
-        let config = MetadataConfig::new(url);
+        let mut config = MetadataConfig::new(url);
+        change(&mut config);
         let script = Script::default();
         let hook = Some(Arc::new(script.clone()) as _);
         let time = Arc::<ManualClock>::clone(&clock);

@@ -11,6 +11,7 @@ mod encrypted;
 mod lab;
 mod lists;
 mod meetings;
+mod nearest;
 mod parts;
 mod puts;
 mod races;

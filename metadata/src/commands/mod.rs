@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backups;
+pub(crate) mod bandwidth;
 pub(crate) mod bucket_replication;
 pub(crate) mod bucket_settings;
 pub(crate) mod buckets;
@@ -13,6 +14,7 @@ pub(crate) mod cluster;
 pub(crate) mod complete;
 pub(crate) mod condition;
 pub(crate) mod copy_part;
+pub(crate) mod copying;
 pub(crate) mod dead_letters;
 pub(crate) mod debts;
 pub(crate) mod delete;

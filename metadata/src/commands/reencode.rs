@@ -40,7 +40,8 @@ impl Apply for BeginMove {
             return Ok(Begun::Gone);
         }
         // What earlier attempts have left need not wait for its time.
-        strays::hasten_beyond(tx, &self.blob, &self.region, self.from).await?;
+        let hasten = strays::hasten_beyond(tx, &self.blob, &self.region, self.from);
+        tx.execute_all(&[hasten]).await?;
         let generation = Generation(current.last_generation.max(self.from.0) + 1);
         placements::set_last_generation(tx, &self.blob, &self.region, self.from, generation)
             .await?;

@@ -3,7 +3,10 @@
 //! A lease is a holder and a time. It only keeps two workers from doing the same work twice: what a
 //! job does to a blob is safe whoever else does it.
 
+use std::slice;
+
 use async_trait::async_trait;
+use holdfast_types::Region;
 use uuid::Uuid;
 
 use crate::commands::Apply;
@@ -11,6 +14,7 @@ use crate::error::MetadataError;
 use crate::queries::reencode::{job_columns, read_job};
 use crate::reencode::{JobKind, JobProgress, JobState, ReencodeJob, SaveJob};
 use crate::sql::{Tx, Value, values};
+use crate::tables::reencode_regions;
 
 /// Makes a job for a bucket that has no open one; forgets its ended ones.
 pub(crate) struct StartJob {
@@ -51,7 +55,12 @@ impl Apply for StartJob {
                 ],
             )
             .await?;
-        read_job(&row.ok_or(MetadataError::Exists("re-encode of this bucket"))?)
+        let mut job = read_job(&row.ok_or(MetadataError::Exists("re-encode of this bucket"))?)?;
+        if tx.has_regions() {
+            reencode_regions::start(tx, job.number).await?;
+            reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
+        }
+        Ok(job)
     }
 }
 
@@ -83,13 +92,17 @@ impl Apply for TellJob {
                 ],
             )
             .await?;
-        read_job(&row.ok_or(MetadataError::NotFound(
+        let mut job = read_job(&row.ok_or(MetadataError::NotFound(
             "re-encode of this bucket under way",
-        ))?)
+        ))?)?;
+        reencode_regions::add_to(tx, slice::from_mut(&mut job)).await?;
+        Ok(job)
     }
 }
+
 /// Takes the lease of the oldest running job that nobody else holds one of.
 pub(crate) struct TakeJob {
+    pub(crate) region: Region,
     pub(crate) holder: Uuid,
     pub(crate) lease_ms: u64,
 }
@@ -99,11 +112,18 @@ impl Apply for TakeJob {
     type Outcome = Option<ReencodeJob>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<ReencodeJob>, MetadataError> {
+        if tx.has_regions() {
+            reencode_regions::end_finished_jobs(tx).await?;
+        }
+        if reencode_regions::is_added(tx, &self.region).await? {
+            return reencode_regions::take(tx, &self.region, &self.holder).await;
+        }
         let now_ms = tx.database_now_ms().await?;
         let until_ms = now_ms.saturating_add(self.lease_ms);
         let row = tx
             .fetch_one(
                 "SELECT job_number FROM reencode_jobs WHERE is_open = 1 AND state = 'running' \
+                 AND first_region_done = 0 \
                  AND (lease_until_ms <= $1 OR lease_until_ms > $3 OR lease_holder = $2) \
                  ORDER BY job_number LIMIT 1 FOR UPDATE",
                 // Only before the database's clock went back could it be given for so long.
@@ -129,7 +149,7 @@ impl Apply for TakeJob {
 
 #[async_trait]
 impl Apply for SaveJob {
-    /// How the job stands now; `None` if the lease is another's.
+    /// How the job stands now for the holder's region; `None` if the lease is another's.
     type Outcome = Option<JobState>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<JobState>, MetadataError> {
@@ -141,34 +161,47 @@ impl Apply for SaveJob {
             )
             .await?;
         let Some(row) = row else {
-            return Ok(None);
+            let state = reencode_regions::save(tx, self).await?;
+            let state = state.as_deref().map(job_state).transpose()?;
+            return Ok(state.map(|state| self.in_own_region(state)));
         };
+        // A job of several regions is ended by the next worker that looks for one.
+        let ends = self.done && !reencode_regions::exist_for(tx, self.number).await?;
         let now_ms = tx.now_ms();
         let until_ms = tx.database_now_ms().await?.saturating_add(self.lease_ms);
         let told = job_state(&row.text(0)?)?;
         // What was cancelled meanwhile stays so, with its counts as they are at the end.
         let (state, ended_ms) = match told {
-            JobState::Running | JobState::Paused if self.done => {
-                (JobState::Done, Value::from(now_ms))
-            }
+            JobState::Running | JobState::Paused if ends => (JobState::Done, Value::from(now_ms)),
             JobState::Running | JobState::Paused => (told, Value::Number(None)),
             JobState::Cancelled | JobState::Done => (told, Value::from(now_ms)),
         };
         let progress = super::json(&self.progress)?;
         tx.execute(
             "UPDATE reencode_jobs SET progress = $2, state = $3, is_open = $4, ended_ms = $5, \
-             lease_until_ms = $6 WHERE job_number = $1",
+             lease_until_ms = $6, first_region_done = $7 WHERE job_number = $1",
             values![
                 self.number,
                 &progress,
                 state.as_str(),
                 state.is_open(),
                 ended_ms,
-                until_ms
+                until_ms,
+                self.done
             ],
         )
         .await?;
-        Ok(Some(state))
+        Ok(Some(self.in_own_region(state)))
+    }
+}
+
+impl SaveJob {
+    const fn in_own_region(&self, of_job: JobState) -> JobState {
+        if self.done && of_job.is_open() {
+            JobState::Done
+        } else {
+            of_job
+        }
     }
 }
 

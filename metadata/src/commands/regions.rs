@@ -1,29 +1,17 @@
 //! Regions come and go, and get the bytes that they are owed: see [`crate::regions`].
-//!
-//! Both halves of a copy lock the blob's row, as repair, sweep and re-encode do. Two attempts never share a
-//! generation, and only one can make the region's placement: what the other has written stays the strays
-//! that it was recorded as.
 
 use async_trait::async_trait;
-use holdfast_types::{BlobId, FragmentId, Generation, Region};
+use holdfast_types::{BlobId, Region};
 
-use crate::command::GARBAGE_GRACE;
-use crate::commands::{Apply, duty, locks, oldest_binary};
+use crate::commands::{Apply, locks, oldest_binary};
 use crate::error::MetadataError;
-use crate::model::{BucketId, DebtKind};
+use crate::model::BucketId;
 use crate::queries::{buckets, duty as duty_queries};
-use crate::reencode::{Begun, Switched};
-use crate::regions::{BeginCopy, BytesOf, SettleCopy, Turn};
+use crate::regions::{BytesOf, Turn};
 use crate::schema::OLDEST_WITH_REGIONS;
 use crate::sql::{Tx, values};
 use crate::tables::copies::{self, Owed};
-use crate::tables::placements::numbers;
-use crate::tables::{blobs, debts, placements, searches, strays};
-
-/// How long an attempt's fragments are left alone, unless it says that it is over: this, and as long as the blob
-/// takes at 100 kB/s.
-const ATTEMPT_MS: u64 = GARBAGE_GRACE.as_millis() as u64;
-const SLOWEST_BYTES_PER_MS: u64 = 100;
+use crate::tables::{blobs, searches};
 
 /// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
 pub(crate) struct AddRegion(pub(crate) Region);
@@ -60,6 +48,7 @@ impl Apply for RemoveRegion {
             "DELETE FROM owed_copies WHERE region = $1",
             "DELETE FROM region_searches WHERE region = $1",
             "DELETE FROM missed_objectives WHERE region = $1",
+            "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
         ] {
             tx.execute(sql, values![name]).await?;
         }
@@ -67,93 +56,6 @@ impl Apply for RemoveRegion {
             .execute("DELETE FROM regions WHERE name = $1", values![name])
             .await?;
         Ok(removed > 0)
-    }
-}
-
-#[async_trait]
-impl Apply for BeginCopy {
-    type Outcome = Begun;
-
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Begun, MetadataError> {
-        let (blob, region) = (&self.blob, &self.region);
-        let is_wanted = blobs::lock_live(tx, blob).await?
-            && placements::newest_of(tx, blob, region).await?.is_none();
-        if !is_wanted {
-            copies::settle(tx, blob, region).await?;
-            return Ok(Begun::Gone);
-        }
-        let Some(last) = copies::last_generation(tx, blob, region).await? else {
-            return Ok(Begun::Gone);
-        };
-        let targets = self
-            .targets
-            .iter()
-            .map(|(_, drive)| tx.drives().stored_number(Some(*drive)))
-            .collect::<Result<Vec<u32>, _>>()?;
-        if !duty::removed_of(tx, targets.iter().copied())
-            .await?
-            .is_empty()
-        {
-            return Ok(Begun::Gone);
-        }
-        // What earlier attempts have left need not wait for its time.
-        strays::hasten_beyond(tx, blob, region, Generation(0)).await?;
-        let noted = strays::highest_generation(tx, blob, region).await?;
-        let generation = Generation(last.max(noted) + 1);
-        copies::set_last_generation(tx, blob, region, generation.0).await?;
-        let may_take_ms = ATTEMPT_MS + self.len / SLOWEST_BYTES_PER_MS;
-        let not_before_ms = tx.now_ms().saturating_add(may_take_ms);
-        for (number, (index, _)) in targets.into_iter().zip(&self.targets) {
-            let fragment = FragmentId {
-                blob: *blob,
-                region: region.clone(),
-                generation,
-                index: *index,
-            };
-            strays::reserve_new(tx, number, &fragment, not_before_ms).await?;
-        }
-        Ok(Begun::Generation(generation))
-    }
-}
-
-#[async_trait]
-impl Apply for SettleCopy {
-    type Outcome = Switched;
-
-    /// A refusal is the error `SourceChanged`, so that all that was done before it is undone.
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Switched, MetadataError> {
-        let (blob, to) = (&self.blob, &self.to);
-        if !blobs::lock_live(tx, blob).await?
-            || placements::newest_of(tx, blob, &to.region).await?.is_some()
-        {
-            return Err(MetadataError::SourceChanged);
-        }
-        let packed = tx.drives().pack(&to.drives)?;
-        let named = || numbers(&packed).filter(|(_, number)| *number != 0);
-        for (index, number) in named() {
-            // One that is doomed is about to be deleted.
-            if !strays::take_reservation(tx, number, &to.fragment_id(*blob, index)).await? {
-                return Err(MetadataError::SourceChanged);
-            }
-        }
-        if !duty::removed_of(tx, named().map(|(_, number)| number))
-            .await?
-            .is_empty()
-        {
-            return Err(MetadataError::SourceChanged);
-        }
-        placements::insert_reencoded(tx, blob, to, &packed, to.generation.0, 0).await?;
-        for (index, drive) in &self.debts {
-            let number = tx.drives().stored_number(*drive)?;
-            let fragment = to.fragment_id(*blob, *index);
-            let debt = debts::insertion(&fragment, number, DebtKind::Unwritten, tx.now_ms());
-            tx.execute_all(&[debt]).await?;
-        }
-        copies::settle(tx, blob, &to.region).await?;
-        // The region that it came from may have been given up meanwhile.
-        tx.execute("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob])
-            .await?;
-        Ok(Switched::Made)
     }
 }
 

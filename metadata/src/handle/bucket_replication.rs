@@ -50,15 +50,6 @@ impl Metadata {
         query!(self.reader, buckets::with_replication())
     }
 
-    /// Whether a replication rule of a bucket names this region.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    pub async fn is_named_by_rules(&self, bucket: BucketId) -> Result<bool> {
-        let bucket = query!(self.reader, buckets::of_id(bucket))?;
-        Ok(bucket.is_some_and(|it| it.replication.names(self.region())))
-    }
-
     /// Whether any policy or replication rule names this region.
     ///
     /// # Errors

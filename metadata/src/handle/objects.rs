@@ -12,7 +12,8 @@ use crate::command::{
 };
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::model::{
-    BucketId, Found, ListPage, ListQuery, LocatedSlice, ObjectPart, Version, VersionSelector,
+    BucketId, Detail, Found, ListPage, ListQuery, LocatedSlice, ObjectPart, Version,
+    VersionSelector,
 };
 use crate::queries::slices::PackedSlice;
 use crate::queries::{found, listing, slices, versions};
@@ -111,8 +112,27 @@ impl Metadata {
         selector: &VersionSelector,
         at: Option<u64>,
     ) -> Result<Found> {
+        self.find_with(bucket, key, selector, at, Detail::Plain)
+            .await
+    }
+
+    /// [`Metadata::find`] with more detail, still in one statement.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn find_with(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        selector: &VersionSelector,
+        at: Option<u64>,
+        detail: Detail,
+    ) -> Result<Found> {
         let region = &self.inner.region;
-        let packed = query!(self.reader, found::found(bucket, key, selector, at, region))?;
+        let packed = query!(
+            self.reader,
+            found::found(bucket, key, selector, at, detail, region)
+        )?;
         let first = match packed.slice {
             Some(slice) => Some(self.named(|numbers| unpack_slice(numbers, &slice)).await?),
             None => None,
@@ -122,6 +142,7 @@ impl Metadata {
             version: packed.version,
             first,
             replication: packed.replication,
+            durable_in: packed.durable_in,
         })
     }
 

@@ -136,7 +136,13 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
-        self.run(TakeJob { holder, lease_ms }).await
+        let region = self.inner.region.clone();
+        self.run(TakeJob {
+            region,
+            holder,
+            lease_ms,
+        })
+        .await
     }
 
     /// Saves how far a job is and keeps the lease; how the job stands now, or `None` if another

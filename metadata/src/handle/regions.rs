@@ -11,13 +11,10 @@ use crate::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
 use crate::destinations::Destination;
-use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::{lag, regions};
-use crate::reencode::{Begun, Switched};
 use crate::regions::{
-    BeginCopy, BytesOf, Forgotten, KnownRegion, Lags, OnlyThere, OwedCopy, PendingPlace,
-    PendingVersion, SettleCopy, Turn,
+    BytesOf, Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion,
 };
 use crate::tables::copies::Owed;
 
@@ -89,54 +86,6 @@ impl Metadata {
         let policy = policy.to_owned();
         let owed = Owed { bucket, policy, to };
         self.run(OweEarly { bytes, owed }).await
-    }
-
-    /// The first bucket behind one (`None`: of all) of which this region is owed something.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    pub async fn next_owing_bucket(&self, after: Option<BucketId>) -> Result<Option<BucketId>> {
-        let region = &self.inner.region;
-        query!(self.reader, regions::next_owing_bucket(region, after))
-    }
-
-    /// What this region is owed of a bucket in one turn, the oldest first, after one of it.
-    ///
-    /// # Errors
-    /// See above; `Corrupt`.
-    pub async fn owed_copies(
-        &self,
-        bucket: BucketId,
-        turn: Turn,
-        after: Option<&OwedCopy>,
-        limit: usize,
-    ) -> Result<Vec<OwedCopy>> {
-        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
-        query!(
-            self.reader,
-            regions::owed(region, (bucket, turn), after, limit)
-        )
-    }
-
-    /// Asks for drives for a copy, before anything is written there.
-    ///
-    /// # Errors
-    /// See above.
-    pub async fn begin_copy(&self, begin: BeginCopy) -> Result<Begun> {
-        self.number_drives(begin.targets.iter().map(|target| Some(target.1)))
-            .await?;
-        self.run(begin).await
-    }
-
-    /// Makes a copy the blob's placement in its region, unless it has one or the blob is gone.
-    ///
-    /// # Errors
-    /// See above; `OutcomeUnknown`: it may have happened.
-    pub async fn settle_copy(&self, settle: SettleCopy) -> Result<Switched> {
-        match self.run(settle).await {
-            Err(MetadataError::SourceChanged) => Ok(Switched::Not),
-            outcome => outcome,
-        }
     }
 
     /// This region is not to get a blob after all, has it, or nobody has it: what of that is true is looked up.

@@ -302,8 +302,7 @@ fn an_old_backup_becomes_a_database_of_today_on_postgres() {
 }
 
 /// Takes the last step back.
-const WITHOUT_LAST: &str =
-    "DROP TABLE added; UPDATE meta SET value = '8' WHERE name = 'schema_version'";
+const WITHOUT_LAST: &str = "DROP TABLE added; UPDATE meta SET value = CAST(value AS BIGINT) - 1 WHERE name = 'schema_version'";
 
 #[tokio::test]
 async fn a_step_that_only_adds_is_made_below_those_who_run() {

@@ -4,7 +4,7 @@ use holdfast_types::Region;
 
 use crate::commands::buckets;
 use crate::error::MetadataError;
-use crate::model::{Bucket, Version, VersionSelector};
+use crate::model::{Bucket, Detail, Version, VersionSelector};
 use crate::queries::replication_status::{self, status_columns};
 use crate::queries::slices::{self, PackedSlice, placed_anywhere, placed_here, slice_columns};
 use crate::queries::versions;
@@ -21,7 +21,7 @@ macro_rules! of_table {
 /// The bucket named $1, a version of key $2 that `$version` chooses, the slice with its byte $3, which is
 /// `$placed` (see [`slices`]), and `$more`.
 macro_rules! found {
-    ($version:literal, $placed:expr $(, $more:expr)?) => {
+    ($version:literal, $placed:expr $(, $more:expr)*) => {
         concat!(
             "SELECT ",
             of_table!(
@@ -37,7 +37,7 @@ macro_rules! found {
             ),
             ", ",
             slice_columns!(),
-            $(", ", $more,)?
+            $(", ", $more,)*
             " FROM buckets LEFT JOIN versions ON versions.uid = (SELECT found.uid \
              FROM versions AS found WHERE found.bucket_id = buckets.bucket_id AND found.key = $2 ",
             $version,
@@ -58,12 +58,12 @@ const VERSION: usize = 15;
 /// How many columns a slice has.
 const SLICE: usize = 15;
 
-/// The same where there may be several regions. Who asks for no byte is told whether all have it.
+/// The same where there may be several regions; `$with_status`: with the columns that say which of them have it.
 macro_rules! found_anywhere {
-    ($tx:ident, $at:ident, $version:literal) => {
-        match $at {
-            Some(_) => found!($version, placed_anywhere!()),
-            None => $tx.dialect().pick(
+    ($tx:ident, $with_status:ident, $version:literal) => {
+        match $with_status {
+            false => found!($version, placed_anywhere!()),
+            true => $tx.dialect().pick(
                 found!($version, placed_anywhere!(), status_columns!(sqlite)),
                 found!($version, placed_anywhere!(), status_columns!(postgres)),
             ),
@@ -77,8 +77,10 @@ pub(crate) struct PackedFound {
     pub(crate) version: Version,
     /// The slice that has its byte `at`, if one was asked for and the version goes so far.
     pub(crate) slice: Option<PackedSlice>,
-    /// Whether all regions have it that are to: only where no byte was asked for.
+    /// See [`crate::model::Found::replication`].
     pub(crate) replication: Option<Replication>,
+    /// See [`crate::model::Found::durable_in`].
+    pub(crate) durable_in: Vec<Region>,
 }
 
 /// See [`PackedFound`].
@@ -88,14 +90,16 @@ pub(crate) async fn found(
     key: &[u8],
     selector: &VersionSelector,
     at: Option<u64>,
+    detail: Detail,
     region: &Region,
 ) -> Result<PackedFound, MetadataError> {
     let byte = at.map_or(Value::Number(None), Value::from);
     let has_regions = tx.has_regions();
+    let with_status = has_regions && (at.is_none() || detail == Detail::WithRegions);
     let (rows, absent) = match selector {
         VersionSelector::Current => {
             let sql = if has_regions {
-                found_anywhere!(tx, at, "ORDER BY found.sequence DESC LIMIT 1")
+                found_anywhere!(tx, with_status, "ORDER BY found.sequence DESC LIMIT 1")
             } else {
                 found!("ORDER BY found.sequence DESC LIMIT 1", placed_here!())
             };
@@ -104,7 +108,7 @@ pub(crate) async fn found(
         }
         VersionSelector::Exact(id) => {
             let sql = if has_regions {
-                found_anywhere!(tx, at, "AND found.version_id = $5")
+                found_anywhere!(tx, with_status, "AND found.version_id = $5")
             } else {
                 found!("AND found.version_id = $5", placed_here!())
             };
@@ -125,14 +129,18 @@ pub(crate) async fn found(
         Some(_) => Some(slices::placed(tx, &row, &version.uid, region).await?),
         None => None,
     };
-    let replication = match has_regions && at.is_none() {
-        true => replication_status::read(&row.without(SLICE), &bucket, &version)?,
-        false => None,
-    };
+    let (row, mut replication, mut durable_in) = (row.without(SLICE), None, Vec::new());
+    if with_status && at.unwrap_or(0) == 0 {
+        replication = replication_status::read(tx, &row, &bucket, &version).await?;
+    }
+    if with_status && detail == Detail::WithRegions {
+        durable_in = replication_status::durable_in(&row)?;
+    }
     Ok(PackedFound {
         bucket,
         version,
         slice,
         replication,
+        durable_in,
     })
 }

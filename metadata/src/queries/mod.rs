@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod audit_rows;
 pub(crate) mod buckets;
 pub(crate) mod cluster;
+pub(crate) mod copying;
 pub(crate) mod dead_letters;
 pub(crate) mod duty;
 pub(crate) mod folders;

@@ -9,6 +9,7 @@ use crate::model::{Attributes, BucketId};
 use crate::reencode::{Cursor, ReencodeJob};
 use crate::sql::{Row, Tx, values};
 use crate::tables::placements::{self, PackedBlob};
+use crate::tables::reencode_regions;
 
 /// A blob that was met, still packed: all of [`crate::reencode::MetBlob`].
 pub(crate) struct PackedMet {
@@ -285,6 +286,7 @@ pub(crate) fn read_job(row: &Row) -> Result<ReencodeJob, MetadataError> {
         created_ms: row.number(6)?,
         ended_ms: row.optional_small(7)?,
         progress: row.json(8)?,
+        unfinished_in: Vec::new(),
     })
 }
 
@@ -300,7 +302,9 @@ pub(crate) async fn jobs(tx: &mut Tx<'_>, limit: usize) -> Result<Vec<ReencodeJo
             values![limit],
         )
         .await?;
-    rows.iter().map(read_job).collect()
+    let mut jobs = rows.iter().map(read_job).collect::<Result<Vec<_>, _>>()?;
+    reencode_regions::add_to(tx, &mut jobs).await?;
+    Ok(jobs)
 }
 
 /// The newest job of a bucket.
@@ -318,5 +322,7 @@ pub(crate) async fn job_of(
             values![bucket.0],
         )
         .await?;
-    row.as_ref().map(read_job).transpose()
+    let mut job = row.as_ref().map(read_job).transpose()?;
+    reencode_regions::add_to(tx, job.as_mut_slice()).await?;
+    Ok(job)
 }

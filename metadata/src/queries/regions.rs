@@ -5,13 +5,13 @@ use holdfast_types::{BlobId, Region};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::regions::{
-    BytesOf, KnownRegion, OnlyThere, OwedCopy, PendingPlace, PendingVersion, StoredVersion, Turn,
+    BytesOf, KnownRegion, OnlyThere, PendingPlace, PendingVersion, StoredVersion,
 };
-use crate::sql::{Dialect, Row, Tx, values};
-use crate::tables::fallbacks::{can_replace_lost, is_in_use};
+use crate::sql::{Row, Tx, values};
+use crate::tables::fallbacks::can_replace_lost;
 use crate::tables::placements::{self, PackedBlob};
 
-pub(super) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
+pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
 }
 
@@ -84,76 +84,6 @@ pub(crate) async fn lacking(
     };
     let row = tx.fetch_one(sql, values![id, others, least]).await?;
     row.map_or(Ok(0), |row| row.number(0))
-}
-
-/// The first bucket behind one (`None`: of all) of which a region is owed something.
-pub(crate) async fn next_owing_bucket(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    after: Option<BucketId>,
-) -> Result<Option<BucketId>, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT bucket_id FROM owed_copies WHERE region = $1 AND bucket_id > $2 \
-             ORDER BY bucket_id LIMIT 1",
-            values![region.as_str(), after.map_or(i64::MIN, |bucket| bucket.0)],
-        )
-        .await?;
-    row.map(|row| Ok(BucketId(row.number(0)?.cast_signed())))
-        .transpose()
-}
-
-/// What a region is owed of a bucket in one turn, the oldest first, after one of it. The newest are left for the
-/// next time: a transaction that dated its rows before theirs may still be about to commit.
-pub(crate) async fn owed(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    (bucket, turn): (BucketId, Turn),
-    after: Option<&OwedCopy>,
-    limit: usize,
-) -> Result<Vec<OwedCopy>, MetadataError> {
-    let (since_ms, blob): (u64, &[u8]) = match after {
-        Some(owed) => (owed.since_ms, owed.blob.as_bytes()),
-        None => (0, &[]),
-    };
-    let until_ms = match (tx.dialect(), turn) {
-        // It has one writer.
-        (Dialect::Sqlite, _) => i64::MAX as u64,
-        (Dialect::Postgres, Turn::Awaited) => tx.now_ms().saturating_sub(200),
-        (Dialect::Postgres, _) => tx.now_ms().saturating_sub(2000),
-    };
-    let rows = tx
-        .fetch(
-            concat!(
-                "SELECT blob_id, policy, since_ms, CAST(CASE WHEN ",
-                is_in_use!("owed_copies.blob_id"),
-                " THEN 1 ELSE 0 END AS BIGINT) \
-                 FROM owed_copies WHERE region = $1 AND bucket_id = $2 AND turn = $3 \
-                 AND (since_ms, blob_id) > ($4, $5) AND since_ms <= $6 \
-                 ORDER BY since_ms, blob_id LIMIT $7"
-            ),
-            values![
-                region.as_str(),
-                bucket.0,
-                turn.number(),
-                since_ms,
-                blob,
-                until_ms,
-                limit
-            ],
-        )
-        .await?;
-    rows.iter()
-        .map(|row| {
-            Ok(OwedCopy {
-                blob: row.blob(0)?,
-                bucket,
-                policy: row.text(1)?,
-                since_ms: row.number(2)?,
-                is_needed: row.truth(3)?,
-            })
-        })
-        .collect()
 }
 
 /// The regions that are declared down, and since when.

@@ -1,11 +1,13 @@
 //! What AWS calls a version's replication status, read in the statement that finds the version.
 
+use holdfast_types::Region;
+
 use crate::destinations::{Candidate, destinations};
 use crate::error::MetadataError;
 use crate::model::{Bucket, Policy, Version};
 use crate::regions::Replication;
-use crate::sql::Row;
-use crate::tables::copies;
+use crate::sql::{Row, Tx};
+use crate::tables::{copies, group_writes};
 
 /// The columns that [`read`] takes, beside the tables `versions` and `buckets`.
 macro_rules! status_columns {
@@ -21,27 +23,34 @@ macro_rules! status_columns {
             "COALESCE((SELECT detail FROM policies WHERE policies.name = NULLIF(LOWER(REPLACE(",
             $class,
             ", '_', '-')), 'standard')), (SELECT detail FROM policies WHERE policies.name = buckets.policy)), ",
-            // The regions that have all its bytes.
-            "(SELECT string_agg(held.region, ' ') FROM slices AS opening \
+            // The regions that have all its bytes. This looks at every slice, so it is NULL for a read from the middle
+            // ($3) of an object of many parts: a download by ranges would cost the square of their number.
+            "CASE WHEN COALESCE($3, 0) = 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
+             (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
              WHERE opening.owner = versions.uid AND opening.start = 0 \
-             AND NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = versions.uid \
+             AND NOT EXISTS (SELECT 1 FROM slices AS later \
+             WHERE later.owner = versions.uid AND later.start > 0 \
              AND NOT EXISTS (SELECT 1 FROM placements AS there \
-             WHERE there.blob_id = own.blob_id AND there.region = held.region))), ",
-            // Whether any bytes of its atomic group are still owed.
-            "CAST(CASE WHEN EXISTS (SELECT 1 FROM group_writes AS mine \
-             JOIN group_writes AS member ON member.group_id = mine.group_id \
-             JOIN slices AS theirs ON theirs.owner = member.uid \
-             JOIN owed_copies AS owed ON owed.blob_id = theirs.blob_id \
-             WHERE mine.uid = versions.uid AND owed.bucket_id = versions.bucket_id) \
-             THEN 1 ELSE 0 END AS BIGINT)"
+             WHERE there.blob_id = later.blob_id AND there.region = held.region))) END, ",
+            // Its atomic group.
+            "(SELECT group_id FROM group_writes WHERE group_writes.uid = versions.uid LIMIT 1)"
         )
     };
 }
 pub(crate) use status_columns;
 
+/// The regions that have all bytes of the version, by name.
+pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>, MetadataError> {
+    let mut regions = copies::parse_names(&row.optional_text(1)?.unwrap_or_default())?;
+    regions.sort();
+    regions.dedup();
+    Ok(regions)
+}
+
 /// `None` if no region is to get the version.
-pub(crate) fn read(
+pub(crate) async fn read(
+    tx: &mut Tx<'_>,
     row: &Row,
     bucket: &Bucket,
     version: &Version,
@@ -49,18 +58,23 @@ pub(crate) fn read(
     let Some(policy) = row.optional_json::<Policy>(0)? else {
         return Ok(None);
     };
-    let durable_in = copies::parse_names(&row.optional_text(1)?.unwrap_or_default())?;
+    let durable_in = durable_in(row)?;
     let object = Candidate::new(&version.key, &version.attributes, version.size);
     let wanted = destinations(
         &policy,
         bucket,
         &object.written_at(version.last_modified_ms),
     );
-    let has_arrived = version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
-    Ok(
-        (!wanted.is_empty()).then_some(match has_arrived && !row.truth(2)? {
-            true => Replication::Completed,
-            false => Replication::Pending,
-        }),
-    )
+    if wanted.is_empty() {
+        return Ok(None);
+    }
+    let mut has_arrived =
+        version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
+    if has_arrived && let Some(group) = row.optional_uuid(2)? {
+        has_arrived = !group_writes::is_owed(tx, bucket.id, &group).await?;
+    }
+    Ok(Some(match has_arrived {
+        true => Replication::Completed,
+        false => Replication::Pending,
+    }))
 }

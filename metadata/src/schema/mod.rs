@@ -69,10 +69,16 @@ const STEPS: &[Step] = &[
         version: 8,
         oldest_binary: "0.2.0",
         only_adds: true,
-        sql: include_str!("0009_replication_rules.sql"),
+        sql: include_str!("0008_copying.sql"),
     },
     Step {
         version: 9,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0009_replication_rules.sql"),
+    },
+    Step {
+        version: 10,
         oldest_binary: "0.2.0",
         only_adds: true,
         sql: include_str!("0010_groups.sql"),
@@ -80,14 +86,14 @@ const STEPS: &[Step] = &[
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 10,
+        version: 11,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 11,
+        version: 12,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",

@@ -233,50 +233,34 @@ pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v>
     )
 }
 
-/// The highest generation that an attempt to copy a blob to a region was given; `None` if it is not owed.
-pub(crate) async fn last_generation(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<Option<u32>, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT last_generation FROM owed_copies WHERE blob_id = $1 AND region = $2 \
-             ORDER BY last_generation DESC LIMIT 1",
-            values![blob, region.as_str()],
-        )
-        .await?;
-    row.map(|row| row.small(0)).transpose()
+/// Gives the highest generation that an attempt to copy a blob to a region was given, and when the copy is due; no row
+/// if it is not owed.
+pub(crate) fn last_generation<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+    Statement::new(
+        "SELECT MAX(last_generation), MIN(due_ms) FROM owed_copies \
+         WHERE blob_id = $1 AND region = $2 GROUP BY blob_id",
+        values![blob, region.as_str()],
+    )
 }
 
 /// Notes that a generation was given out. The caller has locked the blob's row.
-pub(crate) async fn set_last_generation(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
+pub(crate) fn set_last_generation<'v>(
+    blob: &'v BlobId,
+    region: &'v Region,
     last: u32,
-) -> Result<(), MetadataError> {
-    tx.execute(
+) -> Statement<'v> {
+    Statement::new(
         "UPDATE owed_copies SET last_generation = $3 WHERE blob_id = $1 AND region = $2",
         values![blob, region.as_str(), last],
     )
-    .await?;
-    Ok(())
 }
 
 /// A region has a blob, or is not to get it: it is owed to none of its buckets any more.
-pub(crate) async fn settle(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<(), MetadataError> {
-    let settled = Statement::new(
+pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+    Statement::new(
         "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2",
         values![blob, region.as_str()],
-    );
-    let missed = objectives::record_missed(blob, tx.now_ms());
-    tx.execute_all(&[missed, settled]).await?;
-    Ok(())
+    )
 }
 
 /// A blob is dead.

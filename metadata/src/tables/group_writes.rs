@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::error::MetadataError;
 use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
+use crate::model::BucketId;
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::copies;
 
@@ -94,6 +95,18 @@ pub(crate) fn lost(group: &Uuid) -> Statement<'_> {
          WHERE slices.owner = staged.uid)) LIMIT 1",
         values![group],
     )
+}
+
+/// Whether any region is still owed bytes of a group.
+pub(crate) async fn is_owed(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    group: &Uuid,
+) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 FROM group_writes JOIN slices ON slices.owner = group_writes.uid \
+               JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
+               WHERE group_writes.group_id = $1 AND owed_copies.bucket_id = $2 LIMIT 1";
+    Ok(tx.fetch_one(sql, values![group, bucket.0]).await?.is_some())
 }
 
 /// A group of a bucket.

@@ -14,6 +14,7 @@ pub(crate) mod fallbacks;
 pub(crate) mod group_writes;
 pub(crate) mod objectives;
 pub(crate) mod placements;
+pub(crate) mod reencode_regions;
 pub(crate) mod searches;
 pub(crate) mod strays;
 

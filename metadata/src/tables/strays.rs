@@ -18,7 +18,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 use super::{place_after, read_fragment};
 use crate::error::MetadataError;
 use crate::repair::Stray;
-use crate::sql::{Statement, Tx, values};
+use crate::sql::{Dialect, Statement, Tx, values};
 
 /// Strays of a removed drive that one transaction forgets.
 const FORGOTTEN_AT_ONCE: u64 = 500;
@@ -226,38 +226,89 @@ pub(crate) async fn hasten(
 }
 
 /// The same for all generations beyond `current`.
-pub(crate) async fn hasten_beyond(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
+pub(crate) fn hasten_beyond<'v>(
+    tx: &Tx<'_>,
+    blob: &'v BlobId,
+    region: &'v Region,
     current: Generation,
-) -> Result<(), MetadataError> {
-    let not_before_ms = tx.garbage_not_before_ms();
-    tx.execute(
+) -> Statement<'v> {
+    Statement::new(
         "UPDATE strays SET not_before_ms = $4 \
          WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 \
          AND region = $2 AND generation > $3 AND not_before_ms > $4",
-        values![blob, region.as_str(), current.0, not_before_ms],
+        values![blob, region.as_str(), current.0, tx.garbage_not_before_ms()],
     )
-    .await?;
-    Ok(())
 }
 
-/// The highest generation of a blob in a region that anything is noted of; 0 for none.
-pub(crate) async fn highest_generation(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<u32, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT CAST(COALESCE(MAX(generation), 0) AS BIGINT) FROM strays \
-             WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 \
-             AND region = $2",
-            values![blob, region.as_str()],
+/// Gives generation, fragment index, drive number and `doomed` of all that is noted of a blob in a region.
+pub(crate) fn of_blob<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+    Statement::new(
+        "SELECT generation, fragment_index, drive_number, doomed FROM strays \
+         WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND region = $2",
+        values![blob, region.as_str()],
+    )
+}
+
+/// The reservations of all fragments of one generation of a blob.
+pub(crate) struct Reservation<'v> {
+    pub(crate) blob: &'v BlobId,
+    pub(crate) region: &'v Region,
+    pub(crate) generation: Generation,
+}
+
+impl<'v> Reservation<'v> {
+    /// [`reserve_new`] for `drives`: the dialect's list of each fragment's drive number, 0 for none.
+    pub(crate) fn make(
+        &self,
+        dialect: Dialect,
+        drives: &'v str,
+        not_before_ms: u64,
+    ) -> Statement<'v> {
+        let sql = dialect.pick(
+            "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
+             not_before_ms, doomed) SELECT named.value, $1, $2, $3, named.key, $5, 0 \
+             FROM json_each($4) AS named WHERE named.value <> 0",
+            "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
+             not_before_ms, doomed) SELECT named.number, $1, $2, $3, named.place - 1, $5, 0 \
+             FROM unnest(CAST($4 AS BIGINT[])) WITH ORDINALITY AS named (number, place) \
+             WHERE named.number <> 0",
+        );
+        let (region, generation) = (self.region.as_str(), self.generation.0);
+        Statement::new(
+            sql,
+            values![self.blob, region, generation, drives, not_before_ms],
         )
-        .await?;
-    row.map_or(Ok(0), |row| row.small(0))
+    }
+
+    /// Makes them last until a time at least. The caller has locked the blob's row.
+    pub(crate) fn renew(&self, not_before_ms: u64) -> Statement<'v> {
+        Statement::new(
+            "UPDATE strays SET not_before_ms = $4 \
+             WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 \
+             AND region = $2 AND generation = $3 AND not_before_ms < $4 AND doomed = 0",
+            values![
+                self.blob,
+                self.region.as_str(),
+                self.generation.0,
+                not_before_ms
+            ],
+        )
+    }
+
+    /// Ends those on `drives`, which a placement is about to name. The caller has locked the blob's row, and has seen
+    /// since that each is there and not doomed.
+    pub(crate) fn take(&self, dialect: Dialect, drives: &'v str) -> Statement<'v> {
+        let sql = dialect.pick(
+            "DELETE FROM strays WHERE drive_number IN (SELECT value FROM json_each($4)) \
+             AND blob_id = $1 AND region = $2 AND generation = $3",
+            "DELETE FROM strays WHERE drive_number = ANY(CAST($4 AS BIGINT[])) \
+             AND blob_id = $1 AND region = $2 AND generation = $3",
+        );
+        Statement::new(
+            sql,
+            values![self.blob, self.region.as_str(), self.generation.0, drives],
+        )
+    }
 }
 
 /// Dooms a stray that nothing wants, if its time is not after `due_ms` or it was doomed before;

@@ -68,7 +68,8 @@ impl West {
             region: west(),
             targets: (0..).map(FragmentIndex).zip(world.drives.clone()).collect(),
         };
-        let Begun::Generation(generation) = self.0.begin_copy(begin).await.unwrap() else {
+        let Begun::Generation(generation) = self.0.begin_copies(vec![begin]).await.unwrap()[0]
+        else {
             panic!("{key} is not owed");
         };
         let settle = SettleCopy {
@@ -80,7 +81,10 @@ impl West {
             },
             debts: Vec::new(),
         };
-        assert_eq!(self.0.settle_copy(settle).await.unwrap(), Switched::Made);
+        assert_eq!(
+            self.0.settle_copies(vec![settle]).await.unwrap(),
+            [Switched::Made]
+        );
     }
 
     pub(crate) async fn status(&self, key: &str) -> Option<Replication> {

@@ -69,6 +69,8 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blobs, \
     fallbacks, regions_down, missed_objectives, group_writes; \
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
+    DROP TABLE bandwidth_limits, reencode_regions; \
+    ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
 
 #[test]

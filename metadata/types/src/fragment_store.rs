@@ -5,11 +5,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::id::{DriveId, FragmentId};
+use crate::id::{DriveId, FragmentId, Region};
 use crate::layout::Layout;
 use crate::topology::{Drive, DriveState, ZoneTraffic};
 
@@ -219,6 +220,21 @@ pub trait FragmentStore: Send + Sync + 'static {
     /// `false` for all where that makes no difference.
     fn is_near(&self, _drive: DriveId) -> bool {
         false
+    }
+
+    /// In how many regions there are drives.
+    fn region_count(&self) -> usize {
+        1
+    }
+
+    /// The measured round trip to the nodes of a region. `None` if none answers, or there is one region only.
+    fn round_trip(&self, _region: &Region) -> Option<Duration> {
+        None
+    }
+
+    /// The same store for writers that may pause for many minutes between two blocks. `None` where all may.
+    fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {
+        None
     }
 
     /// What went between this process and the drives of each zone; nothing where no network is between.

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -74,6 +75,12 @@ impl RequestBody {
             },
             state,
         )
+    }
+
+    /// Lets a trusted sender pause for up to `longest`, and send at any rate.
+    pub const fn allow_pauses(&mut self, longest: Duration) {
+        self.pace.usually.idle_timeout = longest;
+        self.pace.usually.bytes_per_sec = 0;
     }
 }
 

@@ -1,12 +1,27 @@
 //! One blob comes to this region: choose drives, record them, read it where it is, write, settle.
 
-use futures::TryStreamExt as _;
-use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_metadata::copying::OwedCopy;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, Switched};
-use holdfast_metadata::regions::{BeginCopy, OwedCopy, SettleCopy};
+use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Layout};
+use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Layout};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::batch::Batches;
+use super::lane::{LaneId, Slot};
+use super::source::{Source, out_of_reach};
+use super::throttle::Throttles;
+
+/// A reservation lasts an hour at least.
+const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,62 +35,70 @@ pub(super) enum Copied {
     Needless,
     /// Not now, and why.
     Not(String),
+    /// The same after bytes had crossed the link.
+    Discarded(String),
 }
 
 pub(super) struct Copying {
     pub(super) metadata: Metadata,
+    /// The same under the present term of the lease, which may be a later one.
+    pub(super) leased: watch::Receiver<Option<Metadata>>,
     pub(super) blobs: Blobs,
+    pub(super) policies: Arc<Vec<Policy>>,
+    pub(super) batches: Arc<Batches>,
+    pub(super) throttles: Arc<Throttles>,
+    pub(super) slot: Slot,
 }
 
 impl Copying {
     pub(super) async fn run(&self, owed: &OwedCopy) -> Result<Copied, MetadataError> {
         if !owed.is_needed {
-            self.metadata.forget_owed(owed.blob).await?;
-            return Ok(Copied::Needless);
+            return self.forget(owed).await;
         }
         let region = self.metadata.region();
-        let policy = self.metadata.policy(&owed.policy).await?;
-        let is_named = policy.as_ref().is_some_and(|policy| policy.names(region))
-            || self.metadata.is_named_by_rules(owed.bucket).await?;
-        let Some(policy) = policy.filter(|_| is_named) else {
-            self.metadata.forget_owed(owed.blob).await?;
-            return Ok(Copied::Needless);
+        let policy = self
+            .policies
+            .iter()
+            .find(|it| it.name == owed.policy)
+            .cloned();
+        let names_region = |policy: &Policy| policy.names(region) || owed.is_named_by_rules;
+        let Some(policy) = policy.filter(names_region) else {
+            return self.forget(owed).await;
         };
-        let places = self.metadata.everywhere(owed.blob).await?;
+        let places = &owed.places;
         if places.is_empty() || places.iter().any(|it| it.placement.region == *region) {
-            self.metadata.forget_owed(owed.blob).await?;
-            return Ok(Copied::Needless);
+            return self.forget(owed).await;
         }
-        let policy = self.as_for_its_key(owed.blob, policy).await?;
-        let mut reason = String::new();
-        for from in places {
-            match self.copy(from, &policy).await? {
-                Copied::Not(why) => reason = why,
-                copied => return Ok(copied),
-            }
+        if *self.slot.lane() == LaneId::NoSource
+            || LaneId::of(owed, &self.blobs) == LaneId::NoSource
+        {
+            return Ok(Copied::Not(out_of_reach(owed)));
         }
-        Ok(Copied::Not(reason))
+        self.copy(owed, &policy.for_key(&owed.key)).await
     }
 
-    /// Rules of a policy are for keys: that of one of the objects that have the blob.
-    async fn as_for_its_key(&self, blob: BlobId, policy: Policy) -> Result<Policy, MetadataError> {
-        let owners = self.metadata.audit_owners(blob, 1).await?;
-        let key = owners.into_iter().next().map(|owner| owner.key);
-        Ok(policy.for_key(&key.unwrap_or_default()))
+    /// The handle for commands. Without the lease it is that of an old term, which is refused.
+    fn fenced(&self) -> Metadata {
+        self.leased
+            .borrow()
+            .as_ref()
+            .unwrap_or(&self.metadata)
+            .clone()
     }
 
-    async fn copy(&self, from: BlobLocation, policy: &Policy) -> Result<Copied, MetadataError> {
-        if !self.blobs.is_in_reach(&from) {
-            let region = &from.placement.region;
-            return Ok(Copied::Not(format!(
-                "too few drives of {region} are in reach"
-            )));
-        }
+    async fn forget(&self, owed: &OwedCopy) -> Result<Copied, MetadataError> {
+        self.batches
+            .single(self.fenced().forget_owed(owed.blob))
+            .await?;
+        Ok(Copied::Needless)
+    }
+
+    async fn copy(&self, owed: &OwedCopy, policy: &Policy) -> Result<Copied, MetadataError> {
         let region = self.metadata.region();
-        let layout: Layout = policy.layout_in(region, from.len);
+        let layout: Layout = policy.layout_in(region, owed.len);
         let mut spec = PutSpec {
-            blob: from.blob,
-            len: from.len,
+            blob: owed.blob,
+            len: owed.len,
             layout,
             region: region.clone(),
             generation: Generation::default(),
@@ -88,24 +111,81 @@ impl Copying {
         };
         let targets = (0..).map(FragmentIndex).zip(&drives);
         let begin = BeginCopy {
-            blob: from.blob,
-            len: from.len,
+            blob: owed.blob,
+            len: owed.len,
             region: region.clone(),
             targets: targets
                 .filter_map(|(index, drive)| Some((index, (*drive)?)))
                 .collect(),
         };
-        spec.generation = match self.metadata.begin_copy(begin).await? {
+        spec.generation = match self.batches.begin(&self.fenced(), begin).await? {
             Begun::Generation(generation) => generation,
             Begun::Gone => return Ok(Copied::Needless),
         };
-        let (blob, len, generation) = (from.blob, from.len, spec.generation);
-        let body = self.blobs.get(from, 0..len).map_err(Box::new);
-        match self.blobs.put_on(spec, &drives, body).await {
-            Ok(receipt) => self.settle(receipt).await,
-            Err(error) => {
-                self.metadata.abandon_move(blob, generation).await?;
-                Ok(Copied::Not(why(error)))
+        let (blob, generation) = (owed.blob, spec.generation);
+        let written = tokio::select! {
+            written = self.transfer(owed, spec, &drives) => written,
+            never = self.keep_reserved(blob, generation) => match never {},
+        };
+        let copied = match written {
+            Ok(receipt) => self.settle(receipt).await?,
+            Err(failed) => failed,
+        };
+        if !matches!(copied, Copied::Whole { .. }) {
+            self.batches
+                .single(self.fenced().abandon_move(blob, generation))
+                .await?;
+        }
+        Ok(copied)
+    }
+
+    async fn transfer(
+        &self,
+        owed: &OwedCopy,
+        spec: PutSpec,
+        drives: &[Option<DriveId>],
+    ) -> Result<Receipt, Copied> {
+        let _permit = tokio::select! {
+            biased;
+            permit = self.slot.permit() => permit,
+            () = self.lane_changes(owed) => return Err(Copied::Not("its nearest source has changed".to_owned())),
+        };
+        let mut source = Source::new(self, owed);
+        let why = match self.blobs.put_on(spec, drives, source.stream()).await {
+            Ok(receipt) => return Ok(receipt),
+            Err(PutError::Body(read)) => read.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(match source.has_begun() {
+            true => Copied::Discarded(why),
+            false => Copied::Not(why),
+        })
+    }
+
+    /// Returns when the blob belongs in another lane: it must not wait behind copies that wait for a dead region.
+    async fn lane_changes(&self, owed: &OwedCopy) {
+        while LaneId::of(owed, &self.blobs) == *self.slot.lane() {
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn keep_reserved(&self, blob: BlobId, generation: Generation) -> Infallible {
+        let mut renewed_ms = self.metadata.now_ms();
+        loop {
+            sleep(CHECK_EVERY).await;
+            let now_ms = self.metadata.now_ms();
+            if now_ms.abs_diff(renewed_ms) < RENEW_EVERY_MS {
+                continue;
+            }
+            match self
+                .batches
+                .single(self.fenced().renew_copy(blob, generation))
+                .await
+            {
+                Ok(()) => renewed_ms = now_ms,
+                Err(error) => {
+                    tracing::debug!(%blob, "a copy's reservation was not renewed: {error}")
+                }
             }
         }
     }
@@ -113,7 +193,6 @@ impl Copying {
     /// The copy is durable on its write quorum.
     async fn settle(&self, receipt: Receipt) -> Result<Copied, MetadataError> {
         let (blob, bytes) = (receipt.blob, receipt.len);
-        let generation = receipt.placement.generation;
         let settle = SettleCopy {
             blob,
             to: receipt.placement,
@@ -123,22 +202,12 @@ impl Copying {
                 .map(|debt| (debt.index, debt.drive))
                 .collect(),
         };
-        match self.metadata.settle_copy(settle).await? {
-            Switched::Made => Ok(Copied::Whole { bytes }),
-            Switched::Not => {
-                self.metadata.abandon_move(blob, generation).await?;
-                Ok(Copied::Not(
-                    "it was removed, or a drive or what was written there was given up meanwhile"
-                        .to_owned(),
-                ))
-            }
-        }
-    }
-}
-
-fn why(error: PutError<Box<GetError>>) -> String {
-    match error {
-        PutError::Body(read) => read.to_string(),
-        error => error.to_string(),
+        Ok(match self.batches.settle(&self.fenced(), settle).await? {
+            Switched::Made => Copied::Whole { bytes },
+            Switched::Not => Copied::Discarded(
+                "it was removed, or a drive or what was written there was given up meanwhile"
+                    .to_owned(),
+            ),
+        })
     }
 }

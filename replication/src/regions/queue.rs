@@ -1,112 +1,250 @@
-//! What is copied next.
+//! What each lane copies next.
 //!
-//! Buckets take turns, and of each what a request waits for comes first, then what was written, then older
-//! objects: a list each. A list is read onwards only, so that what can't be copied now holds up nothing behind it.
-//! When it was read to its end it begins anew after a while, the later the longer that has taken.
+//! Buckets take turns, and of each what a request waits for comes first, then what was written, then older objects: a
+//! list each. Every lane reads every list with cursors of its own and keeps the blobs that are its own, so a full lane
+//! holds up no other. Lanes that are at the same place share the page.
+//!
+//! One cursor only moves forward, and finds new debts. A second one goes over what the first has passed, every few
+//! seconds: it finds copies that failed, blobs that have changed lanes, and debts that were committed late.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_erasure::Blobs;
+use holdfast_metadata::copying::{OwedCopy, OwedCursor, OwedList, OwedPage};
 use holdfast_metadata::model::BucketId;
-use holdfast_metadata::regions::{OwedCopy, Turn};
+use holdfast_metadata::regions::Turn;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
 use tokio::time::Instant;
 
+use super::lane::{Lane, LaneId};
+
+/// Blobs that a lane reads ahead, shared out among the lists in pages of 2 to 256.
+const READ_AHEAD: usize = 1024;
+const MIN_PAGE: usize = 2;
+const MAX_PAGE: usize = 256;
+/// Pages in one round trip.
+const MAX_PAGES: usize = 64;
+/// The pause between two retry passes grows with their length, within bounds.
+const RETRY_PAUSE_PER_PAGE: Duration = Duration::from_millis(500);
+const MIN_RETRY_PAUSE: Duration = Duration::from_secs(5);
+const MIN_RETRY_PAUSE_AWAITED: Duration = Duration::from_secs(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
+
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    next: VecDeque<OwedCopy>,
-    lists: HashMap<(BucketId, Turn), List>,
+    lists: BTreeSet<OwedList>,
+    lanes: BTreeMap<LaneId, (Arc<Lane>, Backlog)>,
+}
+
+impl Queue {
+    /// Says which lists there are now. Each is read again from where it had ended.
+    pub(super) fn set_lists(&mut self, lists: Vec<OwedList>) {
+        self.lists = lists.into_iter().collect();
+        // It finds the blobs for which the other lanes are opened.
+        self.open_lane(&LaneId::NoSource);
+        for (_, backlog) in self.lanes.values_mut() {
+            backlog.set_lists(&self.lists);
+        }
+    }
+
+    pub(super) fn lanes(&mut self) -> impl Iterator<Item = &mut (Arc<Lane>, Backlog)> {
+        self.lanes.values_mut()
+    }
+
+    /// Reads the pages that lanes have room for, and queues the blobs that are due; whether there was any to read.
+    pub(super) async fn read(
+        &mut self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        is_due: impl Fn(BlobId) -> bool,
+    ) -> Result<bool, MetadataError> {
+        let page_len = (READ_AHEAD / self.lists.len().max(1)).clamp(MIN_PAGE, MAX_PAGE);
+        let pages = self.wanted_pages(page_len);
+        if pages.is_empty() {
+            return Ok(false);
+        }
+        let answers = metadata.owed_copies(&pages, page_len).await?;
+        for (page, rows) in pages.iter().zip(answers) {
+            let lanes: Vec<LaneId> = rows.iter().map(|it| LaneId::of(it, blobs)).collect();
+            lanes.iter().for_each(|lane| self.open_lane(lane));
+            for (id, (_, backlog)) in &mut self.lanes {
+                // Room for two pages: those of both cursors may come together.
+                if let Some(reader) = backlog.readers.get_mut(&page.list)
+                    && reader.wanted(2 * page_len).any(|after| after == page.after)
+                {
+                    reader.advance(
+                        page,
+                        rows.last().map(OwedCopy::cursor),
+                        rows.len() < page_len,
+                    );
+                    let own = rows.iter().zip(&lanes).filter(|(_, lane)| *lane == id);
+                    reader.enqueue(own.map(|it| it.0).filter(|it| is_due(it.blob)));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Those first that have waited longest.
+    fn wanted_pages(&self, page_len: usize) -> Vec<OwedPage> {
+        let mut wanted = Vec::new();
+        for (&list, reader) in self.lanes.values().flat_map(|it| &it.1.readers) {
+            wanted.extend(
+                reader
+                    .wanted(page_len)
+                    .map(|after| (reader.read_at, OwedPage { list, after })),
+            );
+        }
+        wanted.sort_by_key(|(read_at, _)| *read_at);
+        let mut pages = Vec::new();
+        for (_, page) in wanted {
+            if pages.len() < MAX_PAGES && !pages.contains(&page) {
+                pages.push(page);
+            }
+        }
+        pages
+    }
+
+    fn open_lane(&mut self, id: &LaneId) {
+        self.lanes.entry(id.clone()).or_insert_with(|| {
+            let mut backlog = Backlog::default();
+            backlog.set_lists(&self.lists);
+            (Lane::new(id.clone()), backlog)
+        });
+    }
+}
+
+/// What one lane has read ahead.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    readers: BTreeMap<OwedList, ListReader>,
     /// The bucket that had its turn last.
     last: Option<BucketId>,
 }
 
-/// How far a bucket's debts of one turn were read.
+impl Backlog {
+    /// The most urgent blob of the next bucket that has one.
+    pub(super) fn take(&mut self) -> Option<OwedCopy> {
+        let after = self
+            .last
+            .map_or(Bound::Unbounded, |it| Bound::Excluded((it, Turn::Older)));
+        let owed = [after, Bound::Unbounded].into_iter().find_map(|from| {
+            let mut readers = self.readers.range_mut((from, Bound::Unbounded));
+            readers.find_map(|(_, reader)| reader.queued.pop_front())
+        })?;
+        self.last = Some(owed.bucket);
+        Some(owed)
+    }
+
+    fn set_lists(&mut self, lists: &BTreeSet<OwedList>) {
+        self.readers.retain(|list, _| lists.contains(list));
+        for list in lists {
+            self.readers
+                .entry(*list)
+                .or_insert_with(|| ListReader::new(list.1))
+                .wake();
+        }
+    }
+}
+
+/// How far one lane has read one list.
 #[derive(Debug)]
-struct List {
-    last: OwedCopy,
-    began: Instant,
-    /// How long it took to come to the end.
-    took: Option<Duration>,
+struct ListReader {
+    queued: VecDeque<OwedCopy>,
+    head: Option<OwedCursor>,
+    is_at_end: bool,
+    retry: Retry,
+    read_at: Instant,
 }
 
-impl Queue {
-    /// The next that is not `under_way`, if there is one now. What no version needs any more is among them.
-    pub(super) async fn take(
-        &mut self,
-        metadata: &Metadata,
-        under_way: &HashSet<BlobId>,
-    ) -> Result<Option<OwedCopy>, MetadataError> {
-        if self.next.is_empty() {
-            self.fill(metadata).await?;
-        }
-        while let Some(owed) = self.next.pop_front() {
-            if !under_way.contains(&owed.blob) {
-                return Ok(Some(owed));
-            }
-        }
-        Ok(None)
-    }
+#[derive(Debug, Clone, Copy)]
+enum Retry {
+    DueAt(Instant),
+    Running {
+        after: Option<OwedCursor>,
+        until: OwedCursor,
+        pages: u32,
+    },
+}
 
-    /// Something of the next few buckets.
-    async fn fill(&mut self, metadata: &Metadata) -> Result<(), MetadataError> {
-        while self.next.len() < FULL {
-            self.last = metadata.next_owing_bucket(self.last).await?;
-            let Some(bucket) = self.last else {
-                return Ok(());
-            };
-            let mut taken = 0;
-            for turn in Turn::ALL {
-                let wanted = IN_TURN - taken;
-                if wanted == 0 {
-                    break;
-                }
-                let list = self.lists.get(&(bucket, turn));
-                let after = list.map(|list| &list.last);
-                let owed = metadata.owed_copies(bucket, turn, after, wanted).await?;
-                taken += owed.len();
-                self.read((bucket, turn), owed.last(), owed.len() < wanted);
-                self.next.extend(owed);
-            }
-        }
-        Ok(())
-    }
-
-    /// Notes how far a list was read, and whether to its end.
-    fn read(&mut self, of: (BucketId, Turn), last: Option<&OwedCopy>, is_at_end: bool) {
-        if let Some(last) = last {
-            let list = self.lists.entry(of).or_insert_with(|| List {
-                last: last.clone(),
-                began: Instant::now(),
-                took: None,
-            });
-            list.last = last.clone();
-        }
-        if is_at_end && let Some(list) = self.lists.get_mut(&of) {
-            let since = list.began.elapsed();
-            let took = *list.took.get_or_insert(since);
-            let soonest = match of.1 {
-                Turn::Awaited => AGAIN_AFTER_AWAITED,
-                _ => AGAIN_AFTER,
-            };
-            if since >= took + (took * 10).clamp(soonest, AGAIN_AFTER_ALL) {
-                self.lists.remove(&of);
-            }
-        }
-    }
-
-    #[cfg(test)]
-    pub(super) fn try_again(&mut self) {
-        *self = Self::default();
+impl Retry {
+    fn after_pass(turn: Turn, pages: u32) -> Self {
+        let least = match turn {
+            Turn::Awaited => MIN_RETRY_PAUSE_AWAITED,
+            Turn::Written | Turn::Older => MIN_RETRY_PAUSE,
+        };
+        Self::DueAt(Instant::now() + (RETRY_PAUSE_PER_PAGE * pages).clamp(least, MAX_RETRY_PAUSE))
     }
 }
 
-/// Blobs that are read ahead: few, so that one for which a request waits has its turn soon.
-const FULL: usize = 32;
-/// Of one bucket, before it is another's turn.
-const IN_TURN: usize = 8;
-/// How soon what could not be copied is tried again, at the earliest and at the latest.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
-const AGAIN_AFTER_ALL: Duration = Duration::from_secs(600);
-/// The same of what a request waits for.
-const AGAIN_AFTER_AWAITED: Duration = Duration::from_secs(1);
+impl ListReader {
+    fn new(turn: Turn) -> Self {
+        Self {
+            queued: VecDeque::new(),
+            head: None,
+            is_at_end: false,
+            retry: Retry::after_pass(turn, 0),
+            read_at: Instant::now(),
+        }
+    }
+
+    fn wake(&mut self) {
+        self.is_at_end = false;
+        if let (Retry::DueAt(due), Some(until)) = (self.retry, self.head)
+            && due <= Instant::now()
+        {
+            self.retry = Retry::Running {
+                after: None,
+                until,
+                pages: 0,
+            };
+        }
+    }
+
+    /// After which positions it wants pages now.
+    fn wanted(&self, max_queued: usize) -> impl Iterator<Item = Option<OwedCursor>> + use<> {
+        let has_room = self.queued.len() < max_queued;
+        let head = (has_room && !self.is_at_end).then_some(self.head);
+        let retry = match self.retry {
+            Retry::Running { after, .. } if has_room => Some(after),
+            _ => None,
+        };
+        head.into_iter().chain(retry)
+    }
+
+    /// Moves the cursors that were at `page` to its `last` row.
+    fn advance(&mut self, page: &OwedPage, last: Option<OwedCursor>, is_end: bool) {
+        self.read_at = Instant::now();
+        if self.head == page.after {
+            self.head = last.or(self.head);
+            self.is_at_end = is_end;
+        }
+        if let Retry::Running {
+            after,
+            until,
+            pages,
+        } = self.retry
+            && after == page.after
+        {
+            self.retry = match is_end || last >= Some(until) {
+                true => Retry::after_pass(page.list.1, pages),
+                false => Retry::Running {
+                    after: last,
+                    until,
+                    pages: pages + 1,
+                },
+            };
+        }
+    }
+
+    /// Rows beyond the head, which a retry has read, are left for the head.
+    fn enqueue<'r>(&mut self, rows: impl Iterator<Item = &'r OwedCopy>) {
+        let queued: HashSet<BlobId> = self.queued.iter().map(|it| it.blob).collect();
+        let new = rows.filter(|it| Some(it.cursor()) <= self.head && !queued.contains(&it.blob));
+        self.queued.extend(new.cloned());
+    }
+}

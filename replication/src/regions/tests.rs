@@ -1,15 +1,18 @@
 //! Copies between two regions over real metadata and drives in memory.
 
+mod transfers;
+
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind, Policy, PolicyRegion};
+use holdfast_metadata::model::{BucketId, Debt, DebtKind, Policy, PolicyRegion};
 use holdfast_metadata::reencode::Begun;
-use holdfast_metadata::regions::BeginCopy;
+use holdfast_metadata::regions::{BeginCopy, Turn};
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::{
-    BlobLocation, Clock, DriveState, FragmentIndex, FragmentStore as _, Generation, Region,
+    BlobId, BlobLocation, Clock, DriveState, FragmentIndex, FragmentStore as _, Generation, Region,
 };
 
 use super::*;
@@ -139,7 +142,7 @@ async fn a_region_that_can_not_be_read_holds_up_nothing_else() {
     for drive in &world.store.drives()[..6] {
         world.store.set_state(drive.id, DriveState::Online, "");
     }
-    copier.queue.try_again();
+    copier.transfers = Transfers::default();
     rounds(&mut copier).await;
     assert_eq!(owed_blobs(&world).await, 0);
 }
@@ -158,9 +161,9 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
         region: west(),
         targets: vec![target],
     };
-    let first = world.metadata.begin_copy(begin()).await.unwrap();
+    let first = world.metadata.begin_copies(vec![begin()]).await.unwrap()[0];
     assert_eq!(first, Begun::Generation(Generation(1)));
-    let second = world.metadata.begin_copy(begin()).await.unwrap();
+    let second = world.metadata.begin_copies(vec![begin()]).await.unwrap()[0];
     assert_eq!(second, Begun::Generation(Generation(2)));
 
     rounds(&mut copier(&world)).await;
@@ -168,7 +171,7 @@ async fn what_an_attempt_leaves_that_dies_is_removed_and_the_next_one_is_whole()
     assert_eq!(here.placement.generation, Generation(3));
     // Whoever begins now is told that it is there.
     assert_eq!(
-        world.metadata.begin_copy(begin()).await.unwrap(),
+        world.metadata.begin_copies(vec![begin()]).await.unwrap()[0],
         Begun::Gone
     );
     world.clock.advance_ms(3 * HOUR_MS);
@@ -300,7 +303,7 @@ async fn a_copy_may_take_hours() {
         region: west(),
         targets: vec![(FragmentIndex(0), world.store.drives()[6].id)],
     };
-    world.metadata.begin_copy(begin).await.unwrap();
+    world.metadata.begin_copies(vec![begin]).await.unwrap();
     world.clock.advance_ms(12 * HOUR_MS);
     rounds(&mut repairer(&world)).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), 1);
@@ -314,19 +317,30 @@ async fn a_copy_may_take_hours() {
 async fn each_is_tried_before_any_is_tried_again() {
     let world = World::from_west().await;
     copy_to(&world, &[WEST], None).await;
-    let mut wanted = HashSet::new();
+    let mut wanted = Vec::new();
     for number in 0..50 {
-        wanted.insert(world.put(&format!("film {number}")).await);
+        wanted.push(world.put(&format!("film {number}")).await);
     }
-    let (mut queue, nothing) = (Queue::default(), HashSet::new());
-    for _ in 0..50 {
-        let owed = queue.take(&world.metadata, &nothing).await.unwrap();
-        assert!(wanted.remove(&owed.unwrap().blob));
+    // Empty lists beside it make the pages short.
+    let mut lists = world.metadata.owed_lists().await.unwrap();
+    lists.extend((100..200).map(|bucket| (BucketId(bucket), Turn::Older)));
+    let (mut queue, mut taken) = (queue::Queue::default(), Vec::new());
+    for passes in 1..=2 {
+        queue.set_lists(lists.clone());
+        while queue
+            .read(&world.metadata, &world.blobs, |_| true)
+            .await
+            .unwrap()
+        {
+            for (_, backlog) in queue.lanes() {
+                taken.extend(std::iter::from_fn(|| backlog.take()).map(|it| it.blob));
+            }
+        }
+        assert_eq!(taken, wanted.repeat(passes));
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(6)).await;
+        tokio::time::resume();
     }
-    assert_eq!(queue.take(&world.metadata, &nothing).await.unwrap(), None);
-    queue.try_again();
-    let again = queue.take(&world.metadata, &nothing).await.unwrap();
-    assert!(again.is_some());
 }
 
 /// An overwrite whose bytes are in the first region alone, and which version is kept for the other.

@@ -288,9 +288,11 @@ impl Repair<'_> {
             outcome => return outcome.map_err(words),
         };
         let places = self.metadata.everywhere(location.blob).await;
-        let places = places.map_err(|error| error.to_string())?.into_iter();
+        let mut places = places.map_err(|error| error.to_string())?;
+        places.retain(|it| it.placement.region != location.placement.region);
+        self.blobs.sort_nearest_first(&mut places);
         let mut why = too_few;
-        for from in places.filter(|it| it.placement.region != location.placement.region) {
+        for from in places {
             match self.blobs.rebuild_from(location, targets, from).await {
                 Ok(outcomes) => return Ok(outcomes),
                 Err(error) => why = format!("{why}; {error}"),

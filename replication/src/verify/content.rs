@@ -347,7 +347,7 @@ impl Hashes {
 }
 
 /// A checksum by one of S3's algorithms.
-enum Sum {
+pub(crate) enum Sum {
     Crc(CrcDigest, usize),
     Sha1(Sha1),
     Sha256(Sha256),
@@ -355,7 +355,7 @@ enum Sum {
 
 impl Sum {
     /// `None` for an algorithm that this program does not know.
-    fn by_name(algorithm: &str) -> Option<Self> {
+    pub(crate) fn by_name(algorithm: &str) -> Option<Self> {
         let crc = |algorithm, len| Self::Crc(CrcDigest::new(algorithm), len);
         Some(match algorithm {
             "CRC32" => crc(CrcAlgorithm::Crc32IsoHdlc, 4),
@@ -367,7 +367,7 @@ impl Sum {
         })
     }
 
-    fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         match self {
             Self::Crc(digest, _) => digest.update(bytes),
             Self::Sha1(digest) => digest.update(bytes),
@@ -376,7 +376,7 @@ impl Sum {
     }
 
     /// Big-endian, as S3 writes it.
-    fn finish(self) -> Vec<u8> {
+    pub(crate) fn finish(self) -> Vec<u8> {
         match self {
             Self::Crc(digest, len) => {
                 let bytes = digest.finalize().to_be_bytes();
@@ -415,7 +415,7 @@ fn compare_checksum(
     }
 }
 
-fn base64(bytes: &[u8]) -> String {
+pub(crate) fn base64(bytes: &[u8]) -> String {
     use base64::Engine as _;
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }

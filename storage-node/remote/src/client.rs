@@ -6,6 +6,7 @@
 //! once more before a request fails for want of its drives ([`FragmentStore::look_again`]).
 
 mod link;
+mod round_trips;
 mod sent;
 mod slips;
 mod writer;
@@ -31,8 +32,8 @@ use self::writer::RemoteWriter;
 use self::zones::{Zone, Zones};
 use crate::frame::Frames;
 use crate::message::{
-    BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, TakeFolders, describe,
-    described, fragment_path, fragments_path, io_error,
+    BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, SLOW_WRITE, TakeFolders,
+    describe, described, fragment_path, fragments_path, io_error,
 };
 use crate::server::BadFragment;
 
@@ -68,6 +69,8 @@ pub struct RemoteStore {
     generation: Option<u64>,
     /// Whose drives are shown; `None`: those of all regions.
     region: Option<Region>,
+    /// See [`FragmentStore::for_slow_writes`].
+    writes_slowly: bool,
 }
 
 struct Shared {
@@ -99,6 +102,8 @@ struct Seen {
     members: Arc<Members>,
     drives: Arc<Vec<Drive>>,
     places: HashMap<DriveId, Place>,
+    /// Each region that has drives, and the round trip to its nodes.
+    regions: BTreeMap<Region, Option<Duration>>,
 }
 
 /// Where a drive is.
@@ -130,6 +135,7 @@ impl RemoteStore {
             shared: Arc::new(shared),
             generation: None,
             region: None,
+            writes_slowly: false,
         }
     }
 
@@ -340,7 +346,12 @@ fn seen(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Seen {
         }
         drives.push(drive);
     }
+    let measured = drives.iter().map(|drive| {
+        let place = places.get(&drive.id);
+        (&drive.region, place.and_then(|it| it.link.round_trip()))
+    });
     Seen {
+        regions: round_trips::by_region(measured),
         drives: Arc::new(drives),
         places,
         ..Seen::default()
@@ -357,11 +368,16 @@ impl FragmentStore for RemoteStore {
         if header.is_empty() {
             return Err(StoreError::Contract("an empty fragment is not stored"));
         }
+        let mut headers = HeaderMap::new();
+        name_generation(self.generation, &mut headers);
+        if self.writes_slowly {
+            headers.insert(SLOW_WRITE, 1.into());
+        }
         Ok(Box::new(RemoteWriter::new(
             self.place(drive)?,
             drive,
             header,
-            self.generation,
+            headers,
         )))
     }
 
@@ -501,6 +517,22 @@ impl FragmentStore for RemoteStore {
     fn is_near(&self, drive: DriveId) -> bool {
         let seen = read(&self.shared.seen);
         seen.places.get(&drive).is_some_and(|it| it.zone.is_near)
+    }
+
+    fn region_count(&self) -> usize {
+        read(&self.shared.seen).regions.len()
+    }
+
+    fn round_trip(&self, region: &Region) -> Option<Duration> {
+        let seen = read(&self.shared.seen);
+        seen.regions.get(region)?.filter(|_| seen.regions.len() > 1)
+    }
+
+    fn for_slow_writes(&self) -> Option<Arc<dyn FragmentStore>> {
+        Some(Arc::new(Self {
+            writes_slowly: true,
+            ..self.clone()
+        }))
     }
 
     fn traffic(&self) -> Vec<ZoneTraffic> {

@@ -27,6 +27,9 @@ pub(crate) const BLOB_LEN: &str = "holdfast-blob-length";
 pub(crate) const BAD_BLOCKS: &str = "holdfast-bad-blocks";
 /// The generation of the lease under which something is written or deleted.
 pub(crate) const GENERATION: &str = "holdfast-generation";
+/// Marks a write that may pause for [`SLOW_WRITE_PAUSE`]: a copy that is throttled, or waits for another region.
+pub(crate) const SLOW_WRITE: &str = "holdfast-slow-write";
+pub(crate) const SLOW_WRITE_PAUSE: Duration = Duration::from_secs(3600);
 /// Until when a delete is wanted: the node's session and milliseconds since it began, `SESSION/MS`.
 pub(crate) const WANTED_UNTIL: &str = "holdfast-wanted-until";
 /// When a delete was sent at the latest, by the same clock.

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tracing::Level;
 
 use self::answer::Answer;
-use crate::message::{Failure, PROTOCOL, TakeFolders};
+use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
 pub use self::findings::BadFragment;
 pub use self::node::{Node, NodeConfig, NodeError};
@@ -38,7 +38,7 @@ impl NodeApi {
     }
 
     async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {
-        let (head, body) = request.into_parts();
+        let (head, mut body) = request.into_parts();
         let path = head.uri.path();
         if path == HEALTH {
             return Ok(Response::new(Answer::text("ok\n")));
@@ -99,6 +99,9 @@ impl NodeApi {
                 fences
                     .admit(&store, drive, fragment.as_ref(), &head)
                     .await?;
+                if head.headers.contains_key(SLOW_WRITE) {
+                    body.allow_pauses(SLOW_WRITE_PAUSE);
+                }
                 fragments::answer(&*store, drive, fragment, &head, body).await
             }
             _ => Err(Failure::invalid(format!(

@@ -148,6 +148,10 @@ pub struct ObjectHead {
     pub expiration: Option<LifecycleNotice>,
     /// Whether all regions have it that are to get it.
     pub replication: Option<ReplicationStatus>,
+    /// In a store of several regions, those that have all its bytes.
+    pub durable_in: Vec<String>,
+    /// In a store of several regions, the one that the first bytes of the body were read from.
+    pub served_from: Option<String>,
 }
 
 /// Whether all regions have an object that are to get it.

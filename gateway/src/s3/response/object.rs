@@ -58,6 +58,10 @@ fn head(
     if let Some(replication) = object.replication {
         headers.put(header::REPLICATION_STATUS, replication.as_str());
     }
+    if !object.durable_in.is_empty() {
+        headers.put(header::DURABLE_IN, &object.durable_in.join(","));
+    }
+    headers.put_if(header::SERVED_FROM, object.served_from.as_deref());
     if let Some(retention) = object.lock.retention {
         headers.put(header::OBJECT_LOCK_MODE, retention.mode.as_str());
         let until = retention.until.iso8601_exact();

@@ -32,6 +32,8 @@ fn object() -> ObjectHead {
     let crc = Checksum::parse(ChecksumAlgorithm::Crc32, "AAAAAQ==").unwrap();
     ObjectHead {
         replication: None,
+        durable_in: Vec::new(),
+        served_from: None,
         expiration: None,
         etag: ETag::from_text("aa"),
         last_modified: Timestamp::from_ms(1_255_369_830_500),

@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::round_trips::RoundTrips;
 use super::sent::Sent;
 use super::{AskError, Member};
 use crate::message::{
@@ -134,6 +135,7 @@ type Pool = Client<Connector, Sent>;
 struct Seen {
     view: Option<NodeView>,
     clock: Option<NodeClock>,
+    round_trips: RoundTrips,
     /// Looks without an answer since the last one that had one, and why.
     failed: u32,
     why: String,
@@ -218,7 +220,9 @@ impl Link {
         let mut seen = self.seen();
         match answer {
             Ok(view) => {
+                seen.round_trips.record(asked.elapsed());
                 *seen = Seen {
+                    round_trips: std::mem::take(&mut seen.round_trips),
                     clock: Some(NodeClock::of(&view, asked)),
                     view: Some(view),
                     ..Seen::default()
@@ -272,6 +276,14 @@ impl Link {
     /// Whether the last look had an answer: what it says of its drives is new.
     pub(super) fn has_answered(&self) -> bool {
         self.seen().failed == 0
+    }
+
+    /// `None` while it is taken for away.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let seen = self.seen();
+        seen.round_trips
+            .shortest()
+            .filter(|_| seen.failed < FAILURES)
     }
 
     /// The drives that it had when it was last seen.

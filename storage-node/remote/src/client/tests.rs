@@ -31,6 +31,16 @@ impl Served {
     }
 
     async fn with_folders(name: &str, machine: &Path, folders: &[&str], address: &str) -> Self {
+        Self::with_limits(name, machine, folders, address, Limits::default()).await
+    }
+
+    async fn with_limits(
+        name: &str,
+        machine: &Path,
+        folders: &[&str],
+        address: &str,
+        limits: Limits,
+    ) -> Self {
         let config = NodeConfig {
             version: "0",
             region: Region::parse("local").unwrap(),
@@ -54,7 +64,7 @@ impl Served {
             listener,
             Transport::default(),
             Arc::new(api),
-            Limits::default(),
+            limits,
             async {
                 let _dropped = stopped.await;
             },
@@ -355,5 +365,58 @@ async fn a_delete_under_a_lease_that_is_over_does_nothing() {
     }
     assert!(under(3).delete(drive, id).await.is_err(), "drives remember");
     assert_eq!(under(4).delete(drive, id).await.unwrap(), Deleted::Removed);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_write_outlasts_a_pause_that_ends_others() {
+    let folder = TempDir::new().unwrap();
+    let patience = Duration::from_secs(1);
+    let limits = Limits {
+        body_idle_timeout: patience,
+        body_rate_window: patience,
+        ..Limits::default()
+    };
+    let node = Served::with_limits("n1", folder.path(), &["1"], "127.0.0.1:0", limits).await;
+    let store = joined(&[&node], ClusterId::generate()).await;
+    let drive = store.drives()[0].id;
+    let write = async |store: &dyn FragmentStore, pause| {
+        let sample = Sample::new("4+2", 2_000_003, 1);
+        let mut writer = store.create(drive, sample.header).await?;
+        tokio::time::sleep(pause).await;
+        for block in sample.blocks {
+            writer.write_block(block).await?;
+        }
+        writer.commit().await
+    };
+    let slow = store.for_slow_writes().unwrap();
+    // A busy node may notice the pause late.
+    for pause in [2, 8, 30].map(Duration::from_secs) {
+        let (slow, usual) = tokio::join!(write(&*slow, pause), write(&store, pause));
+        slow.unwrap();
+        if usual.is_err() {
+            return node.stop().await;
+        }
+    }
+    panic!("a usual write may pause for ever");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn round_trips_are_measured_where_there_are_several_regions() {
+    let folder = TempDir::new().unwrap();
+    let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
+    let store = joined(&[&node], ClusterId::generate()).await;
+    let [local, west] = ["local", "west"].map(|name| Region::parse(name).unwrap());
+    assert_eq!((store.region_count(), store.round_trip(&local)), (1, None));
+    let mut members = Members::clone(&read(&store.shared.members));
+    members.drives.push(Drive {
+        id: DriveId::generate(),
+        region: west.clone(),
+        ..store.drives().remove(0)
+    });
+    store.set_members(members);
+    store.look().await;
+    assert_eq!((store.region_count(), store.round_trip(&west)), (2, None));
+    assert!(store.round_trip(&local).is_some());
     node.stop().await;
 }

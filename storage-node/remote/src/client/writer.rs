@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::Place;
+use super::answered;
 use super::sent::Sent;
 use super::zones::Zone;
-use super::{answered, name_generation};
 use crate::frame::{COMMIT, checksum, write_len};
 use crate::message::{describe, fragment_path, io_error};
 
@@ -35,7 +35,7 @@ impl RemoteWriter {
         Place { link, zone }: Place,
         drive: DriveId,
         header: FragmentHeader,
-        generation: Option<u64>,
+        extra_headers: HeaderMap,
     ) -> Self {
         let (pieces, made) = mpsc::channel(QUEUE);
         let sent = Sent::made(made, write_len(&header));
@@ -44,7 +44,7 @@ impl RemoteWriter {
             let path = fragment_path(drive, &described.id);
             let describe = |headers: &mut HeaderMap| {
                 describe(&described, headers);
-                name_generation(generation, headers);
+                headers.extend(extra_headers);
             };
             let answer = link.ask_long(Method::PUT, &path, describe, sent).await;
             answered(answer, drive, &described.id).map(drop)

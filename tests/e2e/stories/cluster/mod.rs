@@ -5,6 +5,7 @@
 //! `tests/run soak --cluster-seeds N` runs as many as wanted.
 
 mod clocks;
+mod copying;
 mod database;
 mod described;
 mod drives;

@@ -86,6 +86,8 @@ impl S3Service for RecordingStore {
         let head = ObjectHead {
             expiration: None,
             replication: None,
+            durable_in: Vec::new(),
+            served_from: None,
             etag: ETag::from_md5(&digests.md5),
             last_modified: Timestamp::from_ms(1_000),
             object_len: digests.object_len,

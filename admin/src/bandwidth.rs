@@ -1,0 +1,138 @@
+//! Limits on how fast one region copies from another.
+
+use holdfast_metadata::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use crate::Admin;
+use crate::error::AdminError;
+use crate::route::{Answered, Asked, Route, ok, routes};
+
+pub(crate) const ROUTES: &[Route] = routes![
+    GET "/admin/v1/replication/limits" => list,
+    PUT "/admin/v1/replication/limits/{from}/{to}" => set,
+    DELETE "/admin/v1/replication/limits/{from}/{to}" => remove,
+];
+
+/// The answer of all three routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BandwidthLimitsView {
+    /// All limits, by regions and time of day.
+    pub limits: Vec<BandwidthLimitView>,
+}
+
+/// A limit for one direction between two regions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BandwidthLimitView {
+    /// The region that is read.
+    pub from: String,
+    /// The region that copies.
+    pub to: String,
+    /// When it applies each day, in UTC: `08:00-18:00`.
+    pub during: String,
+    /// The most that is copied, on average.
+    pub bytes_per_second: u64,
+    /// Whether it is the one that applies now.
+    pub in_force: bool,
+}
+
+/// The body of `PUT /admin/v1/replication/limits/FROM/TO`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetBandwidthLimit {
+    /// The most that is copied, on average.
+    pub bytes_per_second: u64,
+    /// When it applies each day, in UTC; all day if left out.
+    pub during: Option<String>,
+}
+
+async fn list(admin: &Admin, _: &Asked) -> Answered {
+    let all = admin.metadata.bandwidth_limits().await?;
+    let now_ms = admin.metadata.now_ms();
+    let limits = all.iter().map(|limit| {
+        let of_pair = all
+            .iter()
+            .filter(|it| it.from == limit.from && it.to == limit.to);
+        BandwidthLimitView {
+            from: limit.from.to_string(),
+            to: limit.to.to_string(),
+            during: limit.during.to_string(),
+            bytes_per_second: limit.bytes_per_second,
+            in_force: BandwidthLimit::in_force(of_pair, now_ms) == Some(limit),
+        }
+    });
+    ok(&BandwidthLimitsView {
+        limits: limits.collect(),
+    })
+}
+
+async fn set(admin: &Admin, asked: &Asked) -> Answered {
+    let SetBandwidthLimit {
+        bytes_per_second,
+        during,
+    } = asked.body()?;
+    let ((from, to), during) = (regions(admin, asked).await?, window(during)?);
+    if bytes_per_second < MIN_BYTES_PER_SECOND {
+        return Err(AdminError::invalid(format!(
+            "a limit is at least {MIN_BYTES_PER_SECOND} bytes a second; `holdfast admin worker pause copy` stops \
+             copying"
+        )));
+    }
+    let limit = BandwidthLimit {
+        from,
+        to,
+        during,
+        bytes_per_second,
+    };
+    admin.metadata.set_bandwidth_limit(limit.clone()).await?;
+    tracing::info!(from = %limit.from, to = %limit.to, %during, bytes_per_second, "a bandwidth limit was set");
+    list(admin, asked).await
+}
+
+async fn remove(admin: &Admin, asked: &Asked) -> Answered {
+    let (from, to) = regions(admin, asked).await?;
+    let during = window(asked.parameter("during"))?;
+    let removed = admin
+        .metadata
+        .remove_bandwidth_limit(from.clone(), to.clone(), during);
+    if !removed.await? {
+        return Err(AdminError::not_found(format!(
+            "there is no limit from {from} to {to} during {during}: `holdfast admin replication limit` lists them"
+        )));
+    }
+    tracing::info!(%from, %to, %during, "a bandwidth limit was removed");
+    list(admin, asked).await
+}
+
+/// The two regions of a request's path.
+async fn regions(admin: &Admin, asked: &Asked) -> Result<(Region, Region), AdminError> {
+    let mut known = vec![admin.facts.first_region.clone()];
+    known.extend(
+        admin
+            .metadata
+            .regions()
+            .await?
+            .into_iter()
+            .map(|it| it.name),
+    );
+    let find = |name: &str| {
+        let found = known.iter().find(|it| it.as_str() == name).cloned();
+        found.ok_or_else(|| {
+            AdminError::not_found(format!(
+                "there is no region {name}: see `holdfast admin region list`"
+            ))
+        })
+    };
+    let (from, to) = (find(asked.at("from"))?, find(asked.at("to"))?);
+    if from == to {
+        return Err(AdminError::invalid(
+            "a limit is between two different regions",
+        ));
+    }
+    Ok((from, to))
+}
+
+fn window(text: Option<String>) -> Result<DailyWindow, AdminError> {
+    let window = text.map_or(Ok(DailyWindow::ALL_DAY), |text| text.parse());
+    window.map_err(|error| AdminError::invalid(error.to_string()))
+}

@@ -1,0 +1,57 @@
+//! The copies that a region is owed, as its copy worker reads them.
+//!
+//! The database may be in another region, so one round trip brings pages of several lists, and each row has all that a
+//! copy needs.
+
+use holdfast_types::{BlobId, BlobLocation};
+
+use crate::model::{BucketId, StoredChecksum};
+use crate::regions::Turn;
+
+/// What a region is owed of one bucket at one priority, oldest first.
+pub type OwedList = (BucketId, Turn);
+
+/// A position in an [`OwedList`]: since when a blob is owed, and its id.
+pub type OwedCursor = (u64, BlobId);
+
+/// Asks for a page of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OwedPage {
+    /// The list.
+    pub list: OwedList,
+    /// `None`: from its beginning.
+    pub after: Option<OwedCursor>,
+}
+
+/// A blob that a region is to get.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwedCopy {
+    /// The blob.
+    pub blob: BlobId,
+    /// Its length in bytes.
+    pub len: u64,
+    /// The bucket whose versions need it there.
+    pub bucket: BucketId,
+    /// The policy that says so.
+    pub policy: String,
+    /// Since when.
+    pub since_ms: u64,
+    /// Whether a version still has it: else it is about to die.
+    pub is_needed: bool,
+    /// Whether a replication rule of its bucket names the region.
+    pub is_named_by_rules: bool,
+    /// The key of one of the objects or uploads that have it.
+    pub key: Vec<u8>,
+    /// The checksum from its upload, if it is a whole object or part and not encrypted.
+    pub checksum: Option<StoredChecksum>,
+    /// Its newest placement in each region that has one.
+    pub places: Vec<BlobLocation>,
+}
+
+impl OwedCopy {
+    /// Its position in its list.
+    #[must_use]
+    pub const fn cursor(&self) -> OwedCursor {
+        (self.since_ms, self.blob)
+    }
+}

@@ -1,0 +1,112 @@
+//! What a region's copy worker asks and tells, and the limits that it keeps to.
+
+use holdfast_types::{BlobId, Generation, Region};
+
+use super::{MAX_ROWS, Metadata, Result, unpack_blob};
+use crate::bandwidth::{BandwidthLimit, DailyWindow};
+use crate::commands::bandwidth::{RemoveLimit, SetLimit};
+use crate::commands::copying::{BeginCopies, RenewCopy, SettleCopies};
+use crate::copying::{OwedCopy, OwedList, OwedPage};
+use crate::error::MetadataError;
+use crate::queries::copying;
+use crate::reencode::{Begun, Switched};
+use crate::regions::{BeginCopy, SettleCopy};
+
+/// Copies between regions. All of these answer `Unavailable` and `Database` when the database can't be asked.
+impl Metadata {
+    /// The lists in which this region is owed something.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
+        query!(self.reader, copying::lists(&self.inner.region))
+    }
+
+    /// Up to `limit` blobs of each page, in one round trip.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn owed_copies(
+        &self,
+        pages: &[OwedPage],
+        limit: usize,
+    ) -> Result<Vec<Vec<OwedCopy>>> {
+        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
+        let mut packed = query!(self.reader, copying::pages(region, pages, limit))?;
+        for (owed, places) in packed.iter_mut().flatten() {
+            for place in &*places {
+                match self.named(|numbers| unpack_blob(numbers, place)).await {
+                    // One damaged row must not hold up the other blobs.
+                    Err(MetadataError::Corrupt(_)) => {}
+                    place => owed.places.push(place?),
+                }
+            }
+        }
+        let pages = packed.into_iter();
+        Ok(pages
+            .map(|page| page.into_iter().map(|it| it.0).collect())
+            .collect())
+    }
+
+    /// Reserves drives for copies before anything is written there, in one transaction; an outcome for each.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<Begun>> {
+        let targets = copies.iter().flat_map(|copy| &copy.targets);
+        let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
+        self.number_drives(drives.into_iter()).await?;
+        self.run(BeginCopies(copies)).await
+    }
+
+    /// Keeps the drives of a copy to this region reserved for another hour at least.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        let region = self.inner.region.clone();
+        self.run(RenewCopy {
+            blob,
+            region,
+            generation,
+        })
+        .await
+    }
+
+    /// Makes each copy its blob's placement in its region, unless it has one or the blob is gone, in one transaction.
+    ///
+    /// # Errors
+    /// See above: it may have happened.
+    pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<Switched>> {
+        self.run(SettleCopies(copies)).await
+    }
+
+    /// The bandwidth limits between all regions.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn bandwidth_limits(&self) -> Result<Vec<BandwidthLimit>> {
+        query!(self.reader, copying::limits())
+    }
+
+    /// Adds a limit, or replaces the one with the same regions and window.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn set_bandwidth_limit(&self, limit: BandwidthLimit) -> Result<()> {
+        self.run(SetLimit(limit)).await
+    }
+
+    /// Removes a limit; whether there was one.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn remove_bandwidth_limit(
+        &self,
+        from: Region,
+        to: Region,
+        during: DailyWindow,
+    ) -> Result<bool> {
+        self.run(RemoveLimit { from, to, during }).await
+    }
+}

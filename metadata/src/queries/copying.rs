@@ -1,0 +1,196 @@
+//! What a region's copy worker reads: see [`crate::copying`].
+
+use holdfast_types::Region;
+
+use crate::bandwidth::{BandwidthLimit, DailyWindow};
+use crate::copying::{OwedCopy, OwedList, OwedPage};
+use crate::destinations::BucketReplication;
+use crate::error::MetadataError;
+use crate::model::{Attributes, BucketId, StoredChecksum};
+use crate::queries::regions::region as read_region;
+use crate::regions::Turn;
+use crate::sql::{Dialect, Row, Statement, Tx, values};
+use crate::tables::fallbacks::is_in_use;
+use crate::tables::placements::{self, PackedBlob};
+
+/// An owed copy, and its `places` still packed.
+pub(crate) type PackedOwed = (OwedCopy, Vec<PackedBlob>);
+
+/// The lists that are not empty. It skips through the index from bucket to bucket.
+pub(crate) async fn lists(
+    tx: &mut Tx<'_>,
+    region: &Region,
+) -> Result<Vec<OwedList>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "WITH RECURSIVE owing (bucket_id) AS ( \
+             SELECT MIN(bucket_id) FROM owed_copies WHERE region = $1 UNION ALL \
+             SELECT (SELECT MIN(later.bucket_id) FROM owed_copies AS later \
+             WHERE later.region = $1 AND later.bucket_id > owing.bucket_id) \
+             FROM owing WHERE owing.bucket_id IS NOT NULL) \
+             SELECT owing.bucket_id, CAST(turns.turn AS BIGINT) \
+             FROM owing, (SELECT 0 AS turn UNION ALL SELECT 1 UNION ALL SELECT 2) AS turns \
+             WHERE (SELECT MIN(owed.since_ms) FROM owed_copies AS owed WHERE owed.region = $1 \
+             AND owed.bucket_id = owing.bucket_id AND owed.turn = turns.turn) IS NOT NULL",
+            values![region.as_str()],
+        )
+        .await?;
+    rows.iter()
+        .map(|row| Ok((BucketId(row.signed(0)?), Turn::ALL[row.small::<usize>(1)?])))
+        .collect()
+}
+
+/// Up to `limit` blobs of each page, in one round trip.
+pub(crate) async fn pages(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    pages: &[OwedPage],
+    limit: usize,
+) -> Result<Vec<Vec<PackedOwed>>, MetadataError> {
+    let mut statements = Vec::new();
+    for wanted in pages {
+        let sql =
+            "SELECT replication FROM buckets WHERE bucket_id = $1 AND replication IS NOT NULL";
+        statements.extend([
+            Statement::new(sql, values![wanted.list.0.0]),
+            page(tx, region, wanted, limit),
+        ]);
+    }
+    let answers = tx.fetch_in_turn(&statements).await?;
+    let answers = pages.iter().zip(answers.as_chunks().0);
+    answers
+        .map(|(page, [rules, rows])| {
+            let rules = rules.first().and_then(|row| row.json(0).ok());
+            read_page(page.list.0, &rules.unwrap_or_default(), region, rows)
+        })
+        .collect()
+}
+
+/// Gives a row for each placement of each blob. The newest blobs are left for the next time: a transaction that dated
+/// its rows before theirs may still be about to commit.
+fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -> Statement<'v> {
+    /// Joins the slices that are the whole blob, unencrypted, and all of a row with the column `size`.
+    macro_rules! is_whole_blob {
+        () => {
+            " WHERE slices.blob_id = owed.blob_id AND slices.len = owed.len \
+             AND whole.size = owed.len AND blobs.content_len IS NULL LIMIT 1)"
+        };
+    }
+    let (bucket, turn) = page.list;
+    let (since_ms, blob): (u64, &[u8]) = match &page.after {
+        Some((since_ms, blob)) => (*since_ms, blob.as_bytes()),
+        None => (0, &[]),
+    };
+    let until_ms = match (tx.dialect(), turn) {
+        // It has one writer.
+        (Dialect::Sqlite, _) => i64::MAX as u64,
+        (Dialect::Postgres, Turn::Awaited) => tx.now_ms().saturating_sub(200),
+        (Dialect::Postgres, _) => tx.now_ms().saturating_sub(2000),
+    };
+    Statement::new(
+        concat!(
+            "SELECT owed.blob_id, owed.len, owed.policy, owed.since_ms, CAST(CASE WHEN ",
+            is_in_use!("owed.blob_id"),
+            " THEN 1 ELSE 0 END AS BIGINT), \
+             COALESCE((SELECT versions.key FROM slices JOIN versions ON versions.uid = slices.owner \
+             WHERE slices.blob_id = owed.blob_id LIMIT 1), \
+             (SELECT staged.key FROM slices JOIN group_writes AS staged ON staged.uid = slices.owner \
+             WHERE slices.blob_id = owed.blob_id LIMIT 1), \
+             (SELECT uploads.key FROM slices JOIN parts ON parts.uid = slices.owner \
+             JOIN uploads ON uploads.upload_id = parts.upload_id \
+             WHERE slices.blob_id = owed.blob_id LIMIT 1)), \
+             (SELECT whole.attributes FROM slices JOIN versions AS whole ON whole.uid = slices.owner",
+            is_whole_blob!(),
+            ", COALESCE((SELECT whole.checksum FROM slices JOIN object_parts AS whole \
+             ON whole.owner = slices.owner AND whole.part_number = slices.part_number",
+            is_whole_blob!(),
+            ", (SELECT whole.checksum FROM slices JOIN parts AS whole ON whole.uid = slices.owner",
+            is_whole_blob!(),
+            "), placements.region, placements.generation, placements.layout, placements.drives \
+             FROM (SELECT blob_id, len, policy, since_ms FROM owed_copies \
+             WHERE region = $1 AND bucket_id = $2 AND turn = $3 \
+             AND (since_ms, blob_id) > ($4, $5) AND since_ms <= $6 \
+             ORDER BY since_ms, blob_id LIMIT $7) AS owed \
+             LEFT JOIN blobs ON blobs.blob_id = owed.blob_id AND blobs.state = 'live' \
+             LEFT JOIN placements ON placements.blob_id = blobs.blob_id \
+             ORDER BY owed.since_ms, owed.blob_id, placements.region, placements.generation DESC"
+        ),
+        values![
+            region.as_str(),
+            bucket.0,
+            turn.number(),
+            since_ms,
+            blob,
+            until_ms,
+            limit
+        ],
+    )
+}
+
+/// A damaged placement or checksum is left out, so that it does not hold up the other blobs of its list.
+fn read_page(
+    bucket: BucketId,
+    rules: &BucketReplication,
+    to: &Region,
+    rows: &[Row],
+) -> Result<Vec<PackedOwed>, MetadataError> {
+    let mut page: Vec<PackedOwed> = Vec::new();
+    for row in rows {
+        let blob = row.blob(0)?;
+        if page.last().is_none_or(|(owed, _)| owed.blob != blob) {
+            let owed = OwedCopy {
+                blob,
+                len: row.number(1)?,
+                bucket,
+                policy: row.text(2)?,
+                since_ms: row.number(3)?,
+                is_needed: row.truth(4)?,
+                is_named_by_rules: rules.names(to),
+                key: row.optional_bytes(5)?.unwrap_or_default(),
+                checksum: checksum(row),
+                places: Vec::new(),
+            };
+            page.push((owed, Vec::new()));
+        }
+        if let Some((owed, places)) = page.last_mut()
+            && let Ok(region) = read_region(row, 8)
+            && places.last().is_none_or(|newer| newer.2.region != region)
+            && let Ok(placement) = placements::read(row, 9, &region)
+        {
+            places.push((blob, owed.len, placement));
+        }
+    }
+    Ok(page)
+}
+
+fn checksum(row: &Row) -> Option<StoredChecksum> {
+    let of_version: Option<Attributes> = row.optional_json(6).ok()?;
+    let of_version = of_version
+        .and_then(|it| it.checksum)
+        .filter(|it| !it.composite);
+    of_version.or_else(|| row.optional_json(7).ok()?)
+}
+
+/// All bandwidth limits, by regions and time of day.
+pub(crate) async fn limits(tx: &mut Tx<'_>) -> Result<Vec<BandwidthLimit>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "SELECT from_region, to_region, start_minute, end_minute, bytes_per_second \
+             FROM bandwidth_limits ORDER BY from_region, to_region, start_minute, end_minute",
+            values![],
+        )
+        .await?;
+    rows.iter()
+        .map(|row| {
+            Ok(BandwidthLimit {
+                from: read_region(row, 0)?,
+                to: read_region(row, 1)?,
+                during: DailyWindow {
+                    start_minute: row.small(2)?,
+                    end_minute: row.small(3)?,
+                },
+                bytes_per_second: row.number(4)?,
+            })
+        })
+        .collect()
+}

@@ -1,0 +1,162 @@
+//! Group commit: copies that begin or settle at the same time share a transaction.
+//!
+//! Hundreds of copies are under way while the database is far, and they need few connections. Nobody waits for a batch
+//! to fill: it is what has gathered while the ones before it were committed.
+
+use std::sync::{Mutex, PoisonError};
+
+use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::regions::{BeginCopy, SettleCopy};
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::sync::{Semaphore, oneshot};
+
+/// Copies in one transaction, which keeps their blobs locked for two round trips.
+const MAX_BATCH: usize = 128;
+/// Transactions of each kind at once.
+const BATCHES_AT_ONCE: usize = 3;
+const SINGLES_AT_ONCE: usize = 8;
+
+type Outcome<T> = Result<T, MetadataError>;
+
+/// All commands of one worker's copies.
+pub(super) struct Batches {
+    pub(super) begins: Batcher<BeginCopy, Begun>,
+    pub(super) settles: Batcher<SettleCopy, Switched>,
+    singles: Semaphore,
+}
+
+impl Default for Batches {
+    fn default() -> Self {
+        Self {
+            begins: Batcher::new(),
+            settles: Batcher::new(),
+            singles: Semaphore::new(SINGLES_AT_ONCE),
+        }
+    }
+}
+
+impl Batches {
+    pub(super) async fn begin(&self, metadata: &Metadata, copy: BeginCopy) -> Outcome<Begun> {
+        self.begins
+            .submit(copy, |batch| metadata.begin_copies(batch))
+            .await
+    }
+
+    pub(super) async fn settle(&self, metadata: &Metadata, copy: SettleCopy) -> Outcome<Switched> {
+        self.settles
+            .submit(copy, |batch| metadata.settle_copies(batch))
+            .await
+    }
+
+    /// Runs one of the rarer commands, a few at a time.
+    pub(super) async fn single<T>(&self, command: impl Future<Output = T>) -> T {
+        let _permit = self.singles.acquire().await;
+        command.await
+    }
+}
+
+pub(super) struct Batcher<R, T> {
+    waiting: Mutex<Vec<(R, oneshot::Sender<Outcome<T>>)>>,
+    committing: Semaphore,
+}
+
+impl<R: Clone, T> Batcher<R, T> {
+    fn new() -> Self {
+        Self {
+            waiting: Mutex::default(),
+            committing: Semaphore::new(BATCHES_AT_ONCE),
+        }
+    }
+
+    /// Whoever gets a permit commits the requests that wait, its own or not.
+    async fn submit<F>(&self, request: R, commit: impl Fn(Vec<R>) -> F) -> Outcome<T>
+    where
+        F: Future<Output = Outcome<Vec<T>>>,
+    {
+        let waiting = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let (reply, mut replied) = oneshot::channel();
+        waiting().push((request, reply));
+        // Copies that were started together get into one batch.
+        tokio::task::yield_now().await;
+        let replied = loop {
+            let permit = tokio::select! {
+                biased;
+                replied = &mut replied => break replied,
+                permit = self.committing.acquire() => permit,
+            };
+            let (requests, replies): (Vec<_>, Vec<_>) = {
+                let mut waiting = waiting();
+                let count = waiting.len().min(MAX_BATCH);
+                waiting.drain(..count).unzip()
+            };
+            if requests.is_empty() {
+                drop(permit);
+                break replied.await;
+            }
+            let outcomes = outcomes(requests, &commit).await;
+            for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                let _aborted = reply.send(outcome);
+            }
+        };
+        replied.map_err(|_| MetadataError::Unavailable("the copy was aborted".to_owned()))?
+    }
+}
+
+async fn outcomes<R: Clone, T, F>(
+    requests: Vec<R>,
+    commit: &impl Fn(Vec<R>) -> F,
+) -> Vec<Outcome<T>>
+where
+    F: Future<Output = Outcome<Vec<T>>>,
+{
+    match commit(requests.clone()).await {
+        Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
+        // One damaged row must not fail the others again and again.
+        Err(MetadataError::Corrupt(_) | MetadataError::Database(_)) if requests.len() > 1 => {
+            let mut outcomes = Vec::new();
+            for request in requests {
+                outcomes.push(commit(vec![request]).await.map(|mut one| one.remove(0)));
+            }
+            outcomes
+        }
+        Err(error) => requests.iter().map(|_| Err(error.clone())).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    impl<R, T> Batcher<R, T> {
+        /// Nothing is committed from now on.
+        pub(in crate::regions) fn stall(&self) {
+            self.committing.forget_permits(BATCHES_AT_ONCE);
+        }
+
+        pub(in crate::regions) fn is_waited_for(&self) -> bool {
+            !self.waiting.lock().unwrap().is_empty()
+        }
+    }
+
+    #[tokio::test]
+    async fn requests_share_commits_and_a_damaged_one_fails_alone() {
+        let (batcher, sizes) = (Batcher::new(), Mutex::new(Vec::new()));
+        let commit = |batch: Vec<usize>| {
+            sizes.lock().unwrap().push(batch.len());
+            async move {
+                tokio::task::yield_now().await;
+                match batch.contains(&299) {
+                    true => Err(MetadataError::Corrupt("299".to_owned())),
+                    false => Ok(batch),
+                }
+            }
+        };
+        let outcomes = join_all((0..300).map(|it| batcher.submit(it, commit))).await;
+        for (request, outcome) in outcomes.into_iter().enumerate() {
+            assert_eq!(outcome.ok(), Some(request).filter(|it| *it != 299));
+        }
+        assert_eq!(sizes.lock().unwrap()[..3], [128, 128, 44]);
+    }
+}

@@ -1,0 +1,188 @@
+//! The bytes of one copy, read from the nearest region that has them.
+//!
+//! When a read fails it goes on from its offset, in another region or in the same one once that is back. The fragments
+//! that are being written stay open meanwhile. Every block is verified on its drive and on the wire; the whole is
+//! compared with the checksum from its upload before the stream ends, and so before any fragment is committed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use holdfast_erasure::BlobStream;
+use holdfast_metadata::copying::OwedCopy;
+use holdfast_types::{BlobLocation, Region};
+use tokio::time::{Instant, sleep};
+
+use super::lane::SMALL_BYTES;
+use super::one::Copying;
+use crate::verify::content::{Sum, base64};
+
+/// How long a copy that is partly done waits for a source. Storage nodes keep its fragments open for an hour.
+const PATIENCE: Duration = Duration::from_secs(30 * 60);
+/// Failures in a row at a region that is in reach, after which its fragments are taken for damaged.
+const MAX_FAILURES: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Why the bytes can't be had, in words for an operator.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct SourceError(String);
+
+/// See the module.
+pub(super) struct Source<'c> {
+    copying: &'c Copying,
+    owed: &'c OwedCopy,
+    places: Vec<BlobLocation>,
+    reading: Option<(Region, BlobStream)>,
+    offset: u64,
+    sum: Option<Sum>,
+}
+
+impl<'c> Source<'c> {
+    pub(super) fn new(copying: &'c Copying, owed: &'c OwedCopy) -> Self {
+        Self {
+            copying,
+            owed,
+            places: owed.places.clone(),
+            reading: None,
+            offset: 0,
+            sum: owed
+                .checksum
+                .as_ref()
+                .and_then(|it| Sum::by_name(&it.algorithm)),
+        }
+    }
+
+    /// Whether any bytes have crossed the link.
+    pub(super) const fn has_begun(&self) -> bool {
+        self.offset > 0
+    }
+
+    pub(super) fn stream(&mut self) -> impl Stream<Item = Result<Bytes, SourceError>> + Send {
+        stream::try_unfold(self, |source| async move {
+            Ok(source.next().await?.map(|bytes| (bytes, source)))
+        })
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
+        if self.offset >= self.owed.len {
+            self.reading = None;
+            return self.verify().map(|()| None);
+        }
+        let (region, bytes) = self.read().await?;
+        self.offset += bytes.len() as u64;
+        if let Some(sum) = &mut self.sum {
+            sum.update(&bytes);
+        }
+        let Copying {
+            throttles,
+            metadata,
+            ..
+        } = self.copying;
+        throttles
+            .pay(&region, bytes.len() as u64, || metadata.now_ms())
+            .await;
+        Ok(Some(bytes))
+    }
+
+    /// The next block, and the region that it came from.
+    async fn read(&mut self) -> Result<(Region, Bytes), SourceError> {
+        // Starting over costs little until then, and frees the slot.
+        let may_wait = self.offset >= SMALL_BYTES;
+        let max_failures = if may_wait { MAX_FAILURES } else { 1 };
+        let (began, mut failed, mut reason) = (Instant::now(), Vec::new(), None);
+        loop {
+            if self.reading.is_none() {
+                self.open(&failed, max_failures);
+            }
+            if self.copying.leased.borrow().is_none() {
+                reason = Some("the worker has lost its lease".to_owned());
+            } else if let Some((region, blocks)) = &mut self.reading {
+                let error = match blocks.next().await {
+                    Some(Ok(bytes)) => return Ok((region.clone(), bytes)),
+                    Some(Err(error)) => error.to_string(),
+                    None => "the blob ended early".to_owned(),
+                };
+                tracing::debug!(blob = %self.owed.blob, %region, offset = self.offset, "a copy was interrupted: {error}");
+                reason = Some(format!("reading from {region}: {error}"));
+                failed.push(region.clone());
+                self.reading = None;
+                if !may_wait {
+                    continue;
+                }
+            }
+            let may_return = self
+                .places
+                .iter()
+                .any(|it| failures(&failed, it) < max_failures);
+            if !may_wait || !may_return || began.elapsed() >= PATIENCE {
+                return Err(SourceError(
+                    reason.unwrap_or_else(|| out_of_reach(self.owed)),
+                ));
+            }
+            sleep(RETRY_PAUSE).await;
+            // It may have been moved, deleted, or copied to a third region. The database may be behind the broken link.
+            if let Ok(places) = self.copying.metadata.everywhere(self.owed.blob).await {
+                let own = self.copying.metadata.region();
+                if places.iter().any(|it| it.placement.region == *own) {
+                    return Err(SourceError("another worker has copied it".to_owned()));
+                }
+                self.places = places;
+            }
+        }
+    }
+
+    /// Starts to read at the offset: of the regions in reach that have failed least, in the nearest.
+    fn open(&mut self, failed: &[Region], max_failures: usize) {
+        let blobs = &self.copying.blobs;
+        blobs.sort_nearest_first(&mut self.places);
+        let usable = self
+            .places
+            .iter()
+            .filter(|it| failures(failed, it) < max_failures && blobs.is_in_reach(it));
+        self.reading = usable.min_by_key(|it| failures(failed, it)).map(|place| {
+            let rest = self.offset..self.owed.len;
+            let blocks = match self.offset {
+                0 => blobs.get(place.clone(), rest),
+                _ => blobs.get_on(place.clone(), rest),
+            };
+            (place.placement.region.clone(), blocks)
+        });
+    }
+
+    fn verify(&mut self) -> Result<(), SourceError> {
+        let (Some(sum), Some(stored)) = (self.sum.take(), &self.owed.checksum) else {
+            return Ok(());
+        };
+        let found = base64(&sum.finish());
+        if found == stored.value {
+            return Ok(());
+        }
+        let reason = format!(
+            "the bytes of `{}` have the {} {found}, but were uploaded with {}: run `holdfast admin verify --deep` in \
+             the regions that have them",
+            String::from_utf8_lossy(&self.owed.key).escape_debug(),
+            stored.algorithm,
+            stored.value
+        );
+        tracing::error!(blob = %self.owed.blob, "a copy was discarded: {reason}");
+        Err(SourceError(reason))
+    }
+}
+
+fn failures(failed: &[Region], place: &BlobLocation) -> usize {
+    failed
+        .iter()
+        .filter(|it| **it == place.placement.region)
+        .count()
+}
+
+/// Says that no region that has a blob can be read.
+pub(super) fn out_of_reach(owed: &OwedCopy) -> String {
+    let regions: Vec<&str> = owed
+        .places
+        .iter()
+        .map(|it| it.placement.region.as_str())
+        .collect();
+    format!("too few drives of {} are in reach", regions.join(", "))
+}

@@ -1,0 +1,107 @@
+//! Holds the copies from each region to its [bandwidth limit](holdfast_metadata::bandwidth), with a token bucket.
+//!
+//! Blocks are paid for when they have arrived. Reads run a few MiB ahead of that, so the limit holds on average.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_metadata::bandwidth::BandwidthLimit;
+use holdfast_types::Region;
+use tokio::time::{Instant, sleep};
+
+/// Unused bandwidth is saved up for this long, which makes up for the gaps between copies.
+const BURST: Duration = Duration::from_secs(1);
+/// How soon a waiting copy notices another limit.
+const RECHECK: Duration = Duration::from_millis(250);
+
+/// By source region.
+#[derive(Default)]
+pub(super) struct Throttles(Mutex<HashMap<Region, Throttle>>);
+
+#[derive(Default)]
+struct Throttle {
+    limits: Vec<BandwidthLimit>,
+    /// Up to when the bandwidth is spent. The lock is fair, so copies take turns block by block.
+    spent_until: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+impl Throttles {
+    /// Takes those of `limits` that are for copies to region `to`.
+    pub(super) fn set_limits(&self, to: &Region, limits: Vec<BandwidthLimit>) {
+        let mut all = self.all();
+        all.values_mut()
+            .for_each(|throttle| throttle.limits.clear());
+        for limit in limits.into_iter().filter(|limit| limit.to == *to) {
+            all.entry(limit.from.clone())
+                .or_default()
+                .limits
+                .push(limit);
+        }
+    }
+
+    /// The limit in bytes per second, if there is one at that time.
+    pub(super) fn rate(&self, from: &Region, at_ms: u64) -> Option<u64> {
+        let all = self.all();
+        BandwidthLimit::in_force(&all.get(from)?.limits, at_ms).map(|it| it.bytes_per_second.max(1))
+    }
+
+    /// Waits until the limit allows `bytes` more.
+    pub(super) async fn pay(&self, from: &Region, mut bytes: u64, now_ms: impl Fn() -> u64) {
+        let Some(spent) = self.all().get(from).map(|it| Arc::clone(&it.spent_until)) else {
+            return;
+        };
+        let mut spent_until = spent.lock().await;
+        while bytes > 0
+            && let Some(rate) = self.rate(from, now_ms())
+        {
+            let paid = bytes.min((rate as f64 * RECHECK.as_secs_f64()).ceil() as u64);
+            bytes -= paid;
+            let now = Instant::now();
+            let earliest = now.checked_sub(BURST).unwrap_or(now);
+            let until = spent_until.map_or(now, |it| it.max(earliest))
+                + Duration::from_secs_f64(paid as f64 / rate as f64);
+            *spent_until = Some(until);
+            if until > now {
+                sleep(until - now).await;
+            }
+        }
+    }
+
+    fn all(&self) -> MutexGuard<'_, HashMap<Region, Throttle>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    /// In simulated time, which begins at midnight.
+    #[tokio::test(start_paused = true)]
+    async fn copies_share_the_limit_of_their_direction_and_time_of_day() {
+        let [east, west, north] = ["east", "west", "north"].map(|it| Region::parse(it).unwrap());
+        let limit = |from: &Region, to: &Region| BandwidthLimit {
+            from: from.clone(),
+            to: to.clone(),
+            during: "00:00-00:02".parse().unwrap(),
+            bytes_per_second: 1_000_000,
+        };
+        let throttles = Throttles::default();
+        throttles.set_limits(&west, vec![limit(&east, &west), limit(&north, &east)]);
+        let began = Instant::now();
+        let now_ms = || began.elapsed().as_millis() as u64;
+
+        throttles.pay(&north, 1 << 40, now_ms).await;
+        assert_eq!(now_ms(), 0);
+        join_all((0..300).map(|_| throttles.pay(&east, 100_000, now_ms))).await;
+        assert_eq!(now_ms() / 1000, 30);
+        sleep(Duration::from_secs(30)).await;
+        throttles.pay(&east, 10_000_000, now_ms).await;
+        assert_eq!(now_ms() / 1000, 69, "only a second is saved up");
+        throttles.pay(&east, 1 << 40, now_ms).await;
+        assert_eq!(now_ms() / 1000, 120, "the window has ended");
+    }
+}

@@ -1,0 +1,83 @@
+//! `holdfast admin replication limit`: how fast one region copies from another.
+
+use clap::{ArgGroup, Args};
+use comfy_table::Cell;
+use holdfast_admin::bandwidth::{BandwidthLimitsView, SetBandwidthLimit};
+use http::Method;
+
+use super::Admin;
+use super::show::{bytes, headed, number};
+use crate::bench::amount;
+use crate::sign;
+
+const PATH: &str = "/admin/v1/replication/limits";
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").args(["bytes_per_second", "none"]).requires("from")))]
+pub(crate) struct LimitArgs {
+    /// The region that is read.
+    #[arg(long, value_name = "REGION", requires_all = ["to", "change"])]
+    from: Option<String>,
+    /// The region that copies.
+    #[arg(long, value_name = "REGION", requires = "from")]
+    to: Option<String>,
+    /// The most bytes in a second, on average, such as `50MiB`.
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    bytes_per_second: Option<u64>,
+    /// Only at this time of each day, in UTC, such as `08:00-18:00` [default: all day].
+    #[arg(long, value_name = "START-END", requires = "from")]
+    during: Option<String>,
+    /// Remove the limit for these regions and this time.
+    #[arg(long)]
+    none: bool,
+}
+
+impl Admin {
+    pub(super) async fn limit_bandwidth(&self, args: LimitArgs) -> anyhow::Result<()> {
+        let Some((from, to)) = args.from.zip(args.to) else {
+            return self.show(PATH, limits).await;
+        };
+        let path = format!("{PATH}/{}/{}", sign::encode(&from), sign::encode(&to));
+        let during = args.during;
+        let answer = match args.bytes_per_second {
+            Some(bytes_per_second) => {
+                let limit = SetBandwidthLimit {
+                    bytes_per_second,
+                    during,
+                };
+                self.tell(Method::PUT, &path, &limit).await?
+            }
+            None => {
+                let query = during.map(|it| format!("?during={}", sign::encode(&it)));
+                let path = path + &query.unwrap_or_default();
+                self.client
+                    .send(Method::DELETE, &path, Vec::new())
+                    .await?
+                    .good()?
+            }
+        };
+        self.print(&answer, limits)
+    }
+}
+
+/// `50MiB`, or `50 MiB/s`.
+fn rate(text: &str) -> Result<u64, String> {
+    amount(&text.trim_end_matches("/s").replace(' ', ""))
+}
+
+fn limits(view: &BandwidthLimitsView) -> String {
+    if view.limits.is_empty() {
+        return "copies between regions have no bandwidth limits\n".to_owned();
+    }
+    let mut table = headed(&["FROM", "TO", "DURING (UTC)", "LIMIT", ""]);
+    for limit in &view.limits {
+        table.add_row([
+            Cell::new(&limit.from),
+            Cell::new(&limit.to),
+            Cell::new(&limit.during),
+            number(format!("{}/s", bytes(limit.bytes_per_second))),
+            Cell::new(if limit.in_force { "in force" } else { "" }),
+        ]);
+    }
+    format!("{table}\n")
+}
