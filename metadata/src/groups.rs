@@ -73,6 +73,9 @@ pub struct CommitGroup {
     pub bucket: String,
     /// The group.
     pub group: Uuid,
+    /// The `uid`s of its writes by key, if the caller has waited for regions to get them. With any other write the
+    /// commit would break that promise, and fails with `SourceChanged`.
+    pub awaited: Option<Vec<Uuid>>,
     /// Who asked for it.
     pub origin: Origin,
 }

@@ -10,6 +10,8 @@ use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::destinations::Destination;
+
 /// A region beside the first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownRegion {
@@ -70,6 +72,33 @@ pub enum BytesOf {
     Version(Uuid),
     /// The parts of an upload, which is to be completed.
     Upload(Uuid),
+}
+
+/// Stored bytes that must be in several regions before a request is answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Promise {
+    /// The bytes.
+    pub bytes: BytesOf,
+    /// The regions that count.
+    pub regions: Vec<Region>,
+    /// How many of them must have each blob.
+    pub least: usize,
+    /// The policy that says how they are kept.
+    pub policy: String,
+    /// Where they are copied to.
+    pub destinations: Vec<Destination>,
+}
+
+impl Promise {
+    /// Whether it is enough that these regions have all the bytes.
+    #[must_use]
+    pub fn is_kept_by(&self, holders: &[Region]) -> bool {
+        self.regions
+            .iter()
+            .filter(|it| holders.contains(it))
+            .count()
+            >= self.least
+    }
 }
 
 /// Whether the regions that are to get a version have all its bytes.

@@ -51,9 +51,11 @@ def test_a_condition_that_fails_at_the_commit_publishes_nothing(s3, bucket, grou
     assert refused.value.code == 412
     assert b"<Key>taken</Key>" in refused.value.read()
     assert keys(s3, bucket) == ["taken"]
-    # Neither may be told that it is stored.
+    # None of these may be told that it is stored.
     with pytest.raises(ClientError, match="NoSuchUpload"):
         s3.complete_multipart_upload(**where, MultipartUpload=parts)
+    with pytest.raises(ClientError, match="NoSuchGroup"):
+        grouped.complete_multipart_upload(**where, MultipartUpload=parts)
     with pytest.raises(ClientError, match="NoSuchGroup"):
         grouped.put_object(Bucket=bucket, Key="late", Body=b"late")
 

@@ -45,6 +45,11 @@ impl Gateway {
                 UploadState::Open => {}
                 // With another group, or without its own, this is no retry.
                 UploadState::Completed(outcome) if outcome.group == self.group => {
+                    if let Some(group) = self.group {
+                        // The group may have been aborted since, and the object with it.
+                        let state = self.metadata.group_state(&bucket.name, group).await;
+                        state.map_err(|e| target.error(e))?;
+                    }
                     let encryption = shown(&input, &upload)?;
                     let expiration = self.expiration_again(&bucket, &upload, outcome).await;
                     return completed_before(input, outcome, encryption, expiration);

@@ -2,13 +2,12 @@
 
 use std::collections::HashMap;
 
-use futures::{TryStreamExt as _, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{Published, PutObject};
 use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
-use holdfast_metadata::model::{Bucket, OpId};
-use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::model::{Bucket, CommitMode, OpId};
+use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 
 use super::error::Target;
@@ -16,9 +15,6 @@ use super::{Gateway, convert};
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
 use crate::s3::op::{CreateGroupInput, GroupEntry, GroupId, GroupInput, GroupOutput};
-
-/// Writes whose bytes a commit waits for at once.
-const AWAITED_AT_ONCE: usize = 16;
 
 impl Gateway {
     pub(super) async fn create_group(
@@ -45,14 +41,20 @@ impl Gateway {
         let bucket = self.bucket(&input.bucket).await?;
         let group = self.metadata.group(&bucket.name, input.id.0).await;
         let group = group.map_err(|e| target.error(e))?;
-        if group.state == GroupState::Open {
-            self.await_writes(&input.bucket, &bucket, &group.writes, &group.durable_in)
-                .await?;
+        let mut awaited = None;
+        if group.state == GroupState::Open || self.commit != CommitMode::Async {
+            let mut promises = self.promises(&input.bucket, &bucket, &group.writes).await?;
+            if !promises.is_empty() || self.commit != CommitMode::Async {
+                awaited = Some(group.writes.iter().map(|write| write.uid).collect());
+            }
+            promises.retain(|promise| !promise.is_kept_by(&group.durable_in));
+            self.await_promises(promises, &bucket, target).await?;
         }
         let commit = CommitGroup {
             op: OpId::generate(),
             bucket: bucket.name,
             group: input.id.0,
+            awaited,
             origin: self.origin.clone(),
         };
         let writes = self.metadata.commit_group(commit).await;
@@ -89,16 +91,15 @@ impl Gateway {
         }
     }
 
-    /// Keeps the commit mode. Each write kept its own when it was staged, but the policy may ask for more by now, and so
-    /// may this request.
-    async fn await_writes(
+    /// What the commit mode promises. Each write kept its own when it was staged, but the policy may ask for more by
+    /// now, and so may this request.
+    async fn promises(
         &self,
         name: &BucketName,
         bucket: &Bucket,
         writes: &[GroupWrite],
-        durable_in: &[Region],
-    ) -> Result<(), S3Error> {
-        let (mut policies, mut awaited) = (HashMap::new(), Vec::new());
+    ) -> Result<Vec<Promise>, S3Error> {
+        let (mut policies, mut promises) = (HashMap::new(), Vec::new());
         for write in writes.iter().filter(|write| write.size > 0) {
             let class = &write.attributes.storage_class;
             if !policies.contains_key(class) {
@@ -107,17 +108,9 @@ impl Gateway {
             }
             let object = Candidate::new(&write.key, &write.attributes, write.size);
             let plan = self.plan(policies[class].clone(), bucket, &object)?;
-            let (regions, least) = plan.awaited_of_all(self.metadata.region());
-            if regions.iter().filter(|it| durable_in.contains(it)).count() < least {
-                awaited.push(Ok((plan, BytesOf::Version(write.uid))));
-            }
+            promises.extend(plan.promise(BytesOf::Version(write.uid), self.metadata.region()));
         }
-        stream::iter(awaited)
-            .try_for_each_concurrent(AWAITED_AT_ONCE, |(plan, bytes)| async move {
-                self.await_regions(&plan, bucket, bytes, Target::bucket(name))
-                    .await
-            })
-            .await
+        Ok(promises)
     }
 }
 

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use holdfast_metadata::destinations::{Candidate, Destination, destinations};
 use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
+use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 
 use super::{Gateway, convert};
@@ -20,7 +21,7 @@ pub(super) struct WritePlan {
     /// The policy, with only the rules for the object's key.
     pub(super) policy: Policy,
     /// The regions that the commit mode is about.
-    pub(super) promised: Vec<Destination>,
+    promised: Vec<Destination>,
     commit: CommitMode,
 }
 
@@ -94,8 +95,9 @@ impl WritePlan {
         (others, least)
     }
 
-    /// The same for bytes that are stored already, wherever that is, so that `here` counts too.
-    pub(super) fn awaited_of_all(&self, here: &Region) -> (Vec<Region>, usize) {
+    /// The same for bytes that are stored already, wherever that is, so that `here` counts too. `None` if nothing
+    /// is waited for.
+    pub(super) fn promise(&self, bytes: BytesOf, here: &Region) -> Option<Promise> {
         let mut regions: Vec<Region> = self.regions().collect();
         let least = match self.commit {
             CommitMode::Async => 0,
@@ -108,7 +110,13 @@ impl WritePlan {
         if has_choice && !regions.contains(here) {
             regions.push(here.clone());
         }
-        (regions, least)
+        (least > 0).then(|| Promise {
+            bytes,
+            regions,
+            least,
+            policy: self.policy.name.clone(),
+            destinations: self.promised.clone(),
+        })
     }
 
     fn regions(&self) -> impl Iterator<Item = Region> {

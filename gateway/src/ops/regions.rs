@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::Stream;
 use holdfast_erasure::{NotTogether, PutError, PutSpec, Receipt};
 use holdfast_metadata::model::Bucket;
-use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 use tokio::time::Instant;
 
@@ -105,24 +105,32 @@ impl Gateway {
         bytes: BytesOf,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
-        let (regions, least) = plan.awaited_of_all(self.metadata.region());
-        if least == 0 {
-            return Ok(());
+        match plan.promise(bytes, self.metadata.region()) {
+            Some(promise) => self.await_promises(vec![promise], bucket, target).await,
+            None => Ok(()),
         }
+    }
+
+    /// The same for many objects, which are copied side by side and have one deadline.
+    pub(super) async fn await_promises(
+        &self,
+        mut open: Vec<Promise>,
+        bucket: &Bucket,
+        target: Target<'_>,
+    ) -> Result<(), S3Error> {
         let deadline = Instant::now() + PATIENCE;
         let mut is_owed = false;
         loop {
-            let held = self.metadata.are_held(bytes, &regions, least).await;
-            if held.map_err(|e| target.error(e))? {
+            open = self
+                .metadata
+                .unkept(open)
+                .await
+                .map_err(|e| target.error(e))?;
+            let Some(Promise { regions, least, .. }) = open.first() else {
                 return Ok(());
-            }
+            };
             if !is_owed {
-                let owed = self.metadata.owe_early(
-                    bytes,
-                    bucket.id,
-                    &plan.policy.name,
-                    plan.promised.clone(),
-                );
+                let owed = self.metadata.owe_early(bucket.id, &open);
                 owed.await.map_err(|e| target.error(e))?;
                 is_owed = true;
             }

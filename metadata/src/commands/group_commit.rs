@@ -56,6 +56,14 @@ impl Apply for CommitGroup {
         let bucket = buckets::read(next().first().ok_or(MetadataError::NoSuchBucket)?)?;
         let state = group_writes::read_state(&next())?;
         let (writes, lost) = (group_writes::read(&next())?, next());
+        let uids: Vec<Uuid> = writes.iter().map(|write| write.uid).collect();
+        if self
+            .awaited
+            .as_ref()
+            .is_some_and(|awaited| *awaited != uids)
+        {
+            return Err(MetadataError::SourceChanged);
+        }
         let mut closing = vec![outcomes::record(&self.op, tx.now_ms())];
         if state == GroupState::Open {
             if let Some(lost) = lost.first() {

@@ -97,7 +97,8 @@ impl Apply for DeletePolicy {
         let upload = tx
             .fetch_one(
                 "SELECT upload_id FROM uploads WHERE state = 'open' \
-                 AND LOWER(attributes) LIKE $1 LIMIT 1",
+                 AND (LOWER(attributes) LIKE $1 OR EXISTS (SELECT 1 FROM group_writes \
+                 WHERE group_id = upload_id AND LOWER(detail) LIKE $1)) LIMIT 1",
                 values![&class],
             )
             .await?;

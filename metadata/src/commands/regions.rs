@@ -60,19 +60,14 @@ impl Apply for RemoveRegion {
 }
 
 /// Owes bytes to regions before they become a version's: a request waits for them.
-pub(crate) struct OweEarly {
-    pub(crate) bytes: BytesOf,
-    pub(crate) owed: Owed,
-}
+pub(crate) struct OweEarly(pub(crate) Vec<(Owed, BytesOf)>);
 
 #[async_trait]
 impl Apply for OweEarly {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let writes = self.owed.stored(&self.bytes, Turn::Awaited, tx.now_ms());
-        tx.execute_all(&writes).await?;
-        Ok(())
+        copies::owe_all(tx, &self.0, Turn::Awaited).await
     }
 }
 

@@ -10,11 +10,10 @@ use crate::commands::forget_region::ForgetRegion;
 use crate::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
-use crate::destinations::Destination;
 use crate::model::BucketId;
 use crate::queries::{lag, regions};
 use crate::regions::{
-    BytesOf, Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion,
+    Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion, Promise,
 };
 use crate::tables::copies::Owed;
 
@@ -60,32 +59,25 @@ impl Metadata {
             .await
     }
 
-    /// Whether each blob of some bytes is in at least `least` of some regions.
+    /// Those of some promises that are not kept yet.
     ///
     /// # Errors
     /// See above.
-    pub async fn are_held(&self, bytes: BytesOf, regions: &[Region], least: usize) -> Result<bool> {
-        let names = regions.iter().fold(" ".to_owned(), |names, region| {
-            names + region.as_str() + " "
-        });
-        let lacking = query!(self.reader, regions::lacking(bytes, &names, least))?;
-        Ok(lacking == 0)
+    pub async fn unkept(&self, promises: Vec<Promise>) -> Result<Vec<Promise>> {
+        query!(self.reader, regions::unkept(&promises))
     }
 
     /// Owes bytes to regions before they become a version's.
     ///
     /// # Errors
     /// See above.
-    pub async fn owe_early(
-        &self,
-        bytes: BytesOf,
-        bucket: BucketId,
-        policy: &str,
-        to: Vec<Destination>,
-    ) -> Result<()> {
-        let policy = policy.to_owned();
-        let owed = Owed { bucket, policy, to };
-        self.run(OweEarly { bytes, owed }).await
+    pub async fn owe_early(&self, bucket: BucketId, promises: &[Promise]) -> Result<()> {
+        let debt = |promise: &Promise| {
+            let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
+            (Owed { bucket, policy, to }, promise.bytes)
+        };
+        self.run(OweEarly(promises.iter().map(debt).collect()))
+            .await
     }
 
     /// This region is not to get a blob after all, has it, or nobody has it: what of that is true is looked up.

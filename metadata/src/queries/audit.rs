@@ -405,7 +405,8 @@ pub(crate) async fn owners(
     }
     let rows = tx
         .fetch(
-            "SELECT b.name, u.key FROM slices s JOIN parts p ON p.uid = s.owner \
+            "SELECT b.name, COALESCE(g.key, u.key) FROM slices s JOIN parts p ON p.uid = s.owner \
+             LEFT JOIN group_writes g ON g.uid = p.uid \
              JOIN uploads u ON u.upload_id = p.upload_id \
              LEFT JOIN buckets b ON b.bucket_id = u.bucket_id WHERE s.blob_id = $1 LIMIT $2",
             values![blob, limit],

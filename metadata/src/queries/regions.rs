@@ -5,9 +5,10 @@ use holdfast_types::{BlobId, Region};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::regions::{
-    BytesOf, KnownRegion, OnlyThere, PendingPlace, PendingVersion, StoredVersion,
+    BytesOf, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise, StoredVersion,
 };
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::copies;
 use crate::tables::fallbacks::can_replace_lost;
 use crate::tables::placements::{self, PackedBlob};
 
@@ -57,33 +58,51 @@ pub(crate) async fn everywhere(
         .collect()
 }
 
-/// How many blobs fewer than `least` of some regions have. `others`: each name between blanks.
-pub(crate) async fn lacking(
+/// Those of some promises that are not kept yet, in one message.
+pub(crate) async fn unkept(
     tx: &mut Tx<'_>,
-    bytes: BytesOf,
-    others: &str,
-    least: usize,
-) -> Result<u64, MetadataError> {
+    promises: &[Promise],
+) -> Result<Vec<Promise>, MetadataError> {
+    let names: Vec<String> = promises
+        .iter()
+        .map(|it| copies::names(&it.regions))
+        .collect();
+    let reads: Vec<_> = promises
+        .iter()
+        .zip(&names)
+        .map(|(it, names)| lacking(it, names))
+        .collect();
+    if reads.is_empty() {
+        return Ok(Vec::new());
+    }
+    let answers = promises.iter().zip(tx.fetch_in_turn(&reads).await?);
+    Ok(answers
+        .filter(|(_, rows)| !rows.is_empty())
+        .map(|(it, _)| it.clone())
+        .collect())
+}
+
+/// Gives a row if a blob is in too few of the promise's regions, whose `names` stand between blanks.
+fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
         ($owners:literal) => {
             concat!(
-                "SELECT COUNT(*) FROM slices WHERE slices.owner ",
+                "SELECT 1 FROM slices WHERE slices.owner ",
                 $owners,
                 " AND (SELECT COUNT(DISTINCT placements.region) FROM placements \
                  WHERE placements.blob_id = slices.blob_id \
-                 AND $2 LIKE '% ' || placements.region || ' %') < $3"
+                 AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1"
             )
         };
     }
-    let (sql, id) = match &bytes {
+    let (sql, id) = match &promise.bytes {
         BytesOf::Version(uid) => (lacking!("= $1"), uid),
         BytesOf::Upload(id) => (
             lacking!("IN (SELECT parts.uid FROM parts WHERE parts.upload_id = $1)"),
             id,
         ),
     };
-    let row = tx.fetch_one(sql, values![id, others, least]).await?;
-    row.map_or(Ok(0), |row| row.number(0))
+    Statement::new(sql, values![id, names, promise.least])
 }
 
 /// The regions that are declared down, and since when.

@@ -189,6 +189,22 @@ impl Owed {
     }
 }
 
+/// Owes the stored bytes of many objects, in one message.
+pub(crate) async fn owe_all(
+    tx: &mut Tx<'_>,
+    debts: &[(Owed, BytesOf)],
+    turn: Turn,
+) -> Result<(), MetadataError> {
+    let mut writes = Vec::new();
+    for (owed, bytes) in debts {
+        writes.extend(owed.stored(bytes, turn, tx.now_ms()));
+    }
+    if !writes.is_empty() {
+        tx.fetch_in_turn(&writes).await?;
+    }
+    Ok(())
+}
+
 /// Regions as statements find them in a text: each name between blanks.
 pub(crate) fn names<'r>(regions: impl IntoIterator<Item = &'r Region>) -> String {
     let mut names = " ".to_owned();

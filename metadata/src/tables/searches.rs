@@ -11,7 +11,7 @@ use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
-use crate::tables::copies::Policies;
+use crate::tables::copies::{self, Policies};
 
 /// Has all buckets searched anew.
 pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
@@ -180,13 +180,6 @@ async fn owe(
             debts.push((owed, BytesOf::Version(row.uuid(2)?)));
         }
     }
-    let now_ms = tx.now_ms();
-    let mut writes = Vec::new();
-    for (owed, bytes) in &debts {
-        writes.extend(owed.stored(bytes, Turn::Older, now_ms));
-    }
-    if !writes.is_empty() {
-        tx.fetch_in_turn(&writes).await?;
-    }
+    copies::owe_all(tx, &debts, Turn::Older).await?;
     Ok(found_bytes)
 }

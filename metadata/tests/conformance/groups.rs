@@ -22,6 +22,7 @@ super::on_both! {
     readers_never_see_a_mix_of_groups_that_race,
     a_group_that_ends_without_a_commit_leaves_nothing,
     the_quota_and_the_version_ids_hold_at_the_commit,
+    a_commit_that_waited_for_regions_publishes_no_other_write,
 }
 
 async fn commit(
@@ -33,6 +34,7 @@ async fn commit(
         op: OpId::generate(),
         bucket: bucket.to_owned(),
         group,
+        awaited: None,
         origin: Origin::default(),
     };
     metadata.commit_group(commit).await
@@ -300,6 +302,31 @@ async fn the_quota_and_the_version_ids_hold_at_the_commit(world: World) {
         Err(MetadataError::GroupWrite { .. })
     ));
     assert!(etags(&world, &bucket).await.is_empty());
+}
+
+async fn a_commit_that_waited_for_regions_publishes_no_other_write(world: World) {
+    let (metadata, bucket) = (&world.metadata, world.bucket("b").await);
+    let group = staged(&world, &["a"], "awaited").await;
+    let as_it_is = async || CommitGroup {
+        op: OpId::generate(),
+        bucket: "b".to_owned(),
+        group,
+        awaited: Some(vec![
+            metadata.group("b", group).await.unwrap().writes[0].uid,
+        ]),
+        origin: Origin::default(),
+    };
+    let overtaken = as_it_is().await;
+    metadata
+        .stage_put(group, world.put_of("b", "a", 1, "late"))
+        .await
+        .unwrap();
+    assert!(matches!(
+        metadata.commit_group(overtaken).await,
+        Err(MetadataError::SourceChanged)
+    ));
+    metadata.commit_group(as_it_is().await).await.unwrap();
+    assert_eq!(etags(&world, &bucket).await, ["late"]);
 }
 
 #[test]

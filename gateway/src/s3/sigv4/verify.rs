@@ -326,7 +326,7 @@ pub(super) struct ScopeMismatch {
     pub(super) expected_region: Option<String>,
 }
 
-/// `host` and every `x-amz-*` header: whoever can add one to a request can change what it does,
+/// `host`, `x-holdfast-group` and every `x-amz-*` header: whoever can add one to a request can change what it does,
 /// for instance turn a presigned PUT into a copy.
 fn check_signed_headers(
     headers: &HeaderMap,
@@ -336,7 +336,7 @@ fn check_signed_headers(
     let mut unsigned: Vec<&str> = headers
         .keys()
         .map(http::HeaderName::as_str)
-        .filter(|name| name.starts_with("x-amz-"))
+        .filter(|name| name.starts_with("x-amz-") || *name == "x-holdfast-group")
         .filter(|name| method == AuthMethod::Header || !UNSIGNED_WHEN_PRESIGNED.contains(name))
         .chain(["host"])
         .filter(|name| !signed.iter().any(|signed| signed == name))

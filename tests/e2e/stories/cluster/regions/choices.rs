@@ -117,6 +117,10 @@ fn commits_a_group_synchronously(east: &Client, west: &Client) {
         east.expect(200, &put("notes", key).header("x-holdfast-group", group));
         assert_eq!(west.get("notes", key).code(), "NoSuchKey");
     }
+    east.expect(
+        403,
+        &put("notes", "unsigned").unsigned_header("x-holdfast-group", group),
+    );
     let commit = Call::new("POST", "/notes").query("x-holdfast-group-commit", group);
     east.persisting()
         .expect(200, &commit.header("x-holdfast-commit", "sync"));
