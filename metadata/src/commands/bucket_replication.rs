@@ -41,9 +41,9 @@ impl Apply for SetReplicationRules {
             rule.from_ms = rule
                 .from_ms
                 .map(|ms| ms.saturating_sub(tx.dates_apart_ms()));
-            // A rule that is put again still covers what it covered.
+            // A rule that is put again keeps its start.
             for old in &before {
-                if old.region == rule.region && old.filter == rule.filter {
+                if old.region == rule.region && old.filter == rule.filter && old.from_ms.is_some() {
                     rule.from_ms = rule.from_ms.min(old.from_ms);
                 }
             }

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 use holdfast_types::Region;
 
-use crate::commands::Apply;
 use crate::commands::locks::{self, Lock};
+use crate::commands::{Apply, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::{Policy, PolicyUse};
+use crate::schema::OLDEST_WITH_RULES;
 use crate::sql::{Statement, Tx, values};
 use crate::tables::searches;
 
@@ -23,7 +24,7 @@ impl Apply for CreatePolicy {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let detail = super::json(&self.0)?;
+        let detail = stored(tx, &self.0).await?;
         let made = tx
             .execute(
                 "INSERT INTO policies (name, detail) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING",
@@ -53,7 +54,7 @@ impl Apply for UpdatePolicy {
         if now.generation + 1 != self.0.generation {
             return Err(MetadataError::SourceChanged);
         }
-        let detail = super::json(&self.0)?;
+        let detail = stored(tx, &self.0).await?;
         tx.execute(
             "UPDATE policies SET detail = $2 WHERE name = $1",
             values![&self.0.name, &detail],
@@ -111,6 +112,14 @@ impl Apply for DeletePolicy {
         searches::begin_anew(tx).await?;
         Ok(PolicyUse::None)
     }
+}
+
+/// A policy as JSON. Older releases would ignore its filters and objective, and drop them with their next change.
+async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String, MetadataError> {
+    if !policy.filters.is_empty() || policy.objective_seconds.is_some() {
+        oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
+    }
+    super::json(policy)
 }
 
 /// Reads a policy, as JSON.

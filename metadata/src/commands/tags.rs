@@ -45,8 +45,12 @@ impl Apply for PutTags {
             ..version.attributes.clone()
         };
         // With these tags it may pass a filter that it did not pass before.
-        let object = Candidate::new(&self.key, &attributes, version.size);
-        let owed = policies.owed(&opened.bucket, &object.written_at(version.last_modified_ms));
+        let [before, mut owed] = [&version.attributes, &attributes].map(|attributes| {
+            let object = Candidate::new(&self.key, attributes, version.size);
+            policies.owed(&opened.bucket, &object.written_at(version.last_modified_ms))
+        });
+        owed.to
+            .retain(|to| before.to.iter().all(|it| it.region != to.region));
         let attributes = row_check::sealed(&Columns::from(&version), &attributes)?;
         let event = if self.tags.is_empty() {
             ChangeEvent::DeleteTags

@@ -103,7 +103,7 @@ const STEPS: &[Step] = &[
 /// The oldest binary that a store of several regions can do with: others would owe a region nothing.
 pub(crate) const OLDEST_WITH_REGIONS: &str = "0.3.0";
 
-/// The oldest binary that knows replication rules of buckets: others would not copy by them.
+/// The oldest binary that knows replication rules, filters and objectives: others would not copy by them.
 pub(crate) const OLDEST_WITH_RULES: &str = "0.4.0";
 
 /// The oldest binary that knows atomic groups: others would list them as multipart uploads.

@@ -4,7 +4,7 @@
 //!   has read of the policy before does not count. What was there before a policy named a region is owed by
 //!   a search of the bucket (`searches.rs`).
 //! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
-//! - A blob that dies is owed to nobody.
+//! - A blob that dies or is lost is owed to nobody.
 
 use std::collections::BTreeSet;
 
@@ -118,7 +118,8 @@ macro_rules! owe_slices {
             "blobs.blob_id, blobs.len FROM slices JOIN blobs ON blobs.blob_id = slices.blob_id \
              WHERE slices.owner ",
             $owners,
-            " AND NOT EXISTS (SELECT 1 FROM placements \
+            " AND NOT EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = slices.blob_id) \
+             AND NOT EXISTS (SELECT 1 FROM placements \
              WHERE placements.blob_id = slices.blob_id AND placements.region = $1) ORDER BY 7"
         ))
     };
@@ -321,7 +322,8 @@ pub(crate) async fn forget_needless(
     let needless = Statement::new(
         concat!(
             "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (EXISTS (SELECT 1 \
-             FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) OR NOT ",
+             FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) \
+             OR EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = $1) OR NOT ",
             is_in_use!("$1"),
             ")"
         ),
@@ -382,6 +384,17 @@ async fn forget_unwanted_between(
             continue;
         }
         let (bucket, policy) = (row.signed(0)?, row.text(1)?);
+        let first_due = tx
+            .fetch_one(
+                "SELECT blob_id FROM owed_copies WHERE region = $1 AND blob_id BETWEEN $2 AND $3 \
+                 AND bucket_id = $4 AND due_ms IS NOT NULL ORDER BY due_ms LIMIT 1",
+                values![region.as_str(), first, last, bucket],
+            )
+            .await?;
+        if let Some(blob) = first_due.map(|row| row.blob(0)).transpose()? {
+            let missed = objectives::record_missed(&blob, tx.now_ms());
+            tx.execute_all(&[missed]).await?;
+        }
         tx.execute(
             "DELETE FROM owed_copies WHERE region = $1 AND blob_id BETWEEN $2 AND $3 \
              AND bucket_id = $4 AND policy = $5",

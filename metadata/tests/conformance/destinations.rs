@@ -5,13 +5,13 @@ use std::time::Duration;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::destinations::{ObjectFilter, ReplicationRule};
-use holdfast_metadata::model::{Origin, PolicyRegion, VersionSelector};
+use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{FragmentIndex, Placement, Region};
 
-use super::world::{World, complete_of, on_postgres};
+use super::world::{World, complete_of, on_postgres, policy, region};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -304,6 +304,34 @@ fn each_minute_with_an_overdue_copy_counts_once_although_nobody_watched() {
         assert_eq!(west.missed_minutes().await, 8);
         world.clock.advance_ms(80_000);
         assert_eq!(west.missed_minutes().await, 9);
+
+        // They stay counted when the copy is no longer wanted.
+        set_rules(&world, Vec::new()).await.unwrap();
+        let alone = Policy {
+            generation: 3,
+            ..policy("standard")
+        };
+        world.metadata.update_policy(alone).await.unwrap();
+        world
+            .metadata
+            .forget_unwanted("standard", west.0.region())
+            .await
+            .unwrap();
+        assert!(west.pending().await.is_empty());
+        assert_eq!(west.missed_minutes().await, 9);
+    });
+}
+
+#[test]
+fn what_was_lost_with_a_region_is_owed_to_no_other() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        let west = West::of(&world).await;
+        world.put("b", "lost", 1, "e").await;
+        assert_eq!(west.0.forget_region(region(), None).await.unwrap().lost, 1);
+        copy_west(&world, Vec::new(), None).await;
+        west.search().await;
+        assert!(west.pending().await.is_empty());
     });
 }
 
