@@ -11,6 +11,7 @@ mod nodes;
 mod policies;
 mod quota;
 mod rate_limit;
+mod read_mode;
 mod recover;
 mod regions;
 mod relocate;

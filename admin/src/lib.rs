@@ -29,6 +29,7 @@ pub mod policies;
 pub mod probes;
 pub mod quotas;
 pub mod rate_limits;
+pub mod read_modes;
 mod readiness;
 pub mod reencodes;
 pub mod regions;

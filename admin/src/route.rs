@@ -21,7 +21,8 @@ use crate::error::AdminError;
 use crate::open::Openness;
 use crate::{
     Admin, applied, backups, bandwidth, buckets, clock, drives, keys, master_keys, nodes, policies,
-    probes, quotas, rate_limits, reencodes, regions, status, verification, webhooks, workers,
+    probes, quotas, rate_limits, read_modes, reencodes, regions, status, verification, webhooks,
+    workers,
 };
 
 /// A row of the table.
@@ -49,7 +50,7 @@ macro_rules! routes {
 pub(crate) use routes;
 
 /// The whole table, by topic.
-const TABLE: [&[Route]; 20] = [
+const TABLE: [&[Route]; 21] = [
     probes::ROUTES,
     status::ROUTES,
     clock::ROUTES,
@@ -59,6 +60,7 @@ const TABLE: [&[Route]; 20] = [
     buckets::ROUTES,
     quotas::ROUTES,
     rate_limits::ROUTES,
+    read_modes::ROUTES,
     policies::ROUTES,
     reencodes::ROUTES,
     keys::ROUTES,

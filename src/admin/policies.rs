@@ -24,6 +24,7 @@ use serde::Serialize;
 
 use super::quota::BucketQuotaArgs;
 use super::rate_limit::BucketRateArgs;
+use super::read_mode::BucketReadModeArgs;
 use super::regions::BucketConfineArgs;
 use super::show::{self, bytes, duration, headed, number};
 use super::{Admin, out};
@@ -177,6 +178,8 @@ pub(crate) enum BucketCommand {
     Reencode(ReencodeArgs),
     /// Keep the bytes of an empty bucket in some regions for good.
     Confine(BucketConfineArgs),
+    /// Show or set how fresh the reads of a bucket are that don't ask for a mode.
+    ReadMode(BucketReadModeArgs),
     /// Say how much a bucket may hold. What is not given is not limited.
     Quota(BucketQuotaArgs),
     /// Say how much of a bucket is let through in a second. What is not given is not limited.
@@ -389,6 +392,7 @@ impl Admin {
                 self.print(&answer, done)
             }
             BucketCommand::Reencode(args) => self.reencode(args).await,
+            BucketCommand::ReadMode(args) => self.read_mode(args).await,
             BucketCommand::Confine(args) => self.confine(args).await,
             BucketCommand::Quota(args) => self.set_quota(args).await,
             BucketCommand::RateLimit(args) => self.limit_bucket(args).await,
