@@ -9,6 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
+use holdfast_admin::regions::outage::OutageView;
 use holdfast_admin::regions::{
     AddRegion, AloneVersionView, AloneView, BucketRegions, ForgottenView, PendingVersionView,
     PendingView, RegionsView, RestoredView,
@@ -31,7 +32,7 @@ pub(crate) enum RegionCommand {
     Add(RegionArgs),
     /// Remove a region that never had drives.
     Remove(RegionArgs),
-    /// Say what would be lost if a region were destroyed now: objects that have bytes nowhere else.
+    /// Say what would be lost if a region were destroyed now, and how the others would take over.
     Plan(PlanArgs),
     /// Declare a region down, and choose by bucket whether writes that wait for it stop or go on without it.
     Down(outage::DownArgs),
@@ -75,6 +76,8 @@ struct Plan {
     looked_at: u64,
     /// What would be lost, by bucket.
     buckets: Vec<PlanOfBucket>,
+    /// `None` from a worker of a release that does not tell.
+    outage: Option<OutageView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -190,6 +193,7 @@ impl Admin {
         let all = buckets.iter().map(|bucket| bucket.objects.count).sum();
         let (mut line, began) = (ProgressLine::new(), Instant::now());
         let mut plan = Plan {
+            outage: self.outage(&name).await.ok(),
             region: name,
             looked_at: 0,
             buckets: Vec::new(),
@@ -226,7 +230,12 @@ impl Admin {
             }
         }
         line.end();
-        self.print_value(&plan, planned)
+        let takeover = plan
+            .outage
+            .as_ref()
+            .map(outage::describe_takeover)
+            .unwrap_or_default();
+        self.print_value(&plan, |plan| planned(plan) + &takeover)
     }
 
     pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
+use holdfast_replication::Terms;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,10 @@ pub struct OutageView {
     pub down_since_ms: Option<u64>,
     /// The buckets whose writes may wait for it.
     pub buckets: Vec<PromiseView>,
+    /// Whether the database's leader is there; `null` if `[metadata] servers` does not tell.
+    pub has_database_leader: Option<bool>,
+    /// How long it takes at most, once the database has a leader, until other workers have the leases of its dead ones.
+    pub lease_seconds: u64,
 }
 
 /// A bucket whose writes may wait for a region.
@@ -61,6 +66,8 @@ pub(super) async fn show(admin: &Admin, asked: &Asked) -> Answered {
     ok(&OutageView {
         down_since_ms: down.iter().find(|it| it.0 == region).map(|it| it.1),
         buckets,
+        has_database_leader: admin.metadata.leader_region().map(|it| it == region),
+        lease_seconds: Terms::SHARED.term.as_secs(),
     })
 }
 

@@ -155,6 +155,11 @@ impl PostgresEngine {
         Ok(engine)
     }
 
+    /// See [`crate::Metadata::leader_region`].
+    pub(crate) fn leader_region(&self) -> Option<Region> {
+        self.shared.seen.leader_region()
+    }
+
     pub(super) fn has_servers(&self) -> bool {
         self.hosts.has_servers()
     }

@@ -25,6 +25,12 @@ impl Metadata {
         &self.inner.region
     }
 
+    /// Where the database's leader is now, if its servers are configured to be in several regions.
+    #[must_use]
+    pub fn leader_region(&self) -> Option<Region> {
+        self.inner.engine.with_servers()?.leader_region()
+    }
+
     /// All regions but the first, by name.
     ///
     /// # Errors

@@ -113,8 +113,24 @@ fn ask(region: &str, outage: &OutageView) -> anyhow::Result<BTreeMap<String, Out
     Ok(choices)
 }
 
+/// How the other regions would take over, for `region plan`.
+pub(super) fn describe_takeover(outage: &OutageView) -> String {
+    const FAILOVER: &str =
+        "writes and strong reads wait for its failover (with Patroni: its `ttl` and about 5 s)";
+    let database = match outage.has_database_leader {
+        Some(false) => "the database's leader is elsewhere, so no failover is needed".to_owned(),
+        Some(true) => format!("the database's leader is there, so {FAILOVER}"),
+        None => format!("if the database's leader is there, {FAILOVER}"),
+    };
+    format!(
+        "takeover: {database}; other workers then have its background work within {} s\n{}",
+        outage.lease_seconds,
+        describe(outage)
+    )
+}
+
 /// What the writes of each bucket do while the region is down.
-pub(super) fn describe(outage: &OutageView) -> String {
+fn describe(outage: &OutageView) -> String {
     if outage.buckets.is_empty() {
         return "no bucket's writes wait for it\n".to_owned();
     }

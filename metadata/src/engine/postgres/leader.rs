@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
@@ -200,6 +201,14 @@ impl Seen {
             Some(leader) if !view.is_exposed => Advice::Go(Arc::clone(leader)),
             _ => Advice::Wait(STALLED),
         }
+    }
+
+    /// The leader's region, if there is a leader and the servers are known to be in several regions.
+    pub(super) fn leader_region(&self) -> Option<Region> {
+        let Advice::Go(leader) = self.advise(Need::Reads) else {
+            return None;
+        };
+        Some(leader.standby_rule.as_ref()?.leader_region().clone())
     }
 
     /// Whether a query would be sent to a leader without waiting for one.

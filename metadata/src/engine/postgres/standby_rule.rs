@@ -1,5 +1,6 @@
 //! Checks that `synchronous_standby_names` makes each commit wait for a standby outside the leader's region.
 
+use holdfast_types::Region;
 use sqlx::postgres::PgConnectOptions;
 
 use crate::servers::DatabaseServer;
@@ -19,6 +20,10 @@ impl StandbyRule {
             leader: leader.clone(),
             servers: servers.to_vec(),
         })
+    }
+
+    pub(super) const fn leader_region(&self) -> &Region {
+        &self.leader.region
     }
 
     /// Why the loss of the leader's region could lose commits under this setting, if it could.
