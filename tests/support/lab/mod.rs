@@ -6,7 +6,7 @@
 pub(crate) mod database;
 pub(crate) mod network;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -81,6 +81,10 @@ impl Lab {
             cluster: Cluster::of(&folder, members),
             folder,
         };
+        for process in &mut lab.cluster.processes {
+            process.listen.set_ip(own_loopback());
+            process.admin.set_ip(own_loopback());
+        }
         // The network tells callers apart by their signatures.
         lab.cluster.share_a_secret();
         regions.iter().for_each(|&site| lab.add_region(site));
@@ -242,6 +246,12 @@ pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, S
 /// The same for a condition.
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, || holds().then_some(()).ok_or_else(String::new));
+}
+
+/// A loopback address of this test process alone, so that no other test takes the ports of a region while it is dead.
+fn own_loopback() -> IpAddr {
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    IpAddr::from([127, high + 1, middle, low])
 }
 
 /// The proxies take two descriptors for each connection, which is more than the usual soft limit of 1,024.

@@ -266,8 +266,9 @@ impl Shared {
         let requests = self.pipe((from, to), caller.0, server.1, &traffic);
         let answers = self.pipe((to, from), server.0, caller.1, &traffic);
         tokio::select! {
-            _ = async { tokio::join!(requests, answers) } => {}
+            biased;
             () = self.reset.notified() => {}
+            _ = async { tokio::join!(requests, answers) } => {}
         }
         Ok(())
     }
