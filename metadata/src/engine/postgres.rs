@@ -12,6 +12,7 @@ mod leader;
 mod local;
 mod notices;
 mod progress;
+mod read_lease;
 mod replica;
 mod sessions;
 mod settings;

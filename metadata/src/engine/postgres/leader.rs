@@ -33,6 +33,7 @@ const WAITING: usize = 4096;
 const AWAY: &str = "PostgreSQL can't be reached";
 const UNCONFIRMED: &str =
     "no synchronous standby has confirmed yet what PostgreSQL shows since its start";
+const UNLEASED: &str = "no standby in another region confirms that PostgreSQL's leader still leads";
 const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 
 /// A server for as long as it leads and does not crash.
@@ -85,6 +86,8 @@ struct View {
     is_exposed: bool,
     /// Whether one of them still waits.
     is_stalled: bool,
+    /// When the read lease ends, where one is needed: see `read_lease.rs`.
+    lease_until: Option<Instant>,
     looks: u64,
 }
 
@@ -160,6 +163,7 @@ impl Seen {
             doubts: 0,
             is_exposed: false,
             is_stalled: false,
+            lease_until: None,
             looks: 0,
         };
         Self {
@@ -196,6 +200,14 @@ impl Seen {
             if view.is_stalled {
                 return Advice::Refuse(STALLED.to_owned());
             }
+        }
+        match view
+            .lease_until
+            .and_then(|end| Instant::now().checked_duration_since(end))
+        {
+            Some(since) if since < CHOOSING => return Advice::Wait(UNLEASED),
+            Some(_) => return Advice::Refuse(UNLEASED.to_owned()),
+            None => {}
         }
         match &view.leader {
             Some(leader) if !view.is_exposed => Advice::Go(Arc::clone(leader)),
@@ -333,6 +345,19 @@ impl Seen {
         view.leader.as_ref().map_or(0, |leader| leader.marker)
     }
 
+    pub(super) fn needs_lease(&self) -> bool {
+        self.view.borrow().lease_until.is_some()
+    }
+
+    /// Takes note that the server with this marker may be used until then.
+    pub(super) fn extend_lease(&self, marker: i64, until: Instant) {
+        self.view.send_modify(|view| {
+            if view.leader.as_ref().is_some_and(|it| it.marker == marker) {
+                view.lease_until = Some(until);
+            }
+        });
+    }
+
     /// Takes note that the same server goes on.
     pub(super) fn goes_on(&self) {
         self.view.send_modify(|view| {
@@ -356,6 +381,7 @@ impl Seen {
         };
         let mut former = None;
         self.view.send_modify(|view| {
+            view.lease_until = (self.several && leader.has_standby_rule()).then(Instant::now);
             former = view.leader.replace(Arc::new(leader));
             view.is_confirmed = false;
             view.absence = Some((Absence::Unconfirmed, Instant::now()));

@@ -17,12 +17,14 @@ use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::hosts::{Found, Hosts, PATIENCE};
 use super::leader::{SHARE, Seen, pin};
 use super::notices::hearing;
 use super::progress::RECORD_TIMELINE;
+use super::read_lease;
 use super::settings::Look;
 use crate::commands::outcomes::BARRIER;
 use crate::drive_numbers::DriveNumbers;
@@ -61,10 +63,10 @@ enum End {
 impl Watch {
     /// Watches until the engine is closed and nobody has the lock.
     pub(super) async fn run(mut self, first: Found) {
-        let mut found = Some(first);
+        let (mut found, lease_slot) = (Some(first), random_lock());
         loop {
             if let Some(leader) = found.take() {
-                if matches!(self.follow(leader).await, End::Closed) {
+                if matches!(self.follow(leader, lease_slot).await, End::Closed) {
                     return;
                 }
                 if let Some(claim) = &mut self.claim {
@@ -91,7 +93,7 @@ impl Watch {
     }
 
     /// Stays with a leader for as long as it leads and answers.
-    async fn follow(&mut self, found: Found) -> End {
+    async fn follow(&mut self, found: Found, lease_slot: i64) -> End {
         let mut rival = self.hosts.rival(&found);
         let Found {
             mut connection,
@@ -120,6 +122,9 @@ impl Watch {
             return End::Gone;
         }
         let mut barrier = self.barrier(&options, marker, is_new);
+        // A task of its own: it must go on while this one waits for the leader.
+        let lease = read_lease::keep(Arc::clone(&self.seen), options.clone(), marker, lease_slot);
+        let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
         let mut ticks = interval(EVERY);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
@@ -237,11 +242,16 @@ impl Watch {
 
 /// Gives a server a marker, which lasts while any connection shares it.
 pub(super) async fn new_marker(connection: &mut PgConnection) -> Result<i64, sqlx::Error> {
-    let (high, low) = Uuid::new_v4().as_u64_pair();
-    let marker = (high ^ low.rotate_left(32)).cast_signed();
+    let marker = random_lock();
     let mark = sqlx::query("SELECT pg_advisory_lock_shared($1)").bind(marker);
     mark.execute(connection).await?;
     Ok(marker)
+}
+
+/// The number of an advisory lock that nobody else uses.
+fn random_lock() -> i64 {
+    let (high, low) = Uuid::new_v4().as_u64_pair();
+    (high ^ low.rotate_left(32)).cast_signed()
 }
 
 async fn released(claim: Option<&Claim>) {
