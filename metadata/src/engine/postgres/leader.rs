@@ -22,6 +22,8 @@ use crate::sql::Tx;
 
 /// Connections that were idle for longer are asked whether they still live before they are used.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
+/// The same where asking may cost a round trip to another region, if the watch's own connection has held meanwhile.
+const TRUSTED_IDLE_IN_REGIONS: Duration = Duration::from_secs(60);
 
 /// How long a new leader may take: 20 to 25 s when the old one's machine dies. Whoever asks meanwhile
 /// waits, and is refused at once after that.
@@ -88,7 +90,20 @@ struct View {
     is_stalled: bool,
     /// When the read lease ends, where one is needed: see `read_lease.rs`.
     lease_until: Option<Instant>,
+    /// When the watch last had to connect to the same server again.
+    reconnected: Option<Instant>,
     looks: u64,
+}
+
+impl View {
+    /// How long a connection may have been idle, and be used without a ping.
+    fn trusted_idle(&self) -> Duration {
+        if self.lease_until.is_none() {
+            return TRUSTED_IDLE;
+        }
+        let unbroken = self.reconnected.map_or(Duration::MAX, |at| at.elapsed());
+        unbroken.min(TRUSTED_IDLE_IN_REGIONS)
+    }
 }
 
 /// Why nobody can be asked.
@@ -164,6 +179,7 @@ impl Seen {
             is_exposed: false,
             is_stalled: false,
             lease_until: None,
+            reconnected: None,
             looks: 0,
         };
         Self {
@@ -361,6 +377,7 @@ impl Seen {
     /// Takes note that the same server goes on.
     pub(super) fn goes_on(&self) {
         self.view.send_modify(|view| {
+            view.reconnected = Some(Instant::now());
             view.absence = (!view.is_confirmed).then(|| (Absence::Unconfirmed, Instant::now()));
         });
     }
@@ -400,6 +417,7 @@ impl Seen {
         over: &CancellationToken,
     ) -> PgPool {
         let (seen, over) = (Arc::downgrade(self), over.clone());
+        let view = self.view.subscribe();
         PgPoolOptions::new()
             .max_connections(self.max_connections)
             .acquire_timeout(DEADLINE)
@@ -411,9 +429,10 @@ impl Seen {
                     seen.admit(connection, marker, &over).await
                 })
             })
-            .before_acquire(|connection, meta| {
+            .before_acquire(move |connection, meta| {
+                let trusted_idle = view.borrow().trusted_idle();
                 Box::pin(async move {
-                    if meta.idle_for > TRUSTED_IDLE {
+                    if meta.idle_for > trusted_idle {
                         connection.ping().await?;
                     }
                     Ok(true)
