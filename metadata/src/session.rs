@@ -33,6 +33,12 @@ pub struct SessionToken {
 }
 
 impl SessionToken {
+    /// Whether the session may have seen commits on a standby that the leader does not show yet.
+    #[must_use]
+    pub const fn may_be_ahead(&self) -> bool {
+        self.xid_horizon != 0
+    }
+
     /// Starts a session at the present: its first read goes to the leader.
     pub const NEW: Self = Self {
         position: None,

@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -18,6 +19,7 @@ use holdfast_metadata::model::{LocatedSlice, Version};
 use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobLocation, Region};
+use tokio::time::timeout;
 
 use super::Gateway;
 use super::encryption::Unopened;
@@ -30,6 +32,9 @@ use crate::s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Sele
 /// The stretch whose rows are read before the first block, where that one's is not known yet: at parts
 /// of 5 MiB or more some 50 rows.
 const FIRST_STRETCH_BYTES: u64 = 256 << 20;
+
+/// How long a read waits to learn of a nearer region: a failover of the database must not stall a download.
+const NEAREST_WAIT: Duration = Duration::from_secs(1);
 
 impl Gateway {
     pub(super) async fn get_object(
@@ -162,8 +167,8 @@ impl Gateway {
             return slice;
         }
         // Without an answer, the place that is known will do.
-        let places = self.metadata.everywhere(slice.blob.blob).await;
-        let mut places = places.unwrap_or_default();
+        let places = timeout(NEAREST_WAIT, self.metadata.everywhere(slice.blob.blob)).await;
+        let mut places = places.ok().and_then(Result::ok).unwrap_or_default();
         self.blobs.sort_nearest_first(&mut places);
         match places.into_iter().next() {
             Some(blob) => LocatedSlice { blob, ..slice },

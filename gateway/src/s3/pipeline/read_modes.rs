@@ -125,7 +125,9 @@ impl ReadPlan {
 
     /// To be called when the request is authorized, before its operation runs.
     pub(super) async fn begin(&mut self) -> Result<(), S3Error> {
-        if let (Some(_), Some((token, leader)), None) = (self.mode, &mut self.session, &self.local)
+        // A write reads too: its condition, or the source of its copy.
+        if let (Some((token, leader)), None) = (&mut self.session, &self.local)
+            && (self.mode.is_some() || token.may_be_ahead())
         {
             *token = leader.catch_up(*token).await.map_err(|error| {
                 let message =

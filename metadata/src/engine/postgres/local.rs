@@ -73,6 +73,7 @@ impl LocalReads {
         };
         let replica = self.replica()?;
         let mut state = *replica.state();
+        let leader_seen = self.known().samples.back()?.0;
         let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
         loop {
             let staleness = state.complete_until.map(|moment| moment.elapsed());
@@ -85,6 +86,10 @@ impl LocalReads {
             let prefers_leader = !is_standby || !is_within(MAX_STALENESS_WITH_LEADER);
             // The log position of a server that is no standby includes commits that it does not show yet.
             if (prefers_leader && self.shared.seen.is_ready()) || (!is_standby && floor.is_some()) {
+                return None;
+            }
+            // A failover must not bring back a standby that was too stale before it.
+            if leader_seen.duration_since(state.complete_until?) > MAX_STALENESS_WITH_LEADER {
                 return None;
             }
             if bound.is_none_or(is_within) && floor.is_none_or(|floor| position.includes(floor)) {

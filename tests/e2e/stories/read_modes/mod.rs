@@ -129,11 +129,8 @@ impl Stage {
     }
 
     fn set_default(&self, mode: &str) {
-        let set = format!(
-            "INSERT INTO bucket_settings SELECT bucket_id, 'read-mode', '{mode}' FROM buckets \
-             ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value"
-        );
-        self.pair.sql("postgres", &set);
+        self.server
+            .admin_does(&["bucket", "read-mode", BUCKET, mode]);
     }
 
     fn await_default(&mut self, mode: &str) {
