@@ -30,19 +30,27 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<MetBlob>> {
         let limit = limit.clamp(1, MAX_ROWS);
-        let packed = query!(
-            self.reader,
-            reencode::page(&self.inner.region, bucket, prefix, after, limit)
-        )?;
+        let (region, mut after) = (&self.inner.region, after.cloned());
+        let packed = loop {
+            let mut page = query!(
+                self.reader,
+                reencode::page(region, bucket, prefix, after.as_ref(), limit)
+            )?;
+            if page.is_empty() || page.iter().any(|met| met.blob.is_some()) {
+                break page;
+            }
+            after = page.pop().map(|last| last.cursor);
+        };
         self.named(|numbers| {
             packed
                 .iter()
-                .map(|met| {
+                .filter_map(|met| Some((met, met.blob.as_ref()?)))
+                .map(|(met, blob)| {
                     Ok(MetBlob {
                         cursor: met.cursor.clone(),
                         key: met.key.clone(),
                         storage_class: met.storage_class.clone(),
-                        blob: unpack_blob(numbers, &met.blob)?,
+                        blob: unpack_blob(numbers, blob)?,
                         made_by: met.made_by,
                     })
                 })

@@ -16,7 +16,8 @@ pub(crate) struct PackedMet {
     pub(crate) cursor: Cursor,
     pub(crate) key: Vec<u8>,
     pub(crate) storage_class: Option<String>,
-    pub(crate) blob: PackedBlob,
+    /// `None` if the region does not have it.
+    pub(crate) blob: Option<PackedBlob>,
     pub(crate) made_by: u64,
 }
 
@@ -32,11 +33,12 @@ macro_rules! met_columns {
     };
 }
 
-/// The joins from a slice to its blob's newest placement in region `$1`.
+/// The joins from a slice to its blob's newest placement in region `$1`. A blob that is not there gives a row too, so that
+/// the limit bounds the statement in a region that has little of a bucket.
 macro_rules! placed {
     () => {
         "JOIN blobs ON blobs.blob_id = slices.blob_id \
-         JOIN placements ON placements.blob_id = slices.blob_id AND placements.region = $1 \
+         LEFT JOIN placements ON placements.blob_id = slices.blob_id AND placements.region = $1 \
          AND placements.generation = (SELECT MAX(newest.generation) FROM placements AS newest \
          WHERE newest.blob_id = slices.blob_id AND newest.region = $1) "
     };
@@ -253,16 +255,20 @@ fn met(
     cursor: Cursor,
 ) -> Result<PackedMet, MetadataError> {
     let attributes: Attributes = row.json(at + 7)?;
+    let made_by = row.optional_number(at + 6)?;
     Ok(PackedMet {
         cursor,
         key,
         storage_class: attributes.storage_class,
-        blob: (
-            row.blob(at + 1)?,
-            row.number(at + 2)?,
-            placements::read(row, at + 3, region)?,
-        ),
-        made_by: row.number(at + 6)?,
+        blob: match made_by {
+            None => None,
+            Some(_) => Some((
+                row.blob(at + 1)?,
+                row.number(at + 2)?,
+                placements::read(row, at + 3, region)?,
+            )),
+        },
+        made_by: made_by.unwrap_or(0),
     })
 }
 
