@@ -14,6 +14,13 @@ impl Blobs {
         self.shared.store.region_count()
     }
 
+    /// How many drives can be read now, in all regions.
+    #[must_use]
+    pub fn drives_in_reach(&self) -> usize {
+        let drives = self.shared.store.known_drives();
+        drives.iter().filter(|it| it.state.readable()).count()
+    }
+
     /// Sorts the places of a blob by the measured round trip to their regions. Those whose drives have just failed reads
     /// come after the others, and those that are out of reach last.
     pub fn sort_nearest_first(&self, places: &mut [BlobLocation]) {

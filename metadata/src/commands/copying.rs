@@ -52,15 +52,14 @@ impl Apply for BeginCopies {
                 writes.push(copies::settle(blob, region));
                 continue;
             }
-            let (Some(last), Some(drives)) = (found.last_generation, &targets[found.at]) else {
+            let (Some(_), Some(drives)) = (found.last_generation, &targets[found.at]) else {
                 continue;
             };
             if !found.strays.is_empty() {
                 // What earlier attempts have left need not wait for its time.
                 writes.push(strays::hasten_beyond(tx, blob, region, Generation(0)));
             }
-            let noted = found.strays.iter().map(|stray| stray.generation.0);
-            let generation = Generation(noted.fold(last, u32::max) + 1);
+            let generation = Generation(found.highest_generation() + 1);
             let until_ms = tx
                 .now_ms()
                 .saturating_add(ATTEMPT_MS + len / SLOWEST_BYTES_PER_MS);
@@ -140,10 +139,14 @@ impl Apply for SettleCopies {
             if found.is_missing && numbers(&rows.packed).all(is_reserved) {
                 outcomes[found.at] = Switched::Made;
                 writes.extend(found.record_missed(tx, &copy.blob));
-                accepted.push(rows);
+                accepted.push((rows, found.highest_generation()));
             }
         }
-        writes.extend(accepted.iter().flat_map(|it| it.writes(tx)));
+        writes.extend(
+            accepted
+                .iter()
+                .flat_map(|(rows, last)| rows.writes(tx, *last)),
+        );
         write(tx, &writes).await?;
         Ok(outcomes)
     }
@@ -177,7 +180,7 @@ impl<'c> SettledRows<'c> {
         })
     }
 
-    fn writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+    fn writes(&self, tx: &Tx<'_>, last_generation: u32) -> Vec<Statement<'_>> {
         let SettleCopy { blob, to, .. } = self.copy;
         let reservation = Reservation {
             blob,
@@ -186,7 +189,7 @@ impl<'c> SettledRows<'c> {
         };
         let mut writes = vec![
             reservation.take(tx.dialect(), &self.drive_list),
-            placements::insert_copied(blob, to, &self.layout, &self.packed),
+            placements::insert_copied(blob, to, &self.layout, &self.packed, last_generation),
             copies::settle(blob, &to.region),
             // The region that it came from may have been given up meanwhile.
             Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
@@ -216,6 +219,12 @@ struct Locked {
 }
 
 impl Locked {
+    /// The highest that any attempt was given. An earlier attempt may settle after a later one has begun.
+    fn highest_generation(&self) -> u32 {
+        let noted = self.strays.iter().map(|stray| stray.generation.0);
+        noted.chain(self.last_generation).max().unwrap_or(0)
+    }
+
     /// What goes before the end of the debt, if that is overdue.
     fn record_missed<'b>(&self, tx: &Tx<'_>, blob: &'b BlobId) -> Option<Statement<'b>> {
         (self.due_ms? < tx.now_ms()).then(|| objectives::record_missed(blob, tx.now_ms()))

@@ -94,12 +94,13 @@ pub(crate) fn insert_copied<'v>(
     placement: &'v Placement,
     layout: &'v str,
     packed: &'v [u8],
+    last_generation: u32,
 ) -> Statement<'v> {
     let (region, generation) = (placement.region.as_str(), placement.generation.0);
     Statement::new(
         "INSERT INTO placements (blob_id, region, generation, layout, drives, \
-         last_generation, made_by) VALUES ($1, $2, $3, $4, $5, $3, 0)",
-        values![blob, region, generation, layout, packed],
+         last_generation, made_by) VALUES ($1, $2, $3, $4, $5, $6, 0)",
+        values![blob, region, generation, layout, packed, last_generation],
     )
 }
 

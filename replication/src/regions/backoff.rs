@@ -11,33 +11,33 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
 /// Blobs beyond these are retried like any other.
 const MAX_BLOBS: usize = 100_000;
 
-/// When each failed last, and the pause after that.
+/// When each may be tried again, and how often it has failed.
 #[derive(Debug, Default)]
-pub(super) struct Backoff(HashMap<BlobId, (Instant, Duration)>);
+pub(super) struct Backoff(HashMap<BlobId, (Instant, u32)>);
 
 impl Backoff {
     pub(super) fn record_failure(&mut self, blob: BlobId) {
-        let pause = self
-            .0
-            .remove(&blob)
-            .map_or(FIRST_PAUSE, |(_, pause)| pause * 2);
+        let before = self.0.remove(&blob).map_or(0, |(_, failures)| failures);
+        let pause = LONGEST_PAUSE.min(FIRST_PAUSE * 2_u32.saturating_pow(before));
         if self.0.len() < MAX_BLOBS {
-            self.0
-                .insert(blob, (Instant::now(), pause.min(LONGEST_PAUSE)));
+            self.0.insert(blob, (Instant::now() + pause, before + 1));
         }
     }
 
     pub(super) fn is_blocked(&self, blob: BlobId) -> bool {
         self.0
             .get(&blob)
-            .is_some_and(|(failed, pause)| failed.elapsed() < *pause)
+            .is_some_and(|(until, _)| Instant::now() < *until)
+    }
+
+    pub(super) fn failures(&self, blob: BlobId) -> u32 {
+        self.0.get(&blob).map_or(0, |(_, failures)| *failures)
     }
 
     /// Forgets blobs that have not failed again.
     pub(super) fn expire(&mut self) {
         let now = Instant::now();
-        self.0
-            .retain(|_, (failed, pause)| now < *failed + *pause + LONGEST_PAUSE);
+        self.0.retain(|_, (until, _)| now < *until + LONGEST_PAUSE);
     }
 }
 

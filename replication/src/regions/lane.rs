@@ -2,12 +2,15 @@
 //!
 //! A copy is *admitted* from its begin to its settle. Most of that time a small one waits for the database and holds no
 //! bytes, so many are admitted. Fewer may *transfer* at once, which bounds memory and requests to the nodes.
+//!
+//! One copy of each [`Turn`] runs whatever the others do, so that a backfill of huge blobs holds up no new write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_erasure::Blobs;
 use holdfast_metadata::copying::OwedCopy;
+use holdfast_metadata::regions::Turn;
 use holdfast_types::Region;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -55,7 +58,8 @@ impl LaneId {
 #[derive(Debug)]
 pub(super) struct Lane {
     id: LaneId,
-    admitted: AtomicU64,
+    /// By turn.
+    admitted: [AtomicU64; Turn::ALL.len()],
     admitted_bytes: AtomicU64,
     transferring: Semaphore,
 }
@@ -64,7 +68,7 @@ impl Lane {
     pub(super) fn new(id: LaneId) -> Arc<Self> {
         Arc::new(Self {
             id,
-            admitted: AtomicU64::new(0),
+            admitted: Default::default(),
             admitted_bytes: AtomicU64::new(0),
             transferring: Semaphore::new(PERMITS),
         })
@@ -78,20 +82,28 @@ impl Lane {
     }
 
     /// Whether another copy may be admitted, under a limit of `rate` bytes per second.
-    pub(super) fn has_room(&self, rate: Option<u64>) -> bool {
+    pub(super) fn has_room(&self, turn: Turn, rate: Option<u64>) -> bool {
         let allowed = rate.unwrap_or(u64::MAX).saturating_mul(ADMITTED_SECONDS);
-        let count = self.admitted.load(Ordering::Relaxed);
+        let counts = self
+            .admitted
+            .each_ref()
+            .map(|it| it.load(Ordering::Relaxed));
+        let count: u64 = counts.iter().sum();
         let bytes = self.admitted_bytes.load(Ordering::Relaxed);
-        count < MIN_ADMITTED || count < MAX_ADMITTED && bytes < allowed.min(MAX_ADMITTED_BYTES)
+        counts[turn as usize] == 0
+            || count < MIN_ADMITTED
+            || count < MAX_ADMITTED && bytes < allowed.min(MAX_ADMITTED_BYTES)
     }
 
-    pub(super) fn admit(self: &Arc<Self>, len: u64) -> Slot {
+    pub(super) fn admit(self: &Arc<Self>, turn: Turn, len: u64) -> Slot {
         let bytes = len.min(MAX_COUNTED_BYTES);
-        self.admitted.fetch_add(1, Ordering::Relaxed);
+        let is_first = self.admitted[turn as usize].fetch_add(1, Ordering::Relaxed) == 0;
         self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed);
         Slot {
             lane: Arc::clone(self),
             bytes,
+            turn,
+            is_first,
         }
     }
 }
@@ -101,6 +113,9 @@ impl Lane {
 pub(super) struct Slot {
     lane: Arc<Lane>,
     bytes: u64,
+    turn: Turn,
+    /// Whether no other copy of its turn was admitted when it was.
+    is_first: bool,
 }
 
 impl Slot {
@@ -109,18 +124,45 @@ impl Slot {
     }
 
     /// Waits until the copy may transfer.
-    pub(super) async fn permit(&self) -> SemaphorePermit<'_> {
+    pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
         let permits = self.bytes.min(SMALL_BYTES).div_ceil(PERMIT_BYTES) as u32;
+        if self.is_first {
+            return self.lane.transferring.try_acquire_many(permits).ok();
+        }
         let permit = self.lane.transferring.acquire_many(permits).await;
-        permit.expect("the semaphore is never closed")
+        Some(permit.expect("the semaphore is never closed"))
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.lane.admitted.fetch_sub(1, Ordering::Relaxed);
+        self.lane.admitted[self.turn as usize].fetch_sub(1, Ordering::Relaxed);
         self.lane
             .admitted_bytes
             .fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_backfill_that_fills_a_lane_leaves_room_for_one_of_each_other_turn() {
+        let (lane, huge) = (Lane::new(LaneId::NoSource), 5 << 30);
+        let admit = |turn| lane.has_room(turn, None).then(|| lane.admit(turn, huge));
+        let backfill: Vec<Slot> = std::iter::from_fn(|| admit(Turn::Older)).collect();
+        let _permits: Vec<_> = backfill
+            .iter()
+            .map(|it| it.permit().now_or_never())
+            .collect();
+        assert_eq!(lane.transferring.available_permits(), 0);
+        for turn in [Turn::Awaited, Turn::Written] {
+            let slot = admit(turn).unwrap();
+            assert!(slot.permit().now_or_never().is_some());
+            assert!(admit(turn).is_none());
+        }
     }
 }

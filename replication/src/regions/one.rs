@@ -48,6 +48,8 @@ pub(super) struct Copying {
     pub(super) batches: Arc<Batches>,
     pub(super) throttles: Arc<Throttles>,
     pub(super) slot: Slot,
+    /// How many earlier attempts were discarded.
+    pub(super) failures: u32,
 }
 
 impl Copying {

@@ -51,6 +51,17 @@ impl Queue {
         }
     }
 
+    /// Begins all retry passes anew with the next step: what they have passed over may have a source now.
+    pub(super) fn retry_now(&mut self) {
+        for reader in self
+            .lanes
+            .values_mut()
+            .flat_map(|it| it.1.readers.values_mut())
+        {
+            reader.retry = Retry::DueAt(Instant::now());
+        }
+    }
+
     pub(super) fn lanes(&mut self) -> impl Iterator<Item = &mut (Arc<Lane>, Backlog)> {
         self.lanes.values_mut()
     }
@@ -127,17 +138,19 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// The most urgent blob of the next bucket that has one.
-    pub(super) fn take(&mut self) -> Option<OwedCopy> {
+    /// The most urgent blob of the next bucket that has one in a turn for which there is room.
+    pub(super) fn take(&mut self, has_room: impl Fn(Turn) -> bool) -> Option<(Turn, OwedCopy)> {
         let after = self
             .last
             .map_or(Bound::Unbounded, |it| Bound::Excluded((it, Turn::Older)));
-        let owed = [after, Bound::Unbounded].into_iter().find_map(|from| {
-            let mut readers = self.readers.range_mut((from, Bound::Unbounded));
-            readers.find_map(|(_, reader)| reader.queued.pop_front())
+        let (turn, owed) = [after, Bound::Unbounded].into_iter().find_map(|from| {
+            let readers = self.readers.range_mut((from, Bound::Unbounded));
+            readers
+                .filter(|(list, _)| has_room(list.1))
+                .find_map(|(list, reader)| Some((list.1, reader.queued.pop_front()?)))
         })?;
         self.last = Some(owed.bucket);
-        Some(owed)
+        Some((turn, owed))
     }
 
     fn set_lists(&mut self, lists: &BTreeSet<OwedList>) {

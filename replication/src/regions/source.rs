@@ -34,6 +34,7 @@ pub(super) struct Source<'c> {
     owed: &'c OwedCopy,
     places: Vec<BlobLocation>,
     reading: Option<(Region, BlobStream)>,
+    has_begun: bool,
     offset: u64,
     sum: Option<Sum>,
 }
@@ -45,6 +46,7 @@ impl<'c> Source<'c> {
             owed,
             places: owed.places.clone(),
             reading: None,
+            has_begun: false,
             offset: 0,
             sum: owed
                 .checksum
@@ -53,9 +55,9 @@ impl<'c> Source<'c> {
         }
     }
 
-    /// Whether any bytes have crossed the link.
+    /// Whether any bytes may have crossed the link.
     pub(super) const fn has_begun(&self) -> bool {
-        self.offset > 0
+        self.has_begun
     }
 
     pub(super) fn stream(&mut self) -> impl Stream<Item = Result<Bytes, SourceError>> + Send {
@@ -98,6 +100,7 @@ impl<'c> Source<'c> {
             if self.copying.leased.borrow().is_none() {
                 reason = Some("the worker has lost its lease".to_owned());
             } else if let Some((region, blocks)) = &mut self.reading {
+                self.has_begun = true;
                 let error = match blocks.next().await {
                     Some(Ok(bytes)) => return Ok((region.clone(), bytes)),
                     Some(Err(error)) => error.to_string(),
@@ -136,6 +139,9 @@ impl<'c> Source<'c> {
     fn open(&mut self, failed: &[Region], max_failures: usize) {
         let blobs = &self.copying.blobs;
         blobs.sort_nearest_first(&mut self.places);
+        // After a discarded attempt another region comes first: the nearest may have wrong bytes.
+        let skipped = self.copying.failures as usize % self.places.len().max(1);
+        self.places.rotate_left(skipped);
         let usable = self
             .places
             .iter()

@@ -34,6 +34,8 @@ pub(super) struct Transfers {
     tasks: JoinSet<Ended>,
     under_way: HashSet<BlobId>,
     backoff: Backoff,
+    /// As of the last step.
+    drives_in_reach: usize,
     policies: Arc<Vec<Policy>>,
     batches: Arc<Batches>,
     throttles: Arc<Throttles>,
@@ -63,6 +65,10 @@ impl Transfers {
         done: &mut Done,
     ) -> Result<Progress, WorkError> {
         self.leased.send_replace(Some(metadata.clone()));
+        let before = std::mem::replace(&mut self.drives_in_reach, blobs.drives_in_reach());
+        if self.drives_in_reach > before {
+            self.queue.retry_now();
+        }
         self.refresh(metadata).await?;
         let deadline = Instant::now() + STEP;
         let mut progress = Progress::Idle;
@@ -117,9 +123,7 @@ impl Transfers {
             let rate = lane
                 .source()
                 .and_then(|from| self.throttles.rate(from, metadata.now_ms()));
-            while lane.has_room(rate)
-                && let Some(owed) = backlog.take()
-            {
+            while let Some((turn, owed)) = backlog.take(|turn| lane.has_room(turn, rate)) {
                 if self.backoff.is_blocked(owed.blob) || !self.under_way.insert(owed.blob) {
                     continue;
                 }
@@ -130,7 +134,8 @@ impl Transfers {
                     policies: Arc::clone(&self.policies),
                     batches: Arc::clone(&self.batches),
                     throttles: Arc::clone(&self.throttles),
-                    slot: lane.admit(owed.len),
+                    slot: lane.admit(turn, owed.len),
+                    failures: self.backoff.failures(owed.blob),
                 };
                 self.tasks
                     .spawn(async move { (owed.blob, copying.run(&owed).await) });
