@@ -91,6 +91,15 @@ impl Database {
         format!("postgres://holdfast@{}/postgres", hosts.join(","))
     }
 
+    /// The `[metadata]` section that tells processes in `from` where each server is.
+    pub(super) fn config(&self, from: Site) -> String {
+        let servers = Site::ALL.map(|to| {
+            let (name, host) = (to.name(), self.routes[&(from, to)]);
+            format!(r#"{{ name = "{name}", region = "{name}", host = "{host}" }}"#)
+        });
+        format!("[metadata]\nservers = [{}]\n", servers.join(", "))
+    }
+
     pub(crate) fn leader(&self) -> Site {
         self.leader
     }
@@ -115,7 +124,7 @@ impl Database {
         );
     }
 
-    /// Promotes the standby that has received most, and has the other follow it. The leader must have crashed.
+    /// Promotes the standby that has received most, and has the other follow it. The leader must be out of reach.
     pub(crate) fn fail_over(&mut self) {
         let standbys: Vec<Site> = self.leader.others().collect();
         for &site in &standbys {

@@ -93,7 +93,8 @@ impl Lab {
     }
 
     fn add_region(&mut self, site: Site) {
-        let config = format!("{CONFIG}[cluster]\nregion = \"{}\"\n", site.name());
+        let servers = self.database.config(site);
+        let config = format!("{CONFIG}{servers}[cluster]\nregion = \"{}\"\n", site.name());
         let environment = [("HOLDFAST_METADATA_URL".to_owned(), self.database.url(site))];
         self.each(site, ALL_ROLES, |it| it.configure(&config, &environment));
         match site {

@@ -22,6 +22,8 @@ use crate::support::xml::Element;
 /// The unversioned bucket. It is copied asynchronously.
 pub(super) const CONTENDED: &str = "contended";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+const READ: &str = "x-holdfast-read";
+const SESSION: &str = "x-holdfast-session";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Operation {
@@ -33,11 +35,23 @@ pub(super) enum Operation {
     List,
     AddVersion(&'static str),
     ListVersions,
+    /// HEAD of the version that was acknowledged last, in whichever region, with its writer's token.
+    SessionRead,
+    /// HEAD of the newest version that was acknowledged at least [`BOUND`] ago.
+    BoundedRead,
+    LocalRead,
 }
+
+const WEAK_READS: [Operation; 3] = [
+    Operation::SessionRead,
+    Operation::BoundedRead,
+    Operation::LocalRead,
+];
+const BOUND: Duration = Duration::from_secs(1);
 
 /// What each client of a region does in turn, and its longest pause in milliseconds. Readers are clients of their
 /// own, so that they go on while writes hang.
-const SCRIPTS: [(&[Operation], u64); 4] = [
+const SCRIPTS: [(&[Operation], u64); 7] = [
     (
         &[
             Operation::Put,
@@ -64,6 +78,9 @@ const SCRIPTS: [(&[Operation], u64); 4] = [
         ],
         1500,
     ),
+    (&[Operation::SessionRead], 600),
+    (&[Operation::BoundedRead], 600),
+    (&[Operation::LocalRead], 1000),
 ];
 
 /// A version whose PUT was answered with 200.
@@ -72,6 +89,7 @@ pub(super) struct Acknowledged {
     pub(super) version: Version,
     pub(super) body: Body,
     pub(super) at: SystemTime,
+    token: String,
 }
 
 /// See the module.
@@ -162,8 +180,14 @@ impl Clients {
         self.history.now()
     }
 
-    /// The kinds of operations that began in a region after `since`, and succeeded.
-    pub(super) fn succeeded_since(&self, site: Site, since: u64) -> Vec<Operation> {
+    /// The kinds of writes and strong reads that began in a region after `since`, and succeeded.
+    pub(super) fn served_by_leader_since(&self, site: Site, since: u64) -> Vec<Operation> {
+        let mut served = self.succeeded_since(site, since);
+        served.retain(|it| !WEAK_READS.contains(it));
+        served
+    }
+
+    fn succeeded_since(&self, site: Site, since: u64) -> Vec<Operation> {
         let succeeded = self.succeeded.lock().unwrap();
         let later = succeeded
             .iter()
@@ -252,17 +276,42 @@ impl Clients {
             Operation::Get => self.read(client, "GET", key).map(drop),
             Operation::List => self.list(client),
             Operation::AddVersion(bucket) => {
-                let version =
-                    Version::written(bucket, key, &attempt(client, &put(bucket), &[200])?);
-                let at = SystemTime::now();
-                self.acknowledged
-                    .lock()
-                    .unwrap()
-                    .push(Acknowledged { version, body, at });
+                let answer = attempt(client, &put(bucket).header(SESSION, "new"), &[200])?;
+                self.acknowledged.lock().unwrap().push(Acknowledged {
+                    version: Version::written(bucket, key, &answer),
+                    body,
+                    at: SystemTime::now(),
+                    token: answer.header(SESSION).expect("a token").to_owned(),
+                });
                 Ok(())
             }
             Operation::ListVersions => self.list_versions(client, random.pick::<&str>(&MODES)),
+            Operation::SessionRead => {
+                let last = self.acknowledged_before(SystemTime::now())?;
+                let head = last.version.call("HEAD").header(READ, "session");
+                attempt(client, &head.header(SESSION, &last.token), &[200]).map(drop)
+            }
+            Operation::BoundedRead => {
+                let last = self.acknowledged_before(SystemTime::now() - BOUND)?;
+                let mode = format!("bounded={}ms", BOUND.as_millis());
+                attempt(
+                    client,
+                    &last.version.call("HEAD").header(READ, &mode),
+                    &[200],
+                )
+                .map(drop)
+            }
+            Operation::LocalRead => {
+                let head = Call::object("HEAD", CONTENDED, key).header(READ, "local");
+                attempt(client, &head, &[200, 404]).map(drop)
+            }
         }
+    }
+
+    fn acknowledged_before(&self, time: SystemTime) -> Result<Acknowledged, String> {
+        let all = self.acknowledged.lock().unwrap();
+        let last = all.iter().rfind(|it| it.at <= time).cloned();
+        last.ok_or_else(|| "no version is acknowledged yet".to_owned())
     }
 
     /// A write that gets one of the `refusals` is not recorded, so the check fails if anybody sees its value.

@@ -41,6 +41,7 @@ const FAULTS: [Fault; 7] = [
 ];
 
 const ASYNC_WRITE: Operation = Operation::AddVersion(ASYNC);
+const READ_LEASE: Duration = Duration::from_secs(12);
 
 /// Odd seeds have three regions, even ones two and a witness.
 #[test]
@@ -105,8 +106,9 @@ fn inject(fault: Fault, lab: &mut Lab, clients: &Clients, random: &mut Random) {
             let since = clients.now();
             thread::sleep(duration);
             clients.await_success(&regions_but(lab, follower), &[ASYNC_WRITE]);
+            clients.await_success(&[follower], &[Operation::LocalRead]);
             assert_eq!(
-                clients.succeeded_since(follower, since),
+                clients.served_by_leader_since(follower, since),
                 [],
                 "{follower:?} is cut off"
             );
@@ -121,23 +123,25 @@ fn inject(fault: Fault, lab: &mut Lab, clients: &Clients, random: &mut Random) {
             clients.await_success(lab.regions, &[ASYNC_WRITE]);
             lab.restart(site, &[Role::Worker]);
         }
-        Fault::LeaderFailover => fail_over(lab, clients, duration / 2),
+        Fault::LeaderFailover => fail_over(lab, clients),
     }
 }
 
-/// The leader collects commits that no standby gets, and is stopped before another is promoted, as Patroni does it.
-/// Then it starts again as a leader: at first as the only server that its region reaches, later beside the new one.
-fn fail_over(lab: &mut Lab, clients: &Clients, undetected_for: Duration) {
+/// The leader collects commits that no standby gets. Nobody stops it, so only its read lease keeps it from answering once
+/// another is promoted. Then it restarts as a leader: at first as the only server that its region reaches, later beside
+/// the new one.
+fn fail_over(lab: &mut Lab, clients: &Clients) {
     let old = lab.database.leader();
     lab.network.isolate(old);
-    thread::sleep(undetected_for);
-    lab.database.crash(old);
+    thread::sleep(READ_LEASE);
     let since = clients.now();
     lab.database.fail_over();
+    clients.await_success(&regions_but(lab, old), &[ASYNC_WRITE, Operation::Put]);
+    lab.database.crash(old);
     lab.database.restart(old);
     clients.await_success(&regions_but(lab, old), &[ASYNC_WRITE, Operation::Put]);
     assert_eq!(
-        clients.succeeded_since(old, since),
+        clients.served_by_leader_since(old, since),
         [],
         "the old leader has served"
     );

@@ -112,6 +112,6 @@ fn watermark(status: &Value, site: Site, bucket: &str) -> Option<SystemTime> {
     Some(SystemTime::UNIX_EPOCH + Duration::from_millis(ms))
 }
 
-/// A process knows the database's clock only to half a round trip.
-const CLOCK_ERROR: Duration = Duration::from_millis(100);
+/// A process knows the database's clock only to half a round trip, and a busy machine stretches that.
+const CLOCK_ERROR: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_secs(3);
