@@ -72,6 +72,11 @@ def test_it_opens_whole(unpacked):
     store = Served(BINARY, unpacked / "data")
     compare(store, expected)
     assert store.s3.get_object(**NEW)["Body"].read() == b"by a later release"
+    if "open_group" in expected:
+        rules = store.s3.get_bucket_replication(Bucket="versions")["ReplicationConfiguration"]
+        assert rules == expected["replication"]
+        store.send("POST", f"/plain?x-holdfast-group-commit={expected['open_group']}")
+        assert store.send("GET", "/plain/staged") == b"in a group"
     assert store.stop() == 0
     verify(unpacked / "data")
 

@@ -18,9 +18,14 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.request
+from xml.etree import ElementTree
 
 import boto3
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 
 KEY, SECRET = "RELEASEDSTORE0000001", "releasedsecretreleasedsecretreleased0001"
 CUSTOMER_KEY = b"0123456789abcdef0123456789abcdef"
@@ -63,6 +68,15 @@ class Served:
         if done.returncode:
             raise RuntimeError(f"admin {words}: {done.stderr}")
         return done.stdout
+
+    def send(self, method, target, content=b"", headers=None):
+        """A request that boto3 has no call for; the body of its answer."""
+        url = self.s3.meta.endpoint_url + target
+        signed = AWSRequest(method, url, headers, content)
+        S3SigV4Auth(Credentials(KEY, SECRET), "s3", "us-east-1").add_auth(signed)
+        request = urllib.request.Request(url, content or None, signed.headers, method=method)
+        with urllib.request.urlopen(request) as answer:
+            return answer.read()
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)
@@ -165,8 +179,18 @@ def fill(store):
     store.admin("key", "create", "--access-key", "LIMITEDKEY0000000001", "--read-only",
                 "--bucket", "plain", "--secret-key", "limitedsecretlimitedsecretlimited0001")
     store.admin("bucket", "quota", "copies", "--bytes", "500GiB")
+    store.admin("policy", "update", "three", "--region-copy", "us-east-1",
+                "--copy-filter", "prefix=raw/,from=1MiB", "--objective", "15m")
+    replication = {"Role": "arn:aws:iam::1:role/unused", "Rules": [{
+        "ID": "raw", "Priority": 1, "Status": "Enabled", "Filter": {"Prefix": "raw/"},
+        "Destination": {"Bucket": "arn:aws:s3:::versions@us-east-1"}}]}
+    s3.put_bucket_replication(Bucket="versions", ReplicationConfiguration=replication)
+    store.admin("bucket", "read-mode", "versions", "bounded=5s")
+    group = ElementTree.fromstring(store.send("POST", "/plain?x-holdfast-group")).findtext("{*}GroupId")
+    store.send("PUT", "/plain/staged", b"in a group", {"x-holdfast-group": group})
     buckets = ["plain", "versions", "locked", "copies", "sealed"]
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
+            "replication": replication, "open_group": group,
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 
