@@ -30,6 +30,7 @@ async fn policies_and_buckets_are_listed() {
             "name": "default", "layout": "4+2", "copies_up_to_bytes": 65536,
             "small_layout": "copies:3", "protect": "drive", "generation": 1,
             "quorum": null, "rules": [], "regions": [], "commit": "async",
+            "filters": [], "objective_seconds": null,
         }]})
     );
     let names = |body: &Value| -> Vec<String> {

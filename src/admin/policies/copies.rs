@@ -135,7 +135,7 @@ mod tests {
             filter("prefix=a=1/, tag=k=v=w,tag=empty=,from=1KiB,below=2KiB,class=VIDEO").unwrap();
         assert_eq!(
             describe_filter(&read),
-            "keys that begin with `a=1/`, tagged empty=, tagged k=v=w, from 1.0 KiB, below 2.0 KiB, of class VIDEO"
+            "keys that begin with `a=1/`, tagged empty=, tagged k=v=w, from 1.00 KiB, below 2.00 KiB, of class VIDEO"
         );
         for text in [
             "",
