@@ -59,10 +59,16 @@ pub(super) fn a_remote_range_costs_the_range(lab: &Lab) {
         &Call::object("PUT", "uncopied", "film").body(&bytes),
         200,
     );
+    retry(
+        &lab.client(West),
+        &Call::object("PUT", "uncopied", "local").body(&bytes[..300_000]),
+        200,
+    );
     for (first, len) in [(5_000_000, 1000), (3_000_000, 1 << 20)] {
         let get = Call::object("GET", "uncopied", "film")
             .header("range", &format!("bytes={first}-{}", first + len - 1));
         eventually("a remote range costs about its length", || {
+            read_locally(lab);
             let before = lab.network.bytes_to(West, Traffic::Storage);
             assert!(retry(&lab.client(West), &get, 206).body == bytes[first..first + len]);
             let cost = (lab.network.bytes_to(West, Traffic::Storage) - before) as usize;
@@ -72,5 +78,17 @@ pub(super) fn a_remote_range_costs_the_range(lab: &Lab) {
                 .then_some(())
                 .ok_or_else(|| format!("{cost} bytes for {len}"))
         });
+    }
+}
+
+/// A gateway that is used to fast local reads must not take remote nodes for late, and ask twice. It remembers 64 reads
+/// of fragments, and each of these requests makes four.
+fn read_locally(lab: &Lab) {
+    for _ in 0..16 {
+        retry(
+            &lab.client(West),
+            &Call::object("GET", "uncopied", "local"),
+            200,
+        );
     }
 }
