@@ -8,7 +8,7 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
-use crate::health::{FAR, HEDGE_REGION_COPY};
+use crate::health::{FAR, HEDGE_FAR_MAX, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
 
@@ -89,7 +89,10 @@ impl Reading {
             Some(round_trip) => health.hedge_far_after(region, round_trip),
             None => health.hedge_after(),
         };
+        let stripes = self.location.placement.layout.stripes(self.location.len);
         match self.is_region_copy {
+            // A backlog of large blobs fills the link at once, before the median has followed.
+            true if self.far.is_some() && stripes > 2 => HEDGE_FAR_MAX,
             true => usual.max(HEDGE_REGION_COPY),
             false => usual,
         }
