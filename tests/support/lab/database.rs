@@ -184,7 +184,7 @@ impl Database {
     }
 
     /// The folder with a server's socket, log and data.
-    fn home(&self, site: Site) -> String {
+    pub(super) fn home(&self, site: Site) -> String {
         self.folder.join(site.name()).display().to_string()
     }
 

@@ -185,6 +185,13 @@ impl Lab {
             .collect()
     }
 
+    /// All that a region has on disk: drives, logs and its database server.
+    pub(crate) fn folders(&self, site: Site) -> Vec<PathBuf> {
+        let processes = ALL_ROLES.iter().flat_map(|&it| self.processes(site, it));
+        let own = processes.map(|it| self.folder.join(&it.name));
+        own.chain([self.database.home(site).into()]).collect()
+    }
+
     /// Where a region's worker has its admin API.
     pub(crate) fn admin_address(&self, site: Site) -> SocketAddr {
         self.process(site, Role::Worker).admin

@@ -30,11 +30,16 @@ impl Body {
         format!("body-{}", self.number)
     }
 
+    /// What all its markers begin with.
+    pub(super) fn marker(self) -> String {
+        format!("{MARKER}{}@", self.number)
+    }
+
     pub(super) fn bytes(self) -> Vec<u8> {
         let filler = Random::new(self.number).bytes(STRIDE);
         let mut bytes = Vec::with_capacity(self.len + STRIDE);
         while bytes.len() < self.len {
-            let marker = format!("{MARKER}{}@{};", self.number, bytes.len());
+            let marker = format!("{}{};", self.marker(), bytes.len());
             bytes.extend_from_slice(marker.as_bytes());
             bytes.extend_from_slice(&filler[marker.len()..]);
         }
@@ -69,6 +74,14 @@ impl Scan {
             .get(&body.number)
             .is_some_and(|found| found * 2 >= body.len / STRIDE)
     }
+}
+
+/// The files below `folders` that contain `text`.
+pub(super) fn files_with(text: &str, folders: &[PathBuf]) -> Vec<PathBuf> {
+    let mut grep = Command::new("grep");
+    grep.env("LC_ALL", "C").args(["-rlsF", text]).args(folders);
+    let found = String::from_utf8(grep.output().expect("grep runs").stdout).unwrap();
+    found.lines().map(PathBuf::from).collect()
 }
 
 const MARKER: &str = "holdfast-test-body-";

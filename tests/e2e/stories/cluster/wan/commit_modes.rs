@@ -9,7 +9,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::bodies::{Body, Scan};
-use super::{ASYNC, MODES, SEMI_SYNC, SYNC, await_copies, create_buckets, retry, traffic};
+use super::{
+    ASYNC, MODES, SEMI_SYNC, SYNC, await_copies, confinement, create_buckets, retry, traffic,
+};
 use crate::support::client::Call;
 use crate::support::cluster::Role;
 use crate::support::http;
@@ -55,6 +57,7 @@ fn commit_modes_hold_while_other_regions_are_slow_dying_or_dead() {
     }
 
     // These share the lab to save its start.
+    confinement::canaries_stay_in_their_region(&lab);
     lab.network.heal();
     traffic::a_copy_crosses_the_link_once(&lab);
     traffic::a_remote_range_costs_the_range(&lab);

@@ -6,6 +6,7 @@
 mod bodies;
 mod clients;
 mod commit_modes;
+mod confinement;
 mod figures;
 mod histories;
 mod loss;
