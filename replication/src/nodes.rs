@@ -23,6 +23,7 @@ pub async fn read_members(
     metadata: &Metadata,
     store: &RemoteStore,
 ) -> Result<(), holdfast_metadata::MetadataError> {
+    let began = tokio::time::Instant::now();
     let mut members = Members::default();
     for node in metadata.nodes().await? {
         match node.address.parse() {
@@ -48,7 +49,7 @@ pub async fn read_members(
             members.reached_by_others.extend(seen.process.reaches);
         }
     }
-    store.set_members(members);
+    store.set_members_as_of(members, began);
     Ok(())
 }
 

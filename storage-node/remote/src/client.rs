@@ -78,6 +78,8 @@ struct Shared {
     peers: PeerIdentity,
     zones: Zones,
     members: RwLock<Arc<Members>>,
+    /// When the read of the metadata began that `members` are from.
+    members_as_of: RwLock<Option<Instant>>,
     links: RwLock<BTreeMap<String, Arc<Link>>>,
     seen: RwLock<Arc<Seen>>,
     /// When the last look at all nodes began; held while one is under way.
@@ -127,6 +129,7 @@ impl RemoteStore {
             peers,
             zones: Zones::new(zone),
             members: RwLock::default(),
+            members_as_of: RwLock::default(),
             links: RwLock::default(),
             seen: RwLock::default(),
             looked: tokio::sync::Mutex::default(),
@@ -174,6 +177,16 @@ impl RemoteStore {
         // Who reads both finds them as one: the links are still locked.
         *write(&self.shared.members) = Arc::new(members);
         drop(links);
+    }
+
+    /// The same for members whose read from the metadata `began` then, unless a later read has finished first: that one
+    /// may have a node that was just added.
+    pub fn set_members_as_of(&self, members: Members, began: Instant) {
+        let mut as_of = write(&self.shared.members_as_of);
+        if *as_of <= Some(began) {
+            *as_of = Some(began);
+            self.set_members(members);
+        }
     }
 
     /// Asks each node how it is. To be called every second or so.

@@ -420,3 +420,19 @@ async fn round_trips_are_measured_where_there_are_several_regions() {
     assert!(store.round_trip(&local).is_some());
     node.stop().await;
 }
+
+#[test]
+fn a_slow_read_of_the_members_does_not_undo_a_later_one() {
+    let store = RemoteStore::new(PeerIdentity::loopback_only());
+    let [before, joined, left] = [0, 1, 2].map(|at| Instant::now() + Duration::from_secs(at));
+    let mut members = Members::default();
+    members.nodes.push(Member {
+        name: "n1".to_owned(),
+        address: "127.0.0.1".parse().unwrap(),
+    });
+    store.set_members_as_of(members, joined);
+    store.set_members_as_of(Members::default(), before);
+    assert_eq!(store.nodes().len(), 1);
+    store.set_members_as_of(Members::default(), left);
+    assert!(store.nodes().is_empty());
+}
