@@ -417,7 +417,8 @@ impl Seen {
         over: &CancellationToken,
     ) -> PgPool {
         let (seen, over) = (Arc::downgrade(self), over.clone());
-        let view = self.view.subscribe();
+        // Weak, because the view owns the pool.
+        let viewer = Arc::downgrade(self);
         PgPoolOptions::new()
             .max_connections(self.max_connections)
             .acquire_timeout(DEADLINE)
@@ -430,7 +431,8 @@ impl Seen {
                 })
             })
             .before_acquire(move |connection, meta| {
-                let trusted_idle = view.borrow().trusted_idle();
+                let seen = viewer.upgrade();
+                let trusted_idle = seen.map_or(TRUSTED_IDLE, |it| it.view.borrow().trusted_idle());
                 Box::pin(async move {
                     if meta.idle_for > trusted_idle {
                         connection.ping().await?;
