@@ -329,9 +329,10 @@ fn a_group_that_only_a_future_holder_has_is_no_doubt() {
                     true => &[&[], &[0], &[0, 1], &[0, 2], &[0, 4]],
                     false => &[&[]],
                 };
-                for lost in lost {
+                // All at once: during the checks, the journal may give up on the holders that hang.
+                let forks: Vec<_> = lost.iter().map(|lost| (lost, lab.fork())).collect();
+                for (lost, fork) in forks {
                     let story = format!("hangs: {hangs}, without {lost:?}");
-                    let fork = lab.fork();
                     fork.power_cycle(Survival::Nothing);
                     lost.iter().for_each(|number| fork.lose_drive(*number));
                     fork.check(&after, &live, &story).await.end().await;
