@@ -18,7 +18,8 @@ use crate::support::lab::{Lab, TWO_REGIONS};
 const ROUND_TRIP_MS: u64 = 60;
 /// 40 Mbit/s.
 const LINK_BYTES_PER_SECOND: u64 = 5_000_000;
-const LOAD_SECONDS: u64 = 20;
+/// Several times the objective, so that a growing backlog shows.
+const LOAD_SECONDS: u64 = 90;
 const OBJECTIVE: Duration = Duration::from_secs(15);
 
 #[test]
