@@ -1,11 +1,16 @@
 """What a release stored, every later one opens whole: stores that were written by released builds."""
 
+import datetime
+import glob
 import json
 import shutil
 import subprocess
 import sys
 import tempfile
+import time
+from xml.etree import ElementTree
 
+import botocore.auth
 import pytest
 from conftest import BINARY, ROOT, needs_own_server
 
@@ -60,9 +65,9 @@ def test_it_opens_whole(unpacked):
     assert by_default["SSEAlgorithm"] == "AES256"
     kept = s3.get_object_retention(Bucket="locked", Key="kept")["Retention"]
     assert kept["Mode"] == "GOVERNANCE"
-    upload = expected["open_upload"]
-    parts = s3.list_parts(Bucket=upload["bucket"], Key=upload["key"], UploadId=upload["id"])
-    assert [part["Size"] for part in parts["Parts"]] == [100]
+    if "replication" in expected:
+        found = s3.get_bucket_replication(Bucket="versions")["ReplicationConfiguration"]
+        assert found == expected["replication"]
     keys = store.admin("key", "list")
     assert "SECONDKEY00000000001" in keys
     assert expected.get("limited_key", "") in keys
@@ -72,13 +77,32 @@ def test_it_opens_whole(unpacked):
     store = Served(BINARY, unpacked / "data")
     compare(store, expected)
     assert store.s3.get_object(**NEW)["Body"].read() == b"by a later release"
+    assert store.stop() == 0
+    verify(unpacked / "data")
+
+
+@pytest.fixture
+def back_then(unpacked, monkeypatch):
+    """Sets the clock of `send` to a minute after the store was made; the environment that does so for a server."""
+    libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+    if not libraries:
+        pytest.skip("it needs libfaketime")
+    offset = round((unpacked / "expected.json").stat().st_mtime + 60 - time.time())
+    now = botocore.auth.get_current_datetime
+    monkeypatch.setattr(botocore.auth, "get_current_datetime", lambda: now() + datetime.timedelta(seconds=offset))
+    return {"LD_PRELOAD": libraries[0], "FAKETIME": f"{offset:+}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+
+
+def test_open_uploads_and_groups_go_on(unpacked, back_then):
+    """They expire after a week, so the store is opened at the time that it was made."""
+    expected = json.loads((unpacked / "expected.json").read_text())
+    store = Served(BINARY, unpacked / "data", back_then)
+    parts = store.send("GET", "/{bucket}/{key}?uploadId={id}".format(**expected["open_upload"]))
+    assert [size.text for size in ElementTree.fromstring(parts).findall("{*}Part/{*}Size")] == ["100"]
     if "open_group" in expected:
-        rules = store.s3.get_bucket_replication(Bucket="versions")["ReplicationConfiguration"]
-        assert rules == expected["replication"]
         store.send("POST", f"/plain?x-holdfast-group-commit={expected['open_group']}")
         assert store.send("GET", "/plain/staged") == b"in a group"
     assert store.stop() == 0
-    verify(unpacked / "data")
 
 
 def lose_database(data):

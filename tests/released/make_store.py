@@ -37,11 +37,12 @@ ODD_KEYS = ["a b+c", "näh/ö", "//two", "dot/../dot", "emoji-🎬", "tab\tkey",
 class Served:
     """A store that is being served, and clients for it."""
 
-    def __init__(self, binary, data):
+    def __init__(self, binary, data, environment=None):
         self.binary, self.data = binary, data
         self.admin_port = free_port()
         s3_port = free_port()
         self.environment = {**os.environ, "HOLDFAST_ACCESS_KEY": KEY, "HOLDFAST_SECRET_KEY": SECRET}
+        self.environment |= environment or {}
         self.log = pathlib.Path(f"{data}.log")
         self.process = subprocess.Popen(
             [binary, "serve", "--data", data, "--listen", f"127.0.0.1:{s3_port}",
