@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use super::load::Load;
 use super::{CONFIG, DEADLINE, mend, seeds};
@@ -38,6 +40,27 @@ fn drive_in(server: &Server, folder: &Path) -> serde_json::Value {
     found
         .unwrap_or_else(|| panic!("{folder:?}: {view:#}"))
         .clone()
+}
+
+/// A drive is called full once it has refused a write. Gateways that learn of its free space first send it none: then
+/// it gets its room back, for another try.
+fn is_called_full_when_filled(server: &Server, folder: &Path) -> bool {
+    const UNTIL_GATEWAYS_KNOW: Duration = Duration::from_secs(5);
+    fill(folder);
+    let filled = Instant::now();
+    while filled.elapsed() < UNTIL_GATEWAYS_KNOW {
+        let drive = drive_in(server, folder);
+        if drive["reason"]
+            .as_str()
+            .is_some_and(|it| it.contains("full"))
+        {
+            return true;
+        }
+        sleep(Duration::from_millis(20));
+    }
+    remount(folder, ROOMY);
+    sleep(UNTIL_GATEWAYS_KNOW);
+    false
 }
 
 #[test]
@@ -86,11 +109,8 @@ fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
 
     if mounted.is_some() {
         load.during(|load| {
-            fill(&full);
             server.wait_until("it is called full", DEADLINE, |server| {
-                drive_in(server, &full)["reason"]
-                    .as_str()
-                    .is_some_and(|it| it.contains("full"))
+                is_called_full_when_filled(server, &full)
             });
             load.await_each_kind("with a full drive");
             remount(&full, ROOMY);
