@@ -147,7 +147,9 @@ impl Rules {
         let mut keys = BTreeMap::new();
         for (key, versions) in &bucket.keys {
             let mut versions = versions.clone();
-            while self.act(key, bucket.versioning, &mut versions) {}
+            while self.act(key, bucket.versioning, &mut versions) {
+                end.deleted.insert(key.clone());
+            }
             if !versions.is_empty() {
                 keys.insert(key.clone(), versions);
             }

@@ -144,7 +144,7 @@ pub(crate) struct Bucket {
     pub(crate) keys: BTreeMap<String, Vec<Version>>,
     pub(crate) uploads: BTreeMap<String, Upload>,
     /// Keys of which something was ever deleted.
-    deleted: BTreeSet<String>,
+    pub(super) deleted: BTreeSet<String>,
     ids: BTreeSet<String>,
 }
 
