@@ -1,14 +1,20 @@
 //! Linear combinations of blocks over GF(2^8), which is all that encoding and rebuilding are.
 //!
-//! A [`Kernel`] computes them with one instruction set. To add one, write a module with a type that
-//! only its `detect` can make, and list it in [`available`]: the self-check and the tests then run
+//! A [`Kernel`] computes them with one instruction set. To add one, implement `simd::Simd`
+//! and list it in [`available`]: the self-check and the tests then run
 //! it wherever the machine has the instructions.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
-mod portable;
-mod table;
 #[cfg(target_arch = "x86_64")]
+mod gfni;
+#[cfg(target_arch = "aarch64")]
+mod neon;
+mod portable;
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+mod simd;
+mod table;
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod tile;
 
 use std::fmt::Debug;
@@ -57,13 +63,18 @@ fn padded(input: &[u8]) -> Chunk {
 
 /// The kernels that this machine can run, fastest first.
 pub(crate) fn available() -> Vec<Box<dyn Kernel>> {
-    let mut kernels: Vec<Box<dyn Kernel>> = Vec::new();
-    #[cfg(target_arch = "x86_64")]
-    if let Some(kernel) = avx2::Avx2::detect() {
-        kernels.push(Box::new(kernel));
-    }
-    kernels.push(Box::new(portable::Portable));
-    kernels
+    let kernels: [Option<Box<dyn Kernel>>; _] = [
+        #[cfg(target_arch = "x86_64")]
+        simd::detect::<gfni::Avx512Gfni>(),
+        #[cfg(target_arch = "x86_64")]
+        simd::detect::<gfni::Avx2Gfni>(),
+        #[cfg(target_arch = "x86_64")]
+        simd::detect::<avx2::Avx2>(),
+        #[cfg(target_arch = "aarch64")]
+        simd::detect::<neon::Neon>(),
+        Some(Box::new(portable::Portable)),
+    ];
+    kernels.into_iter().flatten().collect()
 }
 
 /// Whether the kernel multiplies every two bytes as [`Table`] does. Takes about 0.1 ms.

@@ -51,7 +51,7 @@ impl Vectorized {
         }
     }
 
-    /// The kernel in use: "avx2", "portable" or "table".
+    /// The kernel in use: "avx512-gfni", "avx2-gfni", "avx2", "neon", "portable" or "table".
     #[must_use]
     pub fn kernel(&self) -> &'static str {
         self.kernel.name()
