@@ -184,16 +184,19 @@ impl Metadata {
 }
 
 /// Sends a query of one statement, or (`snapshot`) of several that see one state; again where another
-/// server has taken the leader's place meanwhile.
+/// server has taken the leader's place meanwhile. `reader(Lookup)` names its [`engine::Extent`].
 ///
 /// Queries are boxed: otherwise each caller's future contains theirs, all the way up to the gateway,
 /// and compiling those types takes minutes.
 macro_rules! query {
-    ($self:ident . $how:ident, $($query:ident)::+ ( $($argument:expr),* )) => {{
+    ($self:ident . $how:ident, $($query:tt)+) => {
+        query!($self.$how(Any), $($query)+)
+    };
+    ($self:ident . $how:ident ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
         let engine = $self.query_source();
         let mut tries = crate::engine::postgres::Tries::default();
         loop {
-            let mut reader = engine.$how().await?;
+            let mut reader = engine.$how(crate::engine::Extent::$extent).await?;
             let bounds = reader.bounds();
             let answer = bounds
                 .keep(Box::pin($($query)::+(&mut reader.tx(), $($argument),*)))

@@ -11,7 +11,9 @@ mod frames;
 mod load;
 mod tables;
 
-pub(crate) use cell::{Cell, Malformed, Reader as CellReader, put_cell};
+#[cfg(test)]
+pub(crate) use cell::put_cell;
+pub(crate) use cell::{Cell, Malformed, Reader as CellReader, put_value};
 pub(crate) use dump::{About, count_rows, dump};
 pub use frames::{ImageError, ImageInfo, ImageReader, Source};
 pub(crate) use load::{Target, arguments, insert_sqlite, load, load_counting};

@@ -41,7 +41,9 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-pub(crate) use capture::Capture;
+use crate::sql::embedded::Embedded;
+
+pub(crate) use capture::{Capture, Savepoint};
 pub use check::{CheckGuard, CheckPace, JournalCheck, check};
 pub use end::end;
 pub(crate) use keeper::Keeper;
@@ -153,6 +155,16 @@ impl Position {
     /// Where an embedded database is.
     pub(crate) async fn of_sqlite(connection: &mut SqliteConnection) -> Result<Self, sqlx::Error> {
         let rows: Vec<(String, String)> = sqlx::query_as(META).fetch_all(connection).await?;
+        Self::of_rows(&rows)
+    }
+
+    /// The same, on the writer's connection.
+    pub(crate) fn of_writer(connection: &Embedded) -> Result<Self, sqlx::Error> {
+        let rows: Vec<(String, String)> = connection.with(|it| {
+            it.prepare(META)?
+                .query_map([], |row| row.try_into())?
+                .collect()
+        })?;
         Self::of_rows(&rows)
     }
 

@@ -9,6 +9,7 @@
 pub(crate) mod database_clock;
 mod job;
 pub(crate) mod postgres;
+mod readers;
 pub(crate) mod reserve;
 mod resume;
 pub(crate) mod room;
@@ -41,6 +42,7 @@ use crate::hook::StatementHook;
 use crate::journal::{JournalConfig, JournalStatus};
 use crate::rule_cache::RuleCache;
 use crate::samples::SampleRule;
+use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Dialect, Tx};
 
 /// How long a command or query may take before it is answered 503. Below the time that clients
@@ -79,6 +81,15 @@ impl Surroundings {
         .by_clock(self.clock.is_set())
         .trusting(trusted_ms)
     }
+}
+
+/// How much a query reads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Extent {
+    /// A few rows or one page, found by an index. SQLite runs it on the caller's thread.
+    Lookup,
+    /// Perhaps whole tables.
+    Any,
 }
 
 /// One of the two.
@@ -133,20 +144,20 @@ impl Engine {
     }
 
     /// A reader for a single statement, which is a snapshot of its own.
-    pub(crate) fn reader(&self) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn reader(&self, extent: Extent) -> BoxFuture<'_, Result<Reader, MetadataError>> {
         Box::pin(async move {
             match self {
-                Self::Sqlite(engine) => engine.reader().await,
+                Self::Sqlite(engine) => engine.reader(extent).await,
                 Self::Postgres(engine) => engine.reader().await,
             }
         })
     }
 
     /// A reader whose statements all see one state.
-    pub(crate) fn snapshot(&self) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn snapshot(&self, extent: Extent) -> BoxFuture<'_, Result<Reader, MetadataError>> {
         Box::pin(async move {
             match self {
-                Self::Sqlite(engine) => engine.snapshot().await,
+                Self::Sqlite(engine) => engine.snapshot(extent).await,
                 Self::Postgres(engine) => engine.snapshot().await,
             }
         })
@@ -304,13 +315,7 @@ trait Lent: Send {
     fn connection(&mut self) -> Connection<'_>;
 }
 
-impl Lent for PoolConnection<Sqlite> {
-    fn connection(&mut self) -> Connection<'_> {
-        Connection::Sqlite(self)
-    }
-}
-
-impl Lent for Transaction<'static, Sqlite> {
+impl Lent for Embedded {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Sqlite(self)
     }

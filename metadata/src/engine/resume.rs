@@ -17,9 +17,12 @@ use std::time::Duration;
 use sqlx::{Connection as _, SqliteConnection};
 
 use super::room;
+use super::sqlite::Files;
 use super::writer::{Journal, Writer};
 use crate::error::MetadataError;
-use crate::journal::{Capture, Position, redo};
+use crate::image::Schema;
+use crate::journal::{Capture, Position, Record, redo};
+use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, values};
 
 /// How long readers may take to leave before the file is reopened without them.
@@ -76,21 +79,19 @@ impl Writer {
         if let Some(full) = room::lack(self.files.path()).await {
             return Err(MetadataError::NoRoom(full));
         }
-        let mut fresh = self.files.connect().await.map_err(unavailable)?;
+        let mut fresh = self.files.connect_writer().map_err(unavailable)?;
         // It was kept until now so that the file always had somebody: the last to leave removes what
         // can't be made again on a full disk.
-        if let Some(spent) = self.connection.take() {
-            let _closed = spent.close().await;
-        }
+        self.connection = None;
         if stop != Stop::Connection {
             self.bring_in_log(&mut fresh).await?;
         }
         if let Some(journal) = &mut self.journal {
-            let settled = journal.settle(&mut fresh).await;
+            let settled = journal.settle(&self.files, &fresh).await;
             settled.map_err(|error| unavailable(format!("the journal's last group: {error}")))?;
         }
         // A group whose outcome nobody knew may be in it: the next one follows on that.
-        self.position = Position::of_sqlite(&mut fresh).await?;
+        self.position = Position::of_writer(&fresh)?;
         self.connection = Some(fresh);
         self.files.let_readers_in();
         Ok(())
@@ -103,14 +104,12 @@ impl Writer {
             // It reads as long as the database is big.
             journal.keeper.give_up_image();
         }
-        if let Some(connection) = self.connection.take() {
-            let _closed = connection.close().await;
-        }
+        self.connection = None;
         tokio::time::timeout(READERS_LEAVE, self.files.close_readers())
             .await
             .map_err(|_| unavailable("readers do not leave the metadata file"))?;
-        let mut alone = self.files.connect().await.map_err(unavailable)?;
-        let found = Position::of_sqlite(&mut alone).await?;
+        let alone = self.files.connect_writer().map_err(unavailable)?;
+        let found = Position::of_writer(&alone)?;
         self.connection = Some(alone);
         self.stopped = Some(Stop::Log);
         if self.journal.is_some() || found == self.position {
@@ -120,10 +119,7 @@ impl Writer {
     }
 
     /// Brings the log into the database and empties it.
-    pub(super) async fn bring_in_log(
-        &mut self,
-        fresh: &mut SqliteConnection,
-    ) -> Result<(), MetadataError> {
+    pub(super) async fn bring_in_log(&mut self, fresh: &mut Embedded) -> Result<(), MetadataError> {
         if let Some(journal) = &mut self.journal {
             journal.keeper.give_up_image();
         }
@@ -140,15 +136,15 @@ impl Writer {
 
 impl Journal {
     /// Brings a database that was opened anew to where the journal is, and journals it from there.
-    async fn settle(&mut self, connection: &mut SqliteConnection) -> Result<(), String> {
+    async fn settle(&mut self, files: &Files, connection: &Embedded) -> Result<(), String> {
         if let Some(record) = &self.unsettled {
-            let found = Position::of_sqlite(connection).await;
+            let found = Position::of_writer(connection);
             let found = found.map_err(|error| error.to_string())?;
             if found.mark == record.before {
-                let mut transaction = connection.begin().await.map_err(|e| e.to_string())?;
-                let redone = redo(&mut transaction, self.capture.schema(), record).await;
-                redone.map_err(|error| error.to_string())?;
-                transaction.commit().await.map_err(|e| e.to_string())?;
+                let mut recovery = files.connect().await.map_err(|error| error.to_string())?;
+                let redone = commit_again(&mut recovery, self.capture.schema(), record).await;
+                let _closed = recovery.close().await;
+                redone?;
                 tracing::warn!(group = record.position.group, "a group was done again");
             } else if found != record.position {
                 return Err(format!(
@@ -157,12 +153,22 @@ impl Journal {
                 ));
             }
         }
-        self.capture = Capture::install(connection)
-            .await
+        self.capture = Capture::install(connection, self.capture.schema().clone())
             .map_err(|error| error.to_string())?;
         self.unsettled = None;
         Ok(())
     }
+}
+
+async fn commit_again(
+    connection: &mut SqliteConnection,
+    schema: &Schema,
+    record: &Record,
+) -> Result<(), String> {
+    let mut transaction = connection.begin().await.map_err(|e| e.to_string())?;
+    let redone = redo(&mut transaction, schema, record).await;
+    redone.map_err(|error| error.to_string())?;
+    transaction.commit().await.map_err(|e| e.to_string())
 }
 
 fn unavailable(why: impl ToString) -> MetadataError {

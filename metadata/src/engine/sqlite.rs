@@ -7,33 +7,30 @@
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock};
-use std::time::Duration;
 
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
-use sqlx::{ConnectOptions as _, SqliteConnection, SqlitePool};
+use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection, SqlitePool};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::job::Job;
+use super::readers::Readers;
 use super::reserve::{self, Reserve};
 use super::writer::{Room, Writer};
-use super::{DEADLINE, Reader, Snapshot, Surroundings, room};
+use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
 use crate::error::{MetadataError, OpenError};
 use crate::journal::{JournalConfig, JournalStatus, Position};
 use crate::schema;
+use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
 
 /// Commands that may wait. At 6,000 a second a full queue is a sixth of a second of work.
 const QUEUE_LEN: usize = 1024;
 
-/// Read connections, each with a thread and a cache of its own: beyond twice the cores of the
-/// machines that use the embedded database more of them only add switching.
-const READERS: u32 = 8;
+/// Images that are taken at once: the journal's, and backups.
+const IMAGES: u32 = 8;
 
-/// How long SQLite itself waits for another process (a backup, a person with `sqlite3`).
-const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Prepared statements kept a connection: more than all that exist here.
-const STATEMENTS: usize = 256;
+/// The writer's cache of 16 MiB holds the inner pages of the indexes.
+const WRITER_PRAGMAS: &str = "PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY";
 
 /// See the module.
 pub(crate) struct SqliteEngine {
@@ -54,9 +51,16 @@ pub(super) struct JournalOrder {
 /// What the engine and its writer share: where the file is, its readers, its health, its lock.
 pub(super) struct Files {
     path: PathBuf,
-    readers: RwLock<Option<SqlitePool>>,
+    readers: RwLock<Option<Pools>>,
     trouble: Mutex<Option<String>>,
     lock: Mutex<Option<File>>,
+}
+
+/// The connections that only read.
+#[derive(Clone)]
+struct Pools {
+    queries: Arc<Readers>,
+    images: SqlitePool,
 }
 
 impl SqliteEngine {
@@ -72,7 +76,9 @@ impl SqliteEngine {
             let mut connection = files.connect().await?;
             schema::migrate_sqlite(&mut connection).await?;
             let position = Position::of_sqlite(&mut connection).await?;
-            Ok((files, connection, position))
+            let writing = files.connect_writer()?;
+            connection.close().await?;
+            Ok((files, writing, position))
         };
         let (files, connection, position) = match opened.await {
             Ok(opened) => opened,
@@ -89,12 +95,13 @@ impl SqliteEngine {
             surroundings.clone(),
             Room { reserve, short },
         );
+        let writer = on_own_thread(writer.run(jobs, ordered)).map_err(sqlx::Error::Io)?;
         Ok(Self {
             surroundings,
             queue: Mutex::new(Some(queue)),
             orders,
             journal: Mutex::new(None),
-            writer: Mutex::new(Some(tokio::spawn(writer.run(jobs, ordered)))),
+            writer: Mutex::new(Some(writer)),
             files,
         })
     }
@@ -146,23 +153,24 @@ impl SqliteEngine {
     }
 
     /// See [`super::Engine::reader`].
-    pub(super) async fn reader(&self) -> Result<Reader, MetadataError> {
-        let connection = self.files.readers()?.acquire().await?;
-        Ok(Reader {
-            surroundings: self.surroundings.clone(),
-            lent: Box::new(connection),
-            bounds: super::Bounds::None,
-        })
+    pub(super) async fn reader(&self, extent: Extent) -> Result<Reader, MetadataError> {
+        Ok(self.lend(self.files.readers()?.queries.acquire(extent).await?))
     }
 
     /// See [`super::Engine::snapshot`].
-    pub(super) async fn snapshot(&self) -> Result<Reader, MetadataError> {
-        let transaction = self.files.readers()?.begin().await?;
-        Ok(Reader {
+    pub(super) async fn snapshot(&self, extent: Extent) -> Result<Reader, MetadataError> {
+        let connection = self.files.readers()?.queries.acquire(extent).await?;
+        // It touches no file before the first statement.
+        connection.with(|it| it.execute_batch("BEGIN"))?;
+        Ok(self.lend(connection))
+    }
+
+    fn lend(&self, connection: Embedded) -> Reader {
+        Reader {
             surroundings: self.surroundings.clone(),
-            lent: Box::new(transaction),
+            lent: Box::new(connection),
             bounds: super::Bounds::None,
-        })
+        }
     }
 
     /// See [`super::Engine::image_snapshot`].
@@ -202,6 +210,26 @@ impl SqliteEngine {
         }
         self.files.unlock();
     }
+}
+
+/// Runs a future that blocks. The task ends when the future has, and the future is dropped with the runtime.
+fn on_own_thread(
+    work: impl Future<Output = ()> + Send + 'static,
+) -> std::io::Result<JoinHandle<()>> {
+    let runtime = tokio::runtime::Handle::current();
+    let (mut running, ended) = oneshot::channel::<()>();
+    let thread = std::thread::Builder::new().name("metadata".to_owned());
+    let work = Box::pin(work);
+    thread.spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = running.closed() => {}
+                () = work => {}
+            }
+        });
+    })?;
+    Ok(tokio::spawn(async { ended.await.unwrap_or_default() }))
 }
 
 fn closed() -> MetadataError {
@@ -255,11 +283,16 @@ impl Files {
             .journal_mode(SqliteJournalMode::Wal)
             .synchronous(SqliteSynchronous::Full)
             .busy_timeout(BUSY_TIMEOUT)
-            .statement_cache_capacity(STATEMENTS)
             .disable_statement_logging()
     }
 
-    /// A connection to write with, whose settings are what they were asked to be.
+    /// The connection that commands run on. Blocks.
+    pub(super) fn connect_writer(&self) -> Result<Embedded, sqlx::Error> {
+        let connection = embedded::open(&self.path, WRITER_PRAGMAS)?;
+        Ok(Embedded::new(connection, RunOn::Caller))
+    }
+
+    /// A connection for migration and recovery, whose settings are what they were asked to be.
     pub(super) async fn connect(&self) -> Result<SqliteConnection, OpenError> {
         let mut connection = self.options().connect().await?;
         let journal: String = sqlx::query_scalar("PRAGMA journal_mode")
@@ -295,32 +328,33 @@ impl Files {
         if readers.is_some() {
             return;
         }
-        let pool = SqlitePoolOptions::new()
-            .max_connections(READERS)
+        let images = SqlitePoolOptions::new()
+            .max_connections(IMAGES)
             .acquire_timeout(DEADLINE)
             .test_before_acquire(false)
             .connect_lazy_with(self.options().pragma("query_only", "ON"));
-        *readers = Some(pool);
+        let queries = Arc::new(Readers::new(self.path.clone()));
+        *readers = Some(Pools { queries, images });
     }
 
     /// Keeps readers out and waits for those that are in.
     pub(super) async fn close_readers(&self) {
-        let pool = self
+        let pools = self
             .readers
             .write()
             .unwrap_or_else(|broken| broken.into_inner())
             .take();
-        if let Some(pool) = pool {
-            pool.close().await;
+        if let Some(pools) = pools {
+            tokio::join!(pools.queries.close(), pools.images.close());
         }
     }
 
     /// A state of the whole database, to make an image of.
     pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
-        Ok(Snapshot::Sqlite(self.readers()?.begin().await?))
+        Ok(Snapshot::Sqlite(self.readers()?.images.begin().await?))
     }
 
-    fn readers(&self) -> Result<SqlitePool, MetadataError> {
+    fn readers(&self) -> Result<Pools, MetadataError> {
         let readers = self
             .readers
             .read()

@@ -1,4 +1,4 @@
-//! SQLite's one writer: many commands, one fsync.
+//! SQLite's one writer: many commands, one fsync. It has a thread of its own, which statements block.
 //!
 //! It takes what waits (at most [`GROUP_LEN`] commands), runs each in a savepoint of its own, and
 //! commits them together. A command that fails is rolled back to its savepoint and spoils nobody's
@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_types::mutant::{self, Mutant};
-use sqlx::{Connection as _, SqliteConnection};
+use sqlx::Connection as _;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
@@ -32,7 +32,9 @@ use super::sqlite::{Files, JournalOrder};
 use super::{Surroundings, room};
 use crate::clock_guard::ClockGuard;
 use crate::error::MetadataError;
-use crate::journal::{Capture, JournalConfig, JournalStatus, Keeper, Position, Record};
+use crate::image::schema_of_sqlite;
+use crate::journal::{Capture, JournalConfig, JournalStatus, Keeper, Position, Record, Savepoint};
+use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Tx, values};
 
 /// Commands in a group at most: one fsync is then less than a tenth of its work.
@@ -53,7 +55,7 @@ const MUTANT_DELAY: Duration = Duration::from_millis(100);
 
 /// See the module.
 pub(super) struct Writer {
-    pub(super) connection: Option<SqliteConnection>,
+    pub(super) connection: Option<Embedded>,
     /// Set while nothing may be written over the connection.
     pub(super) stopped: Option<Stop>,
     /// Of the last group that is known to have happened.
@@ -104,7 +106,7 @@ enum End {
 impl Writer {
     /// Writes over `connection` until its queue is closed.
     pub(super) const fn new(
-        connection: SqliteConnection,
+        connection: Embedded,
         position: Position,
         files: Arc<Files>,
         surroundings: Surroundings,
@@ -163,9 +165,7 @@ impl Writer {
         }
         if let Some(mut connection) = self.connection.take() {
             // SQLite leaves this to the last that closes the file, and a reader may be later than us.
-            let brought_in = self.bring_in_log(&mut connection).await;
-            let closed = connection.close().await.map_err(MetadataError::from);
-            if let Err(error) = brought_in.and(closed) {
+            if let Err(error) = self.bring_in_log(&mut connection).await {
                 tracing::warn!(%error, "the metadata file did not close cleanly");
             }
         }
@@ -176,10 +176,10 @@ impl Writer {
         let Some(connection) = self.connection.as_mut().filter(|_| self.stopped.is_none()) else {
             return;
         };
-        let unused = sqlx::query_scalar(
-            "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size",
-        );
-        let unused: i64 = unused.fetch_one(connection).await.unwrap_or(0);
+        let sql = "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size";
+        let unused: i64 = connection
+            .with(|it| it.query_row(sql, [], |row| row.get(0)))
+            .unwrap_or(0);
         let was_short = self.room.short.is_some();
         let reserve = &self.room.reserve;
         let is_short = reserve.look(was_short, unused.unsigned_abs()).await;
@@ -199,11 +199,19 @@ impl Writer {
         &mut self,
         config: JournalConfig,
     ) -> Result<Arc<Mutex<JournalStatus>>, String> {
+        if self.journal.is_some() {
+            return Err("it keeps a journal already".to_owned());
+        }
         self.make_ready().await.map_err(|error| error.to_string())?;
         let Some(connection) = self.connection.as_mut() else {
             return Err("it is not open".to_owned());
         };
-        let capture = Capture::install(connection)
+        let mut setup = self
+            .files
+            .connect()
+            .await
+            .map_err(|error| error.to_string())?;
+        let schema = schema_of_sqlite(&mut setup)
             .await
             .map_err(|error| error.to_string())?;
         let files = Arc::clone(&self.files);
@@ -214,11 +222,14 @@ impl Writer {
                 let files = Arc::clone(&files);
                 Box::pin(async move { files.image_snapshot().await })
             }),
-            capture.schema().clone(),
+            schema.clone(),
             self.position,
-            connection,
+            &mut setup,
         )
-        .await?;
+        .await;
+        let _closed = setup.close().await;
+        let keeper = keeper?;
+        let capture = Capture::install(connection, schema).map_err(|error| error.to_string())?;
         let status = keeper.status();
         self.journal = Some(Journal {
             capture,
@@ -361,12 +372,9 @@ impl Writer {
 }
 
 impl Journal {
-    /// Makes what the transaction of `tx` changed durable on the drives.
-    async fn write(&mut self, tx: &mut Tx<'_>, steps: &Steps) -> Result<(), Refused> {
-        let Some(connection) = tx.sqlite() else {
-            return Ok(());
-        };
-        let captured = self.capture.take(connection).await;
+    /// Makes what the transaction has changed durable on the drives.
+    async fn write(&mut self, steps: &Steps) -> Result<(), Refused> {
+        let captured = self.capture.take();
         let captured = captured.map_err(|error| Refused::Before(error.into()))?;
         let record = Record {
             position: steps.next,
@@ -409,10 +417,14 @@ async fn apply_group(
     if let Err(error) = tx.control("BEGIN IMMEDIATE").await {
         return End::RolledBack(error.into());
     }
-    let before = match total_changes(tx).await {
+    let before = match total_changes(tx) {
         Ok(before) => before,
         Err(error) => return roll_back(tx, error).await,
     };
+    let capture = journal.as_ref().map(|journal| &journal.capture);
+    if let Some(capture) = capture {
+        capture.roll_back_to(Savepoint::default());
+    }
     let began = Instant::now();
     let mut next = 0;
     while next < group.len() {
@@ -421,7 +433,7 @@ async fn apply_group(
         let job = group[next].as_mut();
         if let Some(full) = short.filter(|_| job.stores()) {
             job.refuse(MetadataError::NoRoom(full.to_owned()));
-        } else if let Err(error) = apply_one(tx, job).await {
+        } else if let Err(error) = apply_one(tx, job, capture).await {
             return roll_back(tx, error).await;
         }
         next += 1;
@@ -433,7 +445,7 @@ async fn apply_group(
             group.push(job);
         }
     }
-    match total_changes(tx).await {
+    match total_changes(tx) {
         Ok(after) if after == before => {
             return match commit(tx, steps).await {
                 End::Committed => End::Unchanged,
@@ -460,7 +472,7 @@ async fn apply_group(
     }
     match journal {
         None => commit(tx, steps).await,
-        Some(journal) => match journal.write(tx, steps).await {
+        Some(journal) => match journal.write(steps).await {
             // From here on it has happened, whatever COMMIT says.
             Ok(()) => match tx.control("COMMIT").await {
                 Ok(()) => End::Committed,
@@ -477,19 +489,25 @@ async fn apply_group(
 }
 
 /// How many rows this connection has changed so far, those that were rolled back included.
-async fn total_changes(tx: &mut Tx<'_>) -> Result<i64, MetadataError> {
+fn total_changes(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
     match tx.sqlite() {
         None => Ok(0),
-        Some(connection) => Ok(sqlx::query_scalar("SELECT total_changes()")
-            .fetch_one(connection)
-            .await?),
+        Some(connection) => Ok(connection.with(|it| Ok(it.total_changes()))?),
     }
 }
 
 /// Runs one command in its savepoint. An error here is the group's, not the command's.
-async fn apply_one(tx: &mut Tx<'_>, job: &mut dyn Job) -> Result<(), MetadataError> {
+async fn apply_one(
+    tx: &mut Tx<'_>,
+    job: &mut dyn Job,
+    capture: Option<&Capture>,
+) -> Result<(), MetadataError> {
     tx.control("SAVEPOINT command").await?;
+    let savepoint = capture.map(Capture::savepoint);
     if let Err(error) = job.apply(tx).await {
+        if let Some((capture, savepoint)) = capture.zip(savepoint) {
+            capture.roll_back_to(savepoint);
+        }
         let rolled_back = tx.control("ROLLBACK TO command").await;
         // A full disk is the whole group's concern.
         if matches!(error, MetadataError::NoRoom(_)) {
@@ -521,7 +539,7 @@ async fn commit(tx: &mut Tx<'_>, steps: &Steps) -> End {
         Err(error) if room::is_lacking(&error) => {
             let _over_already = tx.control("ROLLBACK").await;
             let found = match tx.sqlite() {
-                Some(connection) => Position::of_sqlite(connection).await.ok(),
+                Some(connection) => Position::of_writer(connection).ok(),
                 None => None,
             };
             if found == Some(steps.before) {

@@ -94,7 +94,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`, `Corrupt`.
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
-        query!(self.reader, buckets::bucket(name))
+        query!(self.reader(Lookup), buckets::bucket(name))
     }
 
     /// Switches versioning on, or suspends it.

@@ -97,7 +97,7 @@ impl Metadata {
         key: &[u8],
         version: &VersionSelector,
     ) -> Result<Version> {
-        query!(self.reader, versions::version(bucket, key, version))
+        query!(self.reader(Lookup), versions::version(bucket, key, version))
     }
 
     /// What a read begins with: a bucket, the version that is meant of a key, object or marker, and where its
@@ -130,7 +130,7 @@ impl Metadata {
     ) -> Result<Found> {
         let region = &self.inner.region;
         let packed = query!(
-            self.reader,
+            self.reader(Lookup),
             found::found(bucket, key, selector, at, detail, region)
         )?;
         let first = match packed.slice {
@@ -176,7 +176,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<ObjectPart>> {
         query!(
-            self.reader,
+            self.reader(Lookup),
             versions::object_parts(&version_uid, after_part, limit.min(MAX_ROWS))
         )
     }
@@ -191,7 +191,7 @@ impl Metadata {
         part_number: u32,
     ) -> Result<Option<ObjectPart>> {
         query!(
-            self.reader,
+            self.reader(Lookup),
             versions::object_part(&version_uid, part_number)
         )
     }
@@ -202,9 +202,9 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn list_objects(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
-            return query!(self.reader, listing::objects(query));
+            return query!(self.reader(Lookup), listing::objects(query));
         }
-        query!(self.snapshot, listing::objects(query))
+        query!(self.snapshot(Lookup), listing::objects(query))
     }
 
     /// A page of versions and markers.
@@ -213,9 +213,9 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn list_versions(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
-            return query!(self.reader, listing::versions(query));
+            return query!(self.reader(Lookup), listing::versions(query));
         }
-        query!(self.snapshot, listing::versions(query))
+        query!(self.snapshot(Lookup), listing::versions(query))
     }
 }
 

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use super::{Metadata, Result};
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::postgres::{LocalReads, Replica, Tries};
-use crate::engine::{Engine, Reader};
+use crate::engine::{Engine, Extent, Reader};
 use crate::error::MetadataError;
 use crate::queries::buckets;
 use crate::read_mode::{ReadMode, SETTING};
@@ -132,16 +132,16 @@ pub(super) enum QuerySource<'a> {
 }
 
 impl<'a> QuerySource<'a> {
-    pub(super) fn reader(self) -> BoxFuture<'a, Result<Reader>> {
+    pub(super) fn reader(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
-            Self::Leader(engine) => engine.reader(),
+            Self::Leader(engine) => engine.reader(extent),
             Self::Replica(replica) => replica.reader(),
         }
     }
 
-    pub(super) fn snapshot(self) -> BoxFuture<'a, Result<Reader>> {
+    pub(super) fn snapshot(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
-            Self::Leader(engine) => engine.snapshot(),
+            Self::Leader(engine) => engine.snapshot(extent),
             Self::Replica(replica) => replica.snapshot(),
         }
     }

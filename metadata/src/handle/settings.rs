@@ -60,7 +60,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
-        query!(self.reader, access::policy(name))
+        query!(self.reader(Lookup), access::policy(name))
     }
 
     /// All policies, by name.
@@ -84,7 +84,7 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
-        query!(self.reader, access::key(access_key))
+        query!(self.reader(Lookup), access::key(access_key))
     }
 
     /// All access keys, by name.

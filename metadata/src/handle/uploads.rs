@@ -25,7 +25,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
     pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
-        query!(self.reader, uploads::upload(bucket, key, &id))
+        query!(self.reader(Lookup), uploads::upload(bucket, key, &id))
     }
 
     /// Commits a part.

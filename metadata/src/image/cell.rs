@@ -7,6 +7,7 @@
 //! 3, length (4), bytes    BYTEA / BLOB
 //! ```
 
+use rusqlite::types::ValueRef;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
@@ -39,6 +40,19 @@ pub(crate) fn put_cell(bytes: &mut Vec<u8>, cell: &Cell) {
         Cell::Text(text) => put_long(bytes, 2, text.as_bytes()),
         Cell::Bytes(content) => put_long(bytes, 3, content),
     }
+}
+
+/// Appends the cell that holds one of SQLite's values.
+pub(crate) fn put_value(bytes: &mut Vec<u8>, value: ValueRef<'_>) -> Result<(), Malformed> {
+    match value {
+        ValueRef::Null => put_cell(bytes, &Cell::Null),
+        ValueRef::Integer(number) => put_cell(bytes, &Cell::Integer(number)),
+        ValueRef::Text(text) if std::str::from_utf8(text).is_ok() => put_long(bytes, 2, text),
+        ValueRef::Blob(content) => put_long(bytes, 3, content),
+        ValueRef::Text(_) => return Err(Malformed("a text is not UTF-8")),
+        ValueRef::Real(_) => return Err(Malformed("a value is REAL, which no column is")),
+    }
+    Ok(())
 }
 
 fn put_long(bytes: &mut Vec<u8>, kind: u8, content: &[u8]) {
@@ -128,13 +142,6 @@ pub(super) fn of_sqlite(row: &SqliteRow, column: usize) -> Result<Cell, sqlx::Er
         other => Err(sqlx::Error::Decode(
             format!("column {column} is {other}, which no column is").into(),
         )),
-    }
-}
-
-impl Cell {
-    /// The value in `column` of a row of SQLite, as it is stored there.
-    pub(crate) fn of(row: &SqliteRow, column: usize) -> Result<Self, sqlx::Error> {
-        of_sqlite(row, column)
     }
 }
 

@@ -1,20 +1,30 @@
 //! Which rows a group changes: temporary triggers on every table of the writer's own connection
-//! note each row, as it is from then on, in a temporary table.
+//! hand each row, as it is from then on, to a function that encodes it for the journal.
 //!
-//! The notes are part of the transaction: what a command that fails had noted goes with its
-//! savepoint. They live in memory and are gone with the connection.
+//! SQLite does not take these notes back with a rollback: the writer does, at each savepoint that it returns to. No
+//! command goes on after a failed statement, since on PostgreSQL that ends the transaction.
 
 use std::fmt::Write as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use sqlx::{AssertSqlSafe, Row as _, SqliteConnection};
+use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::types::Null;
 
 use super::record::{DELETE, INSERT, UPDATE};
-use crate::image::{Cell, Schema, Table, put_cell, schema_of_sqlite};
+use crate::image::{Schema, Table, put_value};
+use crate::sql::embedded::Embedded;
 
-/// A connection on which changes are noted.
+/// The changes that were noted on a connection.
 pub(crate) struct Capture {
     schema: Schema,
-    take: String,
+    noted: Arc<Mutex<Captured>>,
+}
+
+/// How much was noted at some point; by default nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Savepoint {
+    count: u32,
+    len: usize,
 }
 
 /// The changes of a group.
@@ -29,25 +39,25 @@ pub(crate) struct Captured {
 const MAX_CHANGES_BYTES: usize = 512 << 20;
 
 impl Capture {
-    /// Begins to note changes on `connection`.
-    pub(crate) async fn install(connection: &mut SqliteConnection) -> Result<Self, sqlx::Error> {
-        let schema = schema_of_sqlite(connection).await?;
-        let width = schema.tables.iter().map(|table| table.columns.len()).max();
-        let columns: String = (0..width.unwrap_or(0))
-            .map(|number| format!(", c{number}"))
-            .collect();
-        let mut sql = format!(
-            "PRAGMA temp_store = MEMORY; PRAGMA recursive_triggers = ON; \
-             CREATE TEMP TABLE journal_rows (n INTEGER PRIMARY KEY, kind, tab{columns});"
-        );
+    /// Begins to note changes on `connection`, whose tables are `schema`.
+    pub(crate) fn install(connection: &Embedded, schema: Schema) -> Result<Self, sqlx::Error> {
+        let mut sql = "PRAGMA recursive_triggers = ON;".to_owned();
         for (number, table) in schema.tables.iter().enumerate() {
             triggers(&mut sql, number, table);
         }
-        sqlx::raw_sql(AssertSqlSafe(sql))
-            .execute(connection)
-            .await?;
-        let take = format!("SELECT kind, tab{columns} FROM temp.journal_rows ORDER BY n");
-        Ok(Self { schema, take })
+        let noted = Arc::<Mutex<Captured>>::default();
+        let shared = Arc::clone(&noted);
+        let note = move |call: &Context<'_>| lock(&shared).note(call).map(|()| Null);
+        connection.with(|connection| {
+            connection.create_scalar_function(
+                "journal_row",
+                -1,
+                FunctionFlags::SQLITE_UTF8,
+                note,
+            )?;
+            connection.execute_batch(&sql)
+        })?;
+        Ok(Self { schema, noted })
     }
 
     /// The tables that changes are noted of.
@@ -55,53 +65,60 @@ impl Capture {
         &self.schema
     }
 
-    /// What was changed since the last call, in the transaction that the connection is in.
-    pub(crate) async fn take(
-        &self,
-        connection: &mut SqliteConnection,
-    ) -> Result<Captured, sqlx::Error> {
-        let rows = sqlx::query(AssertSqlSafe(self.take.as_str().to_owned()))
-            .fetch_all(&mut *connection)
-            .await?;
-        sqlx::query("DELETE FROM temp.journal_rows")
-            .execute(connection)
-            .await?;
-        let mut captured = Captured::default();
-        for row in rows {
-            let (kind, number): (i64, i64) = (row.try_get_unchecked(0)?, row.try_get_unchecked(1)?);
-            let table = &self.schema.tables[number as usize];
-            let kind = kind as u8;
-            let cells = match kind {
-                DELETE => table.key.len(),
-                _ => table.columns.len(),
-            };
-            captured.count += 1;
-            captured.changes.push(kind);
-            let bytes = &mut captured.changes;
-            bytes.extend_from_slice(&(number as u16).to_le_bytes());
-            bytes.extend_from_slice(&(cells as u16).to_le_bytes());
-            for column in 0..cells {
-                put_cell(bytes, &Cell::of(&row, 2 + column)?);
-            }
-            if captured.changes.len() > MAX_CHANGES_BYTES {
-                return Err(sqlx::Error::Protocol(
-                    "the group changes more than a record of the journal can hold".to_owned(),
-                ));
-            }
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        let noted = lock(&self.noted);
+        Savepoint {
+            count: noted.count,
+            len: noted.changes.len(),
+        }
+    }
+
+    /// Forgets what was noted since `savepoint`.
+    pub(crate) fn roll_back_to(&self, savepoint: Savepoint) {
+        let mut noted = lock(&self.noted);
+        noted.count = savepoint.count;
+        noted.changes.truncate(savepoint.len);
+    }
+
+    /// What was noted since the last call.
+    pub(crate) fn take(&self) -> Result<Captured, sqlx::Error> {
+        let captured = std::mem::take(&mut *lock(&self.noted));
+        if captured.changes.len() > MAX_CHANGES_BYTES {
+            return Err(sqlx::Error::Protocol(
+                "the group changes more than a record of the journal can hold".to_owned(),
+            ));
         }
         Ok(captured)
     }
 }
 
+impl Captured {
+    /// Takes a call of `journal_row(kind, table, cells...)`.
+    fn note(&mut self, call: &Context<'_>) -> rusqlite::Result<()> {
+        let (kind, table): (u8, u16) = (call.get(0)?, call.get(1)?);
+        self.count += 1;
+        self.changes.push(kind);
+        self.changes.extend_from_slice(&table.to_le_bytes());
+        self.changes
+            .extend_from_slice(&(call.len() as u16 - 2).to_le_bytes());
+        (2..call.len())
+            .try_for_each(|column| put_value(&mut self.changes, call.get_raw(column)))
+            .map_err(|malformed| rusqlite::Error::UserFunctionError(malformed.into()))
+    }
+}
+
+fn lock(noted: &Mutex<Captured>) -> MutexGuard<'_, Captured> {
+    noted.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn triggers(sql: &mut String, number: usize, table: &Table) {
     let name = &table.name;
     let note = |kind: u8, which: &str, columns: &[String]| {
-        let places: String = (0..columns.len()).map(|n| format!(", c{n}")).collect();
         let values: String = columns
             .iter()
             .map(|column| format!(", {which}.\"{column}\""))
             .collect();
-        format!("INSERT INTO journal_rows (kind, tab{places}) VALUES ({kind}, {number}{values});")
+        format!("SELECT journal_row({kind}, {number}{values});")
     };
     let same_key: Vec<String> = table
         .key

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use holdfast_types::{ClusterId, DriveId};
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, SqliteConnection};
+use sqlx::{Connection as _, PgConnection, SqliteConnection};
 
 use super::base::{self, Pace};
 use super::names::Name;
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::backup::{Restore, RestoreInto, restore};
 use crate::engine::Snapshot;
+use crate::sql::embedded::{self, Embedded, RunOn};
 use crate::{image, schema};
 
 #[allow(dead_code, reason = "the conformance tests use all of it")]
@@ -135,24 +136,22 @@ async fn put_image(database: &Path, drive: &Arc<Drive>) -> String {
 /// Does `sql` as a group, and journals it as a server does that was just started.
 async fn journaled(database: &Path, drive: &Drive, sql: &'static str) {
     let mut connection = connect(database).await;
-    let capture = Capture::install(&mut connection).await.unwrap();
+    let writer = Embedded::new(embedded::open(database, "").unwrap(), RunOn::Caller);
+    let tables = image::schema_of_sqlite(&mut connection).await.unwrap();
+    let capture = Capture::install(&writer, tables).unwrap();
     let before = Position::of_sqlite(&mut connection).await.unwrap();
     let position = Position {
         group: before.group + 1,
         mark: uuid::Uuid::now_v7(),
         ..before
     };
-    let mut transaction = connection.begin().await.unwrap();
     let mark = format!(
         "{sql}; INSERT OR REPLACE INTO meta (name, value) VALUES ('last_group', '{}')",
         position.text()
     );
-    sqlx::raw_sql(AssertSqlSafe(mark))
-        .execute(&mut *transaction)
-        .await
-        .unwrap();
-    let captured = capture.take(&mut transaction).await.unwrap();
-    transaction.commit().await.unwrap();
+    writer.with(|it| it.execute_batch(&mark)).unwrap();
+    drop(writer);
+    let captured = capture.take().unwrap();
     let record = Record {
         position,
         term: TERM,

@@ -78,7 +78,7 @@ impl Source for Objects {
     }
 
     fn behind(item: &Version) -> Position<()> {
-        Position::after_key(item.key.clone())
+        Position::From([&item.key[..], &[0]].concat())
     }
 }
 
@@ -190,7 +190,11 @@ impl Source for Versions {
 }
 
 fn read_all(rows: &[Row]) -> Result<Vec<Version>, MetadataError> {
-    rows.iter().map(read_listed).collect()
+    let mut versions = Vec::with_capacity(rows.len());
+    for row in rows {
+        versions.push(read_listed(row)?);
+    }
+    Ok(versions)
 }
 
 /// Whether a page is read by one statement, which sees one state without a transaction around it.

@@ -59,8 +59,9 @@ impl Columns<'_> {
         let texts = [self.key, self.version_id.0.as_bytes(), self.etag.as_bytes()];
         let [key, version_id, etag] = texts;
         let lens = texts.map(|text| number(text.len() as u64));
-        checksum(&[
-            self.uid.as_bytes(),
+        // Joined first: each call of the CRC has a fixed cost, that of some hundred bytes.
+        let row = [
+            self.uid.as_bytes().as_slice(),
             &self.bucket.0.to_le_bytes(),
             &number(self.sequence),
             &number(self.size),
@@ -73,7 +74,9 @@ impl Columns<'_> {
             etag,
             head.as_bytes(),
             tail.as_bytes(),
-        ])
+        ]
+        .concat();
+        checksum(&[&row])
     }
 
     /// Whether a row with these columns is as it was written, as far as that can be told.
@@ -84,7 +87,9 @@ impl Columns<'_> {
         let Some((head, digits)) = split(attributes) else {
             return true;
         };
-        digits == format!("{:016x}", self.checksum(head, "}"))
+        let sum = self.checksum(head, "}");
+        let digit = |place: u32| b"0123456789abcdef"[(sum >> (4 * place)) as usize & 0xF];
+        digits.bytes().eq((0..16).rev().map(digit))
     }
 }
 

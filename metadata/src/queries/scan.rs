@@ -163,6 +163,7 @@ impl<'q> Scan<'q> {
             let items = source.fetch(tx, &from, end.as_deref(), batch).await?;
             let is_last = items.len() < batch;
             let mut useful = 0;
+            entries.reserve(items.len());
             for item in items {
                 if S::key(&item) < from.key() {
                     continue;

@@ -23,7 +23,7 @@ const ATTRIBUTES: usize = 11;
 /// A version from its row, which must agree with its checksum.
 pub(crate) fn read(row: &Row) -> Result<Version, MetadataError> {
     let version = read_columns(row, Row::number, Row::text)?;
-    if !Columns::from(&version).agree_with(&row.text(ATTRIBUTES)?) {
+    if !Columns::from(&version).agree_with(row.str(ATTRIBUTES)?) {
         return Err(row_check::altered(&Columns::from(&version)));
     }
     Ok(Version {

@@ -6,6 +6,7 @@
 //! the first loses types, the second spreads bounds over every function.)
 
 mod begin;
+pub(crate) mod embedded;
 mod row;
 mod statement;
 mod value;
@@ -14,8 +15,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use sqlx::postgres::PgArguments;
-use sqlx::sqlite::SqliteArguments;
-use sqlx::{AssertSqlSafe, PgConnection, SqliteConnection};
+use sqlx::{AssertSqlSafe, PgConnection};
 
 pub(crate) use row::Row;
 pub(crate) use statement::Statement;
@@ -23,6 +23,7 @@ pub(crate) use value::Value;
 pub(crate) use value::values;
 
 use self::begin::Begin;
+use self::embedded::Embedded;
 use crate::clock_guard::Moment;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::database_clock;
@@ -61,7 +62,7 @@ impl Dialect {
 /// A connection of either kind.
 pub(crate) enum Connection<'c> {
     /// See [`Dialect`].
-    Sqlite(&'c mut SqliteConnection),
+    Sqlite(&'c mut Embedded),
     /// See [`Dialect`].
     Postgres(&'c mut PgConnection),
 }
@@ -147,7 +148,7 @@ impl<'c> Tx<'c> {
     }
 
     /// SQLite's connection itself, for what no hook may see.
-    pub(crate) const fn sqlite(&mut self) -> Option<&mut SqliteConnection> {
+    pub(crate) const fn sqlite(&mut self) -> Option<&mut Embedded> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),
             Connection::Postgres(_) => None,
@@ -237,10 +238,7 @@ impl<'c> Tx<'c> {
         self.begin().await?;
         self.before(sql).await?;
         let changed = match &mut self.connection {
-            Connection::Sqlite(connection) => sqlx::query_with(sql, sqlite_arguments(values)?)
-                .execute(&mut **connection)
-                .await?
-                .rows_affected(),
+            Connection::Sqlite(connection) => connection.run(sql, values).await?.changed,
             Connection::Postgres(connection) => sqlx::query_with(sql, postgres_arguments(values)?)
                 .execute(&mut **connection)
                 .await?
@@ -309,12 +307,7 @@ impl<'c> Tx<'c> {
         self.begin().await?;
         self.before(sql).await?;
         let rows: Vec<Row> = match &mut self.connection {
-            Connection::Sqlite(connection) => sqlx::query_with(sql, sqlite_arguments(values)?)
-                .fetch_all(&mut **connection)
-                .await?
-                .into_iter()
-                .map(Row::from)
-                .collect(),
+            Connection::Sqlite(connection) => Row::of_sqlite(connection.run(sql, values).await?),
             Connection::Postgres(connection) => sqlx::query_with(sql, postgres_arguments(values)?)
                 .fetch_all(&mut **connection)
                 .await?
@@ -356,7 +349,7 @@ impl<'c> Tx<'c> {
         }
         match &mut self.connection {
             Connection::Sqlite(connection) => {
-                sqlx::query(sql).execute(&mut **connection).await?;
+                connection.run(sql, &[]).await?;
             }
             Connection::Postgres(connection) => {
                 sqlx::raw_sql(sql).execute(&mut **connection).await?;
@@ -399,14 +392,6 @@ impl<'c> Tx<'c> {
             None => Ok(()),
         }
     }
-}
-
-fn sqlite_arguments(values: &[Value<'_>]) -> Result<SqliteArguments, sqlx::Error> {
-    let mut arguments = SqliteArguments::default();
-    for value in values {
-        value.bind(&mut arguments)?;
-    }
-    Ok(arguments)
 }
 
 fn postgres_arguments(values: &[Value<'_>]) -> Result<PgArguments, sqlx::Error> {

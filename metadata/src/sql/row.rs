@@ -1,13 +1,17 @@
 //! What a statement gives back, column by column, or [`MetadataError::Corrupt`] where a column does
 //! not hold what it must.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use holdfast_types::BlobId;
+use rusqlite::types::{FromSqlResult, ValueRef};
 use serde::de::DeserializeOwned;
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
-use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
+use super::embedded::Rows;
 use crate::error::MetadataError;
 
 /// A row of either database, or its columns from one of them on.
@@ -17,15 +21,8 @@ pub(crate) struct Row {
 }
 
 enum Cells {
-    Sqlite(SqliteRow),
+    Sqlite(Arc<Rows>, usize),
     Postgres(PgRow),
-}
-
-impl From<SqliteRow> for Row {
-    fn from(row: SqliteRow) -> Self {
-        let cells = Cells::Sqlite(row);
-        Self { cells, first: 0 }
-    }
 }
 
 impl From<PgRow> for Row {
@@ -35,17 +32,55 @@ impl From<PgRow> for Row {
     }
 }
 
-macro_rules! get {
-    ($row:expr, $column:expr) => {
-        match &$row.cells {
-            Cells::Sqlite(row) => row.try_get($row.first + $column),
-            Cells::Postgres(row) => row.try_get($row.first + $column),
-        }
-        .map_err(|error| MetadataError::Corrupt(format!("column {}: {error}", $column)))
-    };
-}
-
 impl Row {
+    /// The rows of one of SQLite's statements.
+    pub(crate) fn of_sqlite(rows: Rows) -> Vec<Self> {
+        let rows = Arc::new(rows);
+        let row = |index| Self {
+            cells: Cells::Sqlite(Arc::clone(&rows), index),
+            first: 0,
+        };
+        (0..rows.len()).map(row).collect()
+    }
+
+    fn get<'r, T>(
+        &'r self,
+        column: usize,
+        of_sqlite: impl FnOnce(&ValueRef<'r>) -> FromSqlResult<T>,
+    ) -> Result<T, MetadataError>
+    where
+        T: sqlx::Decode<'r, sqlx::Postgres> + sqlx::Type<sqlx::Postgres>,
+    {
+        let at = self.first + column;
+        let value = match &self.cells {
+            Cells::Sqlite(rows, row) => match rows.get(*row, at) {
+                Some(value) => {
+                    of_sqlite(&value).map_err(|error| format!("{error}: {}", value.data_type()))
+                }
+                None => Err("there is none".to_owned()),
+            },
+            Cells::Postgres(row) => row.try_get(at).map_err(|error| error.to_string()),
+        };
+        value.map_err(|what| corrupt(column, &what))
+    }
+
+    /// The TEXT in `column`, without a copy.
+    pub(crate) fn str(&self, column: usize) -> Result<&str, MetadataError> {
+        self.get(column, |value| {
+            Ok(value.as_str_or_null()?.unwrap_or_default())
+        })
+    }
+
+    fn slice(&self, column: usize) -> Result<Cow<'_, [u8]>, MetadataError> {
+        match self.cells {
+            Cells::Sqlite(..) => self
+                .get(column, ValueRef::as_bytes_or_null)
+                .map(|bytes| bytes.unwrap_or_default().into()),
+            // The simple protocol sends hexadecimal digits, which can't be borrowed.
+            Cells::Postgres(_) => self.bytes(column).map(Cow::Owned),
+        }
+    }
+
     /// The row without its first `count` columns: what comes behind them is counted from 0.
     pub(crate) fn without(self, count: usize) -> Self {
         Self {
@@ -56,12 +91,14 @@ impl Row {
 
     /// The BIGINT in `column`.
     pub(crate) fn signed(&self, column: usize) -> Result<i64, MetadataError> {
-        get!(self, column)
+        self.get(column, |value| {
+            Ok(value.as_i64_or_null()?.unwrap_or_default())
+        })
     }
 
     /// The BIGINT in `column`, which is never negative.
     pub(crate) fn number(&self, column: usize) -> Result<u64, MetadataError> {
-        let number: i64 = get!(self, column)?;
+        let number = self.signed(column)?;
         u64::try_from(number).map_err(|_| corrupt(column, &format!("{number} is negative")))
     }
 
@@ -81,7 +118,7 @@ impl Row {
         &self,
         column: usize,
     ) -> Result<Option<T>, MetadataError> {
-        let number: Option<i64> = get!(self, column)?;
+        let number = self.get(column, ValueRef::as_i64_or_null)?;
         number.map(|_| self.small(column)).transpose()
     }
 
@@ -97,7 +134,7 @@ impl Row {
 
     /// The TEXT in `column`.
     pub(crate) fn text(&self, column: usize) -> Result<String, MetadataError> {
-        get!(self, column)
+        self.str(column).map(str::to_owned)
     }
 
     /// The TEXT in `column`, whatever bytes it has: for what shows a damaged row.
@@ -108,13 +145,14 @@ impl Row {
 
     /// The TEXT in `column`, if any.
     pub(crate) fn optional_text(&self, column: usize) -> Result<Option<String>, MetadataError> {
-        get!(self, column)
+        Ok(self
+            .get(column, ValueRef::as_str_or_null)?
+            .map(str::to_owned))
     }
 
     /// The value whose JSON is in `column`.
     pub(crate) fn json<T: DeserializeOwned>(&self, column: usize) -> Result<T, MetadataError> {
-        let text = self.text(column)?;
-        serde_json::from_str(&text).map_err(|error| corrupt(column, &error.to_string()))
+        serde_json::from_str(self.str(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 
     /// The value whose JSON is in `column`, if any.
@@ -130,18 +168,21 @@ impl Row {
 
     /// The bytes in `column`.
     pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>, MetadataError> {
-        get!(self, column)
+        self.get(column, |value| {
+            Ok(value.as_bytes_or_null()?.unwrap_or_default().to_vec())
+        })
     }
 
     /// The UUID in `column`.
     pub(crate) fn uuid(&self, column: usize) -> Result<Uuid, MetadataError> {
-        let bytes = self.bytes(column)?;
-        Uuid::from_slice(&bytes).map_err(|error| corrupt(column, &error.to_string()))
+        Uuid::from_slice(&self.slice(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 
     /// The bytes in `column`, if any.
     pub(crate) fn optional_bytes(&self, column: usize) -> Result<Option<Vec<u8>>, MetadataError> {
-        get!(self, column)
+        self.get(column, |value| {
+            Ok(value.as_bytes_or_null()?.map(<[u8]>::to_vec))
+        })
     }
 
     /// The UUID in `column`, if any.
@@ -155,8 +196,7 @@ impl Row {
 
     /// The blob's id in `column`.
     pub(crate) fn blob(&self, column: usize) -> Result<BlobId, MetadataError> {
-        let bytes = self.bytes(column)?;
-        BlobId::try_from(bytes.as_slice()).map_err(|error| corrupt(column, &error.to_string()))
+        BlobId::try_from(&*self.slice(column)?).map_err(|error| corrupt(column, &error.to_string()))
     }
 }
 

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use holdfast_types::BlobId;
-use sqlx::{Arguments, Database, Encode, Type};
+use sqlx::Arguments as _;
+use sqlx::postgres::PgArguments;
 use uuid::Uuid;
 
 /// One value, borrowed from the command.
@@ -19,13 +20,7 @@ pub(crate) enum Value<'v> {
 
 impl Value<'_> {
     /// Adds it to a statement's arguments.
-    pub(super) fn bind<A: Arguments>(&self, arguments: &mut A) -> Result<(), sqlx::Error>
-    where
-        for<'t> Option<i64>: Encode<'t, A::Database> + Type<A::Database>,
-        for<'t> Option<&'t str>: Encode<'t, A::Database> + Type<A::Database>,
-        for<'t> Option<&'t [u8]>: Encode<'t, A::Database> + Type<A::Database>,
-        A::Database: Database,
-    {
+    pub(super) fn bind(&self, arguments: &mut PgArguments) -> Result<(), sqlx::Error> {
         match *self {
             Self::Number(number) => arguments.add(number),
             Self::Text(text) => arguments.add(text),

@@ -1,0 +1,213 @@
+//! Statements on SQLite, run by the thread that has them.
+//!
+//! sqlx sends each statement to a thread of its own and each row back, which costs several times the statement. So
+//! commands and queries use rusqlite, over the same SQLite library. Their errors are sqlx's, like PostgreSQL's.
+
+mod error;
+mod rows;
+mod stalls;
+
+use std::borrow::Borrow;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use rusqlite::config::DbConfig;
+use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::{Connection, OpenFlags};
+
+pub(crate) use self::error::failed;
+pub(crate) use self::rows::Rows;
+pub(crate) use self::stalls::Stalls;
+use super::Value;
+
+/// How long SQLite itself waits for another process (a backup, a person with `sqlite3`).
+pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Prepared statements kept a connection: more than all that exist here.
+const STATEMENTS: usize = 512;
+
+/// A connection to SQLite.
+pub(crate) struct Embedded {
+    /// A blocking thread keeps it until its statement ends, also when the caller has gone.
+    connection: Arc<Shared>,
+    run_on: RunOn,
+}
+
+type Shared = Mutex<dyn Borrow<Connection> + Send>;
+
+/// Which thread runs a statement.
+#[derive(Clone)]
+pub(crate) enum RunOn {
+    /// The caller's, which may block.
+    Caller,
+    /// One of the blocking pool.
+    BlockingPool,
+    /// The caller's while such statements are quick, else one of the blocking pool.
+    CallerUnless(Arc<Stalls>),
+}
+
+/// Opens an existing database and runs `pragmas`. Blocks.
+pub(crate) fn open(path: &Path, pragmas: &str) -> Result<Connection, sqlx::Error> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let opened = Connection::open_with_flags(path, flags).and_then(|connection| {
+        connection.busy_timeout(BUSY_TIMEOUT)?;
+        connection.set_prepared_statement_cache_capacity(STATEMENTS);
+        // Otherwise a statement with `LIMIT $1` is planned again each time it runs.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+        connection.execute_batch("PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON")?;
+        connection.execute_batch(pragmas)?;
+        Ok(connection)
+    });
+    opened.map_err(failed)
+}
+
+impl Embedded {
+    pub(crate) fn new(connection: impl Borrow<Connection> + Send + 'static, run_on: RunOn) -> Self {
+        Self {
+            connection: Arc::new(Mutex::new(connection)),
+            run_on,
+        }
+    }
+
+    /// Uses the connection on this thread.
+    pub(crate) fn with<T>(
+        &self,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, sqlx::Error> {
+        with(&self.connection, work)
+    }
+
+    /// Runs one statement to its end.
+    pub(crate) async fn run(
+        &mut self,
+        sql: &'static str,
+        values: &[Value<'_>],
+    ) -> Result<Rows, sqlx::Error> {
+        let admitted = match &self.run_on {
+            RunOn::CallerUnless(stalls) => {
+                // A page of common prefixes is a thousand statements.
+                tokio::task::coop::consume_budget().await;
+                stalls.admit()
+            }
+            RunOn::Caller | RunOn::BlockingPool => None,
+        };
+        if admitted.is_some() || matches!(self.run_on, RunOn::Caller) {
+            let value = |index: usize| values.get(index).map(borrowed);
+            return timed(&self.run_on, || {
+                self.with(|connection| run(connection, sql, value))
+            });
+        }
+        let values: Vec<_> = values.iter().map(owned).collect();
+        let (connection, run_on) = (Arc::clone(&self.connection), self.run_on.clone());
+        let job = tokio::task::spawn_blocking(move || {
+            let value = |index: usize| values.get(index).map(ValueRef::from);
+            timed(&run_on, || {
+                with(&connection, |connection| run(connection, sql, value))
+            })
+        });
+        job.await.unwrap_or(Err(sqlx::Error::WorkerCrashed))
+    }
+}
+
+fn with<T>(
+    shared: &Shared,
+    work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> Result<T, sqlx::Error> {
+    let connection = shared.lock().unwrap_or_else(PoisonError::into_inner);
+    work((*connection).borrow()).map_err(failed)
+}
+
+fn timed(
+    run_on: &RunOn,
+    statement: impl FnOnce() -> Result<Rows, sqlx::Error>,
+) -> Result<Rows, sqlx::Error> {
+    let RunOn::CallerUnless(stalls) = run_on else {
+        return statement();
+    };
+    let began = Instant::now();
+    let rows = statement();
+    stalls.record(began.elapsed(), rows.as_ref().map_or(0, Rows::len));
+    rows
+}
+
+fn run<'v>(
+    connection: &Connection,
+    sql: &str,
+    value: impl Fn(usize) -> Option<ValueRef<'v>>,
+) -> rusqlite::Result<Rows> {
+    let mut statement = connection.prepare_cached(sql)?;
+    // To SQLite `$2` is a name, and names are numbered in the order in which they appear.
+    for place in 1..=statement.parameter_count() {
+        let name = statement.parameter_name(place).unwrap_or("?");
+        let number = name[1..].parse::<usize>().ok();
+        let value = number.and_then(|number| value(number.checked_sub(1)?));
+        let value = value.ok_or_else(|| rusqlite::Error::InvalidParameterName(name.to_owned()))?;
+        statement.raw_bind_parameter(place, ToSqlOutput::Borrowed(value))?;
+    }
+    let mut rows = Rows::new(statement.column_count());
+    let mut cursor = statement.raw_query();
+    while let Some(row) = cursor.next()? {
+        rows.push(row)?;
+    }
+    rows.changed = connection.changes();
+    Ok(rows)
+}
+
+fn borrowed<'v>(value: &Value<'v>) -> ValueRef<'v> {
+    match *value {
+        Value::Number(number) => number.map_or(ValueRef::Null, ValueRef::Integer),
+        Value::Text(text) => text.into(),
+        Value::Bytes(bytes) => bytes.into(),
+    }
+}
+
+fn owned(value: &Value<'_>) -> rusqlite::types::Value {
+    match *value {
+        Value::Number(number) => number.into(),
+        Value::Text(text) => text.map(str::to_owned).into(),
+        Value::Bytes(bytes) => bytes.map(<[u8]>::to_vec).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Connection, Embedded, RunOn};
+    use crate::error::MetadataError;
+    use crate::sql::{Row, values};
+
+    #[tokio::test]
+    async fn values_are_bound_by_number_on_either_thread() {
+        for run_on in [RunOn::Caller, RunOn::BlockingPool] {
+            let mut database = Embedded::new(Connection::open_in_memory().unwrap(), run_on);
+            let values = values![-7_i64, "a\0b", &b""[..], None::<&str>];
+            let rows = database.run("SELECT $3, $1, $4, $2, $1", values).await;
+            let row = Row::of_sqlite(rows.unwrap()).remove(0);
+            assert_eq!(row.optional_bytes(0).unwrap(), Some(Vec::new()));
+            assert_eq!((row.signed(1).unwrap(), row.signed(4).unwrap()), (-7, -7));
+            assert_eq!(row.optional_text(2).unwrap(), None);
+            assert_eq!(row.text(3).unwrap(), "a\0b");
+            assert!(row.signed(3).is_err() && row.signed(5).is_err());
+            assert!(database.run("SELECT $5", values).await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_full_database_is_told_from_other_errors() {
+        let mut database = Embedded::new(Connection::open_in_memory().unwrap(), RunOn::Caller);
+        let small = "CREATE TABLE t (b); PRAGMA max_page_count = 3";
+        database.with(|it| it.execute_batch(small)).unwrap();
+        let full = database
+            .run("INSERT INTO t VALUES (zeroblob(99999))", &[])
+            .await;
+        assert!(matches!(
+            full.map_err(MetadataError::from),
+            Err(MetadataError::NoRoom(_))
+        ));
+        let wrong = database.run("SELECT c FROM t", &[]).await;
+        assert!(matches!(
+            wrong.map_err(MetadataError::from),
+            Err(MetadataError::Database(_))
+        ));
+    }
+}

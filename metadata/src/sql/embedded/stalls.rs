@@ -1,0 +1,89 @@
+//! Whether index lookups have been waiting for the disk.
+//!
+//! A lookup in cached pages takes less time than waking another thread. One that waits for a disk must not run on a
+//! thread that serves other requests. Nothing tells them apart beforehand, so recent lookups decide.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// A statement has stalled for the time beyond this, and [`PER_ROW`] for each of its rows.
+const QUICK: Duration = Duration::from_micros(500);
+const PER_ROW: Duration = Duration::from_micros(10);
+/// What each statement pays off: the mean stall that is tolerated.
+const TOLERATED_US: u32 = 100;
+/// More than a time slice that the scheduler gives to another thread.
+const LIMIT_US: u32 = 20_000;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Stalls {
+    /// A leaky bucket of stalled time.
+    level_us: AtomicU32,
+    /// A lookup that hangs is never recorded, so one of the runtime's threads is kept free of them.
+    threads: Semaphore,
+}
+
+impl Stalls {
+    /// For a runtime with so many worker threads.
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            level_us: AtomicU32::new(0),
+            threads: Semaphore::new(workers.max(2) - 1),
+        }
+    }
+
+    /// Permission to run one lookup on the caller's thread.
+    pub(super) fn admit(&self) -> Option<SemaphorePermit<'_>> {
+        self.threads
+            .try_acquire()
+            .ok()
+            .filter(|_| !self.are_frequent())
+    }
+
+    fn are_frequent(&self) -> bool {
+        self.level_us.load(Ordering::Relaxed) > LIMIT_US
+    }
+
+    pub(super) fn record(&self, took: Duration, rows: usize) {
+        let stall = took.saturating_sub(QUICK + PER_ROW * rows as u32);
+        let stall_us = u32::try_from(stall.as_micros()).unwrap_or(u32::MAX);
+        let _unchanged =
+            self.level_us
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |level| {
+                    let next = level
+                        .saturating_add(stall_us)
+                        .saturating_sub(TOLERATED_US)
+                        .min(2 * LIMIT_US);
+                    (next != level).then_some(next)
+                });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Stalls};
+
+    #[test]
+    fn lookups_that_hang_leave_a_thread_free() {
+        let stalls = Stalls::new(3);
+        let admitted = [(); 3].map(|()| stalls.admit());
+        assert_eq!(admitted.map(|it| it.is_some()), [true, true, false]);
+    }
+
+    #[test]
+    fn a_slow_disk_is_noticed_and_forgotten() {
+        let stalls = Stalls::new(2);
+        let repeat = |count, micros, rows| {
+            (0..count).for_each(|_| stalls.record(Duration::from_micros(micros), rows));
+            stalls.admit().is_none()
+        };
+        assert!(!repeat(100, 3_000, 1_000), "pages of a listing");
+        assert!(!repeat(1, 8_000, 1), "one pause");
+        assert!(repeat(2, 8_000, 1));
+        assert!(repeat(1, 60_000_000, 1));
+        assert!(repeat(100, 20, 1));
+        assert!(!repeat(100, 20, 1));
+    }
+}
