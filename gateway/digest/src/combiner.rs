@@ -2,12 +2,12 @@
 //!
 //! The idea is flat combining (Hendler, Incze, Shavit and Tzafrir, 2010): whoever has to work for
 //! itself does the others' waiting work with it. A stream that hashes starts a *run*, and takes up to
-//! seven others along, in the lanes that it would leave empty. A run ends with the bytes of the stream
-//! that started it, or after [`RUN_LEN`], so others' work holds up nobody for long.
+//! fifteen others along, in the lanes that it would leave empty. A run ends when one of its streams has no
+//! more and its starter may go on, or after [`RUN_LEN`], so others' work holds up nobody for long.
 //!
 //! Hashing each piece at once would leave nothing to share: while one of two streams hashes, only the
 //! other one can bring more. So pieces wait until every lane has one, or every stream there is, or
-//! until one stream has [`MAX_WAITING`]. A stream that is alone never waits. As eight waiting streams
+//! until one stream has [`MAX_WAITING`]. A stream that is alone never waits. As sixteen waiting streams
 //! are always hashed, the bytes that wait in total do not grow with the number of streams.
 //!
 //! A run is synchronous, so no cancelled task can leave one half done, and a panic returns its streams
@@ -145,16 +145,26 @@ impl Combiner {
             }
         };
         if is_ready && has_to_hash {
-            return Poll::Ready(Some(Run {
-                lanes: shared.take_lanes(id),
-                combiner: self,
-            }));
+            return Poll::Ready(Some(self.start_run(&mut shared, id, until)));
         }
         if is_satisfied {
             return Poll::Ready(None);
         }
         stream.task = Some(context.waker().clone());
         Poll::Pending
+    }
+
+    fn start_run(&self, shared: &mut Shared, id: StreamId, until: Until) -> Run<'_> {
+        let waiting_len = shared.stream(id).waiting_len;
+        Run {
+            combiner: self,
+            lanes: shared.take_lanes(id),
+            needed_len: match until {
+                Until::Empty => waiting_len,
+                Until::Room => (waiting_len + 1).saturating_sub(MAX_WAITING),
+            },
+            is_alone: shared.streams.len() == 1,
+        }
     }
 
     /// Nothing panics between two changes that belong together, so a poisoned lock is as good as new.
@@ -217,6 +227,10 @@ pub(crate) struct Run<'a> {
     combiner: &'a Combiner,
     /// First the stream that started the run.
     lanes: Vec<Lane>,
+    /// What must be hashed of that stream before its task may go on.
+    needed_len: usize,
+    /// Whether there was no other stream when it started.
+    pub(crate) is_alone: bool,
 }
 
 #[derive(Debug)]
@@ -228,16 +242,31 @@ struct Lane {
 }
 
 impl Run<'_> {
-    /// Hashes what the stream that started the run has, and the others' next bytes with it. `false` if
+    /// Hashes what the stream that started the run needs, and goes on while no lane is idle. `false` if
     /// that is more than one run may hash.
     pub(crate) fn hash(mut self) -> bool {
-        while !self.lanes[0].pieces.is_empty() {
+        while self.lanes[0].hashed_len < self.needed_len
+            || self.lanes.iter().all(|lane| !lane.pieces.is_empty())
+        {
             if self.lanes[0].hashed_len == RUN_LEN {
                 return false;
             }
             self.advance();
         }
         true
+    }
+
+    /// Hashes run after run, until the stream has nothing waiting or another one has joined.
+    pub(crate) fn hash_while_alone(mut self) {
+        let (combiner, id) = (self.combiner, self.lanes[0].id);
+        loop {
+            self.hash();
+            let mut shared = combiner.lock();
+            if shared.streams.len() > 1 || !shared.ready.contains(&id) {
+                return;
+            }
+            self = combiner.start_run(&mut shared, id, Until::Empty);
+        }
     }
 
     /// Hashes as many blocks of each stream as all have in one piece.

@@ -1,8 +1,8 @@
-//! MD5's compression function (RFC 1321) for one stream, for two, and for up to eight at once.
+//! MD5's compression function (RFC 1321) for one stream, for two, and for up to sixteen at once.
 //!
 //! Each step of MD5 needs the result of the one before, so one stream leaves most of a core idle.
 //! Streams do not depend on each other: two share the scalar units at nearly twice the speed of one,
-//! and AVX2 carries eight, one in each 32-bit lane. This is the crate's only module with unsafe code.
+//! and AVX2 carries eight, one in each 32-bit lane, twice over.
 
 /// Calls `$step!(function, index, shift)` for each of the 64 steps.
 macro_rules! for_each_step {
@@ -31,7 +31,7 @@ pub(crate) type Block = [u8; 64];
 pub(crate) const INITIAL_STATE: State = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
 /// As many streams as one call of [`compress`] takes.
-pub(crate) const MAX_LANES: usize = 8;
+pub(crate) const MAX_LANES: usize = 16;
 
 /// How many streams this machine computes in about the time of one.
 pub(crate) fn lanes() -> usize {

@@ -22,7 +22,14 @@ pub struct Md5Stream {
     gathered: Vec<u8>,
     /// The last `len % 64` bytes, which are no whole block yet.
     tail: Block,
+    spawn: Option<Spawn>,
 }
+
+/// Runs work on another thread.
+pub type Spawn = fn(Box<dyn FnOnce() + Send>);
+
+/// From here on a stream is worth a thread.
+const LONG_LEN: u64 = 1 << 20;
 
 /// A piece that is shorter is copied: it may keep a read buffer alive that is many times as large.
 const SHORT_LEN: usize = 16 << 10;
@@ -37,6 +44,13 @@ impl Md5Stream {
         Self::on(&OF_PROCESS)
     }
 
+    /// Lets a long stream that is alone be hashed on another thread, while its task receives and stores it.
+    #[must_use]
+    pub fn with_threads(mut self, spawn: Spawn) -> Self {
+        self.spawn = Some(spawn);
+        self
+    }
+
     pub(crate) fn on(combiner: &'static Combiner) -> Self {
         Self {
             combiner,
@@ -44,6 +58,7 @@ impl Md5Stream {
             len: 0,
             gathered: Vec::new(),
             tail: [0; 64],
+            spawn: None,
         }
     }
 
@@ -114,7 +129,14 @@ impl Md5Stream {
     /// Hashes what waits, as far as it is this stream's turn.
     async fn hash(&self, until: Until) {
         let Some(id) = self.id else { return };
+        let mut spawn = self
+            .spawn
+            .filter(|_| self.len > LONG_LEN && matches!(until, Until::Room));
         while let Some(run) = poll_fn(|context| self.combiner.poll_turn(id, until, context)).await {
+            if let Some(spawn) = spawn.take_if(|_| run.is_alone) {
+                spawn(Box::new(move || run.hash_while_alone()));
+                continue;
+            }
             if run.hash() {
                 return;
             }

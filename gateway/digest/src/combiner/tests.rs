@@ -140,11 +140,11 @@ fn pieces_wait_until_all_lanes_are_full() {
         drop(stream.update(piece(0, SHORTEST)));
     }
     assert_eq!(combiner.waiting_lens(), [SHORTEST; 20]);
-    assert!(poll_once(streams[15].update(piece(0, SHORTEST))).is_ready());
+    assert!(poll_once(streams[15].update(Bytes::new())).is_ready());
     let hashed = |i: &usize| combiner.waiting_lens()[*i] == 0;
     // Those that come next by age, and then from the oldest on.
     let together: Vec<usize> = (0..20).filter(hashed).collect();
-    assert_eq!(together, [0, 1, 2, 15, 16, 17, 18, 19]);
+    assert_eq!(together, Vec::from_iter((0..11).chain(15..20)));
     assert_eq!(together.len(), MAX_LANES);
 }
 
@@ -285,4 +285,36 @@ fn a_panic_while_hashing_loses_nothing() {
         assert_md5_of(stream, pieces);
     }
     combiner.assert_unused();
+}
+
+#[test]
+fn a_run_leaves_for_later_what_it_would_hash_alone() {
+    let combiner = combiner();
+    let [mut short, mut long] = [0; 2].map(|_| Md5Stream::on(combiner));
+    drop(short.update(piece(0, SHORTEST)));
+    assert!(poll_once(long.update(piece(1, 3 * SHORTEST))).is_ready());
+    assert_eq!(combiner.waiting_lens(), [0, 2 * SHORTEST]);
+    assert_md5_of(long, &[piece(1, 3 * SHORTEST)]);
+}
+
+#[tokio::test]
+async fn a_long_stream_that_is_alone_uses_a_thread_if_it_gets_one() {
+    static SPAWNED: AtomicUsize = AtomicUsize::new(0);
+    let on_thread = |work| {
+        SPAWNED.fetch_add(1, Ordering::Relaxed);
+        std::thread::spawn(work);
+    };
+    let pieces: Vec<Bytes> = (0..60).map(|i| piece(i, PIECE_LEN)).collect();
+    // A runtime that is shutting down drops the work.
+    for spawn in [on_thread as crate::Spawn, drop] {
+        let combiner = combiner();
+        let mut stream = Md5Stream::on(combiner).with_threads(spawn);
+        for piece in &pieces {
+            stream.update(piece.clone()).await;
+            assert!(combiner.waiting_lens()[0] < MAX_WAITING);
+        }
+        assert_eq!(stream.finish().await, *Md5::digest(pieces.concat()));
+        combiner.assert_unused();
+    }
+    assert!(SPAWNED.load(Ordering::Relaxed) > 0);
 }

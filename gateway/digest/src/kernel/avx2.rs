@@ -1,5 +1,4 @@
-//! Up to eight streams in the 32-bit lanes of AVX2 registers, without unsafe code: the caller's
-//! check of the CPU is all that it needs.
+//! Up to sixteen streams in the 32-bit lanes of AVX2 registers.
 
 use std::arch::x86_64::{
     __m256i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_extract_epi32,
@@ -9,60 +8,103 @@ use std::arch::x86_64::{
     _mm256_xor_si256,
 };
 
-use super::{Block, MAX_LANES, SINES, State, word_of_step};
+use super::{Block, SINES, State, word_of_step};
 
 /// Eight lanes take as long as one, 1.3 times as long as two streams in the scalar units.
 pub(super) const MIN_LANES: usize = 3;
 
+/// Lanes of one register.
+const WIDTH: usize = 8;
+
 /// [`super::compress`] with one stream in each lane; lanes left over repeat the first stream.
 #[target_feature(enable = "avx2")]
 pub(super) fn compress(states: &mut [State], blocks: &[&[Block]]) {
-    let blocks: [&[Block]; MAX_LANES] =
-        std::array::from_fn(|lane| *blocks.get(lane).unwrap_or(&blocks[0]));
-    let mut state = load_states(states);
-    for i in 0..blocks[0].len() {
-        let mut next = [&blocks[0][i]; MAX_LANES];
-        for (next, blocks) in next.iter_mut().zip(blocks) {
-            *next = &blocks[i];
+    if states.len() <= WIDTH {
+        interleaved::<1>(states, blocks);
+    } else {
+        interleaved::<2>(states, blocks);
+    }
+}
+
+/// `N` sets of lanes, one step of each in turn: the second runs while the first waits for its last result.
+#[target_feature(enable = "avx2")]
+fn interleaved<const N: usize>(states: &mut [State], blocks: &[&[Block]]) {
+    let blocks: [[&[Block]; WIDTH]; N] = std::array::from_fn(|set| {
+        std::array::from_fn(|lane| *blocks.get(set * WIDTH + lane).unwrap_or(&blocks[0]))
+    });
+    let mut state: [_; N] = std::array::from_fn(|set| load_states(&states[set * WIDTH..]));
+    let mut words = [[_mm256_setzero_si256(); 16]; N];
+    for i in 0..blocks[0][0].len() {
+        for set in 0..N {
+            let mut next = [&blocks[set][0][i]; WIDTH];
+            for (next, blocks) in next.iter_mut().zip(&blocks[set]) {
+                *next = &blocks[i];
+            }
+            words[set] = load_words(next);
         }
-        let words = load_words(next);
-        let [mut a, mut b, mut c, mut d] = state;
+        let mut sets = state;
         macro_rules! mix {
-            (F) => {
-                _mm256_xor_si256(d, _mm256_and_si256(b, _mm256_xor_si256(c, d)))
-            };
-            (G) => {
-                _mm256_or_si256(_mm256_andnot_si256(d, c), _mm256_and_si256(b, d))
-            };
-            (H) => {
-                _mm256_xor_si256(b, _mm256_xor_si256(c, d))
-            };
-            (I) => {
-                _mm256_xor_si256(
-                    c,
-                    _mm256_or_si256(b, _mm256_xor_si256(d, _mm256_set1_epi32(-1))),
+            (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+                _mm256_add_epi32(
+                    ordered($sum),
+                    _mm256_xor_si256($d, _mm256_and_si256($b, _mm256_xor_si256($c, $d))),
                 )
             };
+            (G, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+                _mm256_add_epi32(
+                    ordered(_mm256_add_epi32($sum, _mm256_andnot_si256($d, $c))),
+                    _mm256_and_si256($b, $d),
+                )
+            };
+            (H, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+                _mm256_add_epi32(
+                    ordered($sum),
+                    _mm256_xor_si256($b, ordered(_mm256_xor_si256($c, $d))),
+                )
+            };
+            (I, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
+                let not_d = _mm256_xor_si256($d, _mm256_set1_epi32(-1));
+                _mm256_add_epi32(
+                    ordered($sum),
+                    _mm256_xor_si256($c, _mm256_or_si256($b, not_d)),
+                )
+            }};
         }
         macro_rules! step {
             ($function:ident, $i:expr, $shift:literal) => {
-                let constant = _mm256_set1_epi32(SINES[$i].cast_signed());
-                let sum = _mm256_add_epi32(a, constant);
-                let sum = _mm256_add_epi32(sum, words[const { word_of_step($i) }]);
-                let sum = _mm256_add_epi32(sum, mix!($function));
-                let rotated = _mm256_or_si256(
-                    _mm256_slli_epi32::<$shift>(sum),
-                    _mm256_srli_epi32::<{ 32 - $shift }>(sum),
-                );
-                (a, d, c, b) = (d, c, b, _mm256_add_epi32(rotated, b));
+                for set in 0..N {
+                    let [a, b, c, d] = sets[set];
+                    let sum = _mm256_add_epi32(a, _mm256_set1_epi32(SINES[$i].cast_signed()));
+                    let sum = _mm256_add_epi32(sum, words[set][const { word_of_step($i) }]);
+                    let sum = mix!($function, sum, b, c, d);
+                    let rotated = _mm256_or_si256(
+                        _mm256_slli_epi32::<$shift>(sum),
+                        _mm256_srli_epi32::<{ 32 - $shift }>(sum),
+                    );
+                    sets[set] = [d, _mm256_add_epi32(rotated, b), b, c];
+                }
             };
         }
         for_each_step!(step);
-        for (word, added) in state.iter_mut().zip([a, b, c, d]) {
-            *word = _mm256_add_epi32(*word, added);
+        for (word, added) in state.as_flattened_mut().iter_mut().zip(sets.as_flattened()) {
+            *word = _mm256_add_epi32(*word, *added);
         }
     }
-    store_states(state, states);
+    for (state, states) in state.into_iter().zip(states.chunks_mut(WIDTH)) {
+        store_states(state, states);
+    }
+}
+
+/// See [`super::ordered`].
+#[inline]
+#[target_feature(enable = "avx2")]
+fn ordered(mut value: __m256i) -> __m256i {
+    #[expect(unsafe_code, reason = "hides from the compiler how `value` came about")]
+    // SAFETY: it is a comment, without any instruction.
+    unsafe {
+        std::arch::asm!("/* {0} */", inout(ymm_reg) value, options(nomem, nostack, preserves_flags));
+    }
+    value
 }
 
 /// Vector `i` holds word `i` of every lane's state.
@@ -101,8 +143,9 @@ fn store_states(vectors: [__m256i; 4], states: &mut [State]) {
 ///
 /// In loops, because a closure that is called by the standard library, which is compiled without
 /// AVX2, is not inlined: that halves the speed.
+#[inline]
 #[target_feature(enable = "avx2")]
-fn load_words(blocks: [&Block; MAX_LANES]) -> [__m256i; 16] {
+fn load_words(blocks: [&Block; WIDTH]) -> [__m256i; 16] {
     let mut words = [_mm256_setzero_si256(); 16];
     for (half, words) in words.as_chunks_mut::<8>().0.iter_mut().enumerate() {
         for (row, block) in words.iter_mut().zip(blocks) {

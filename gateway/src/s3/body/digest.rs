@@ -34,7 +34,7 @@ impl BodyHasher {
         Self {
             claims,
             len: 0,
-            md5: Md5Stream::new(),
+            md5: Md5Stream::new().with_threads(|work| drop(tokio::task::spawn_blocking(work))),
             checksum: ChecksumHasher::new(algorithm),
             sha256,
         }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest as CrcDigest};
+use holdfast_digest::Crc64;
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 
@@ -19,6 +20,7 @@ pub struct ChecksumHasher {
 #[derive(Clone)]
 enum State {
     Crc(CrcDigest),
+    Crc64(Crc64),
     Sha1(Sha1),
     Sha256(Sha256),
 }
@@ -28,6 +30,7 @@ impl ChecksumHasher {
     #[must_use]
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         let state = match crc_algorithm(algorithm) {
+            Some(CrcAlgorithm::Crc64Nvme) => State::Crc64(Crc64::default()),
             Some(crc) => State::Crc(CrcDigest::new(crc)),
             None if algorithm == ChecksumAlgorithm::Sha1 => State::Sha1(Sha1::new()),
             None => State::Sha256(Sha256::new()),
@@ -39,6 +42,7 @@ impl ChecksumHasher {
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {
             State::Crc(digest) => digest.update(bytes),
+            State::Crc64(digest) => digest.update(bytes),
             State::Sha1(digest) => digest.update(bytes),
             State::Sha256(digest) => digest.update(bytes),
         }
@@ -49,6 +53,7 @@ impl ChecksumHasher {
     pub fn finish(self) -> Checksum {
         let digest = match self.state {
             State::Crc(digest) => return from_crc(self.algorithm, digest.finalize()),
+            State::Crc64(digest) => return from_crc(self.algorithm, digest.finalize()),
             State::Sha1(digest) => digest.finalize().to_vec(),
             State::Sha256(digest) => digest.finalize().to_vec(),
         };

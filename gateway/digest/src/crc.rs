@@ -1,0 +1,72 @@
+//! CRC-64/NVME, the checksum of every block and the default one of objects.
+//!
+//! `crc-fast` multiplies 512 bits at a time with AVX-512, and otherwise 128. Zen 3 and Intel's desktop processors can
+//! do 256, in the same time. There, long inputs are first folded into 256 bytes that have the same CRC.
+
+#[cfg(target_arch = "x86_64")]
+mod avx2;
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+/// A CRC-64/NVME under way.
+#[derive(Debug, Clone, Copy)]
+pub struct Crc64 {
+    state: u64,
+}
+
+impl Default for Crc64 {
+    fn default() -> Self {
+        Self { state: u64::MAX }
+    }
+}
+
+impl Crc64 {
+    /// Takes the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        #[cfg(target_arch = "x86_64")]
+        if !is_x86_feature_detected!("avx512vl")
+            && let Some((folded, rest)) = avx2::fold(self.state, bytes)
+        {
+            self.state = advance(advance(0, &folded), rest);
+            return;
+        }
+        self.state = advance(self.state, bytes);
+    }
+
+    /// The checksum of the bytes so far.
+    #[must_use]
+    pub const fn finalize(self) -> u64 {
+        !self.state
+    }
+}
+
+fn advance(state: u64, bytes: &[u8]) -> u64 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc64Nvme, state);
+    digest.update(bytes);
+    digest.get_state()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Crc64, CrcAlgorithm};
+
+    #[test]
+    fn every_length_and_split_gives_the_reference() {
+        let bytes: Vec<u8> = (0..140_000_u32)
+            .map(|it| (it.wrapping_mul(0x9E37_79B9) >> 24) as u8)
+            .collect();
+        for len in (0..5000).chain([128 << 10, bytes.len()]) {
+            let expected = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &bytes[..len]);
+            let (head, tail) = bytes[..len].split_at(len % 41);
+            let mut crc = Crc64::default();
+            crc.update(head);
+            // Also where `update` leaves it to AVX-512.
+            #[cfg(target_arch = "x86_64")]
+            if let Some((folded, rest)) = super::avx2::fold(crc.state, tail) {
+                assert_eq!(!super::advance(0, &[&folded, rest].concat()), expected);
+            }
+            crc.update(tail);
+            assert_eq!(crc.finalize(), expected, "{len} bytes");
+        }
+    }
+}

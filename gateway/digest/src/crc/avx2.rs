@@ -1,0 +1,67 @@
+//! Folding with 256-bit carry-less multiplication.
+//!
+//! Bits that are multiplied by x^n, modulo the polynomial, and added to the message n bits later leave its CRC as it was.
+
+#![expect(unsafe_code, reason = "the compiler does not know the processor")]
+
+use std::arch::x86_64::{
+    __m256i, _MM_HINT_T0, _mm_prefetch, _mm256_clmulepi64_epi128, _mm256_setr_epi64x,
+    _mm256_xor_si256,
+};
+use std::mem::transmute;
+
+/// Eight registers hide the latency of a multiplication.
+type Vectors = [__m256i; 8];
+type Chunk = [u8; size_of::<Vectors>()];
+
+/// Below so many chunks, finishing costs more than folding saves.
+const MIN_CHUNKS: usize = 8;
+/// Bit-reflected, as this CRC is.
+const POLYNOMIAL: u64 = 0x9A6C_9329_AC4B_C9B5;
+
+/// A chunk and a rest whose CRC from state 0 is that of `bytes` from `state`. `None` if the processor can't fold, or
+/// the bytes are few.
+pub(super) fn fold(state: u64, bytes: &[u8]) -> Option<(Chunk, &[u8])> {
+    let (chunks, rest) = bytes.as_chunks();
+    let is_possible = is_x86_feature_detected!("avx2") && is_x86_feature_detected!("vpclmulqdq");
+    if !is_possible || chunks.len() < MIN_CHUNKS {
+        return None;
+    }
+    // SAFETY: the processor has both features.
+    Some((unsafe { fold_chunks(state, chunks) }, rest))
+}
+
+#[target_feature(enable = "avx2,vpclmulqdq")]
+fn fold_chunks(state: u64, chunks: &[Chunk]) -> Chunk {
+    const BITS: usize = 8 * size_of::<Chunk>();
+    // A product of reflected numbers comes out times x, hence the exponents less one.
+    let (earlier, later) = const { (power_of_x(BITS + 63), power_of_x(BITS - 1)) };
+    let factors = _mm256_setr_epi64x(earlier, later, earlier, later);
+    // SAFETY: vectors are plain bytes.
+    let load = |chunk: &Chunk| unsafe { transmute::<Chunk, Vectors>(*chunk) };
+    let mut sums = load(&chunks[0]);
+    sums[0] = _mm256_xor_si256(sums[0], _mm256_setr_epi64x(state.cast_signed(), 0, 0, 0));
+    for chunk in &chunks[1..] {
+        // The processor's own prefetcher stops at each page's end.
+        for line in 0..4 {
+            _mm_prefetch::<_MM_HINT_T0>(chunk.as_ptr().wrapping_add(2048 + 64 * line).cast());
+        }
+        for (sum, next) in sums.iter_mut().zip(&load(chunk)) {
+            let earlier = _mm256_clmulepi64_epi128::<0x00>(*sum, factors);
+            let later = _mm256_clmulepi64_epi128::<0x11>(*sum, factors);
+            *sum = _mm256_xor_si256(_mm256_xor_si256(earlier, *next), later);
+        }
+    }
+    // SAFETY: vectors are plain bytes.
+    unsafe { transmute::<Vectors, Chunk>(sums) }
+}
+
+/// Modulo the polynomial.
+const fn power_of_x(mut exponent: usize) -> i64 {
+    let mut power: u64 = 1 << 63;
+    while exponent > 0 {
+        power = (power >> 1) ^ ((power & 1) * POLYNOMIAL);
+        exponent -= 1;
+    }
+    power.cast_signed()
+}
