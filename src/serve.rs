@@ -22,6 +22,7 @@ pub(crate) fn run(args: ServeArgs) -> anyhow::Result<()> {
     crate::logging::start()?;
     let settings = Settings::new(args)?;
     process::raise_file_limit();
+    process::raise_trim_threshold();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("holdfast")

@@ -25,7 +25,10 @@ const MAY_IMPORT: [(&str, &[&str]); 13] = [
     ("holdfast-sealing", &[]),
     ("holdfast-net", &[]),
     ("holdfast-metadata", &["holdfast-types"]),
-    ("holdfast-storage-node", &["holdfast-types"]),
+    (
+        "holdfast-storage-node",
+        &["holdfast-types", "holdfast-digest"],
+    ),
     ("holdfast-erasure", &["holdfast-types", "holdfast-codec"]),
     (
         "holdfast-remote",

@@ -56,6 +56,8 @@ pub struct Blobs {
     generation: Option<u64>,
     /// See [`Blobs::for_region_copies`].
     pub(crate) copies_regions: bool,
+    /// See [`Blobs::yielding`].
+    pub(crate) rest_factor: u32,
 }
 
 pub(crate) struct Shared {
@@ -122,6 +124,7 @@ impl Blobs {
             sharer: Sharer::default(),
             generation: None,
             copies_regions: false,
+            rest_factor: 0,
         }
     }
 
@@ -150,6 +153,16 @@ impl Blobs {
     pub fn for_region_copies(&self) -> Self {
         Self {
             copies_regions: true,
+            ..self.clone()
+        }
+    }
+
+    /// A clone whose rebuilds yield while clients of this process keep reading: they go in short runs, and rest
+    /// `rest_factor` times as long as each took. With 0 they never do.
+    #[must_use]
+    pub fn yielding(&self, rest_factor: u32) -> Self {
+        Self {
+            rest_factor,
             ..self.clone()
         }
     }

@@ -8,7 +8,6 @@ use holdfast_types::{BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex
 use tokio::time::timeout;
 
 use crate::blobs::Blobs;
-use crate::get::{memory_needed, run_stripes};
 use crate::location::Located as _;
 use crate::placement::{Order, pick, room_for, weighted};
 use crate::spread::can_take;
@@ -40,12 +39,10 @@ impl Blobs {
         if let Err(malformed) = location.check() {
             return FragmentCheck::Unreadable(malformed.to_string());
         }
-        let layout = location.placement.layout;
         let header = location.header(usize::from(index.0));
-        let (blocks, run) = (header.blocks(), run_stripes(layout));
-        let needed = memory_needed(layout, location.len, &(0..blocks.min(run)));
-        let _share = match self.shared.reads.acquire(needed, self.sharer).await {
-            Ok(share) => share,
+        let blocks = header.blocks();
+        let (run, _share) = match self.reserve_run(location).await {
+            Ok(reserved) => reserved,
             Err(busy) => return FragmentCheck::Unreadable(busy.to_string()),
         };
         let mut first = 0;
@@ -67,7 +64,7 @@ impl Blobs {
         first: u64,
         count: u64,
     ) -> Result<Vec<Bytes>, FragmentCheck> {
-        let read = self.shared.store.read(drive, header, first, count);
+        let read = self.shared.store.read_once(drive, header, first, count);
         let read = match timeout(DEADLINE, read).await {
             Ok(Ok(read)) => read,
             Ok(Err(error)) => return Err(verdict(&error)),

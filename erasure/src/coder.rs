@@ -3,12 +3,13 @@
 //! Copies are made here (a copy is a reference, no byte moves). Small work is done where it is
 //! asked for; work that would keep other requests from running goes to the blocking threads.
 
+use std::ops::DerefMut as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_codec::{Code, Codec};
-use holdfast_types::Layout;
 use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{Buffer, Layout};
 
 /// Multiply-adds that are done in place: with AVX2 the codec does 20 GB/s and more, so this is 0.1 ms, about
 /// what a task may take between two awaits; handing work to another thread costs 0.02 ms.
@@ -24,20 +25,21 @@ impl Coder {
     }
 
     /// All `k + m` blocks of a stripe, from its `k` data blocks of one length.
-    pub(crate) async fn encode(&self, layout: Layout, data: Vec<Vec<u8>>) -> Vec<Bytes> {
+    pub(crate) async fn encode(&self, layout: Layout, data: Vec<Buffer>) -> Vec<Bytes> {
         let m = usize::from(layout.m());
         if let Layout::Copies { n } = layout {
-            let block = Bytes::from(data.into_iter().next().expect("copies have one data block"));
+            let block =
+                Buffer::freeze(data.into_iter().next().expect("copies have one data block"));
             return vec![block; usize::from(n)];
         }
         let work = data.len() * m * data[0].len();
         let codec = Arc::clone(&self.codec);
         run(work, move || {
-            let mut parity = vec![vec![0; data[0].len()]; m];
+            let mut parity = buffers(m, data[0].len());
             if m > 0 {
-                let inputs: Vec<&[u8]> = data.iter().map(Vec::as_slice).collect();
+                let inputs: Vec<&[u8]> = data.iter().map(Buffer::as_ref).collect();
                 let mut outputs: Vec<&mut [u8]> =
-                    parity.iter_mut().map(Vec::as_mut_slice).collect();
+                    parity.iter_mut().map(Buffer::deref_mut).collect();
                 codec
                     .encode(code(layout), &inputs, &mut outputs)
                     .expect("k data blocks and m parity blocks of one length");
@@ -47,7 +49,7 @@ impl Coder {
                     *byte ^= 1;
                 }
             }
-            data.into_iter().chain(parity).map(Bytes::from).collect()
+            data.into_iter().chain(parity).map(Buffer::freeze).collect()
         })
         .await
     }
@@ -70,23 +72,27 @@ impl Coder {
         let work = usize::from(layout.k()) * missing.len() * len;
         let codec = Arc::clone(&self.codec);
         run(work, move || {
-            let mut blocks = vec![vec![0; len]; missing.len()];
+            let mut blocks = buffers(missing.len(), len);
             let inputs: Vec<(usize, &[u8])> = sources
                 .iter()
                 .map(|(index, block)| (*index, block.as_ref()))
                 .collect();
             let mut outputs: Vec<(usize, &mut [u8])> = missing
                 .into_iter()
-                .zip(blocks.iter_mut().map(Vec::as_mut_slice))
+                .zip(blocks.iter_mut().map(Buffer::deref_mut))
                 .collect();
             codec
                 .reconstruct(code(layout), &inputs, &mut outputs)
                 .expect("k different blocks of the stripe, all of one length");
             drop(outputs);
-            blocks.into_iter().map(Bytes::from).collect()
+            blocks.into_iter().map(Buffer::freeze).collect()
         })
         .await
     }
+}
+
+fn buffers(count: usize, len: usize) -> Vec<Buffer> {
+    (0..count).map(|_| Buffer::new(len)).collect()
 }
 
 fn code(layout: Layout) -> Code {

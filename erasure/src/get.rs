@@ -1,8 +1,8 @@
 //! A get: the blocks that a range needs, in order, each verified before a byte of it is sent.
 //!
 //! Stripes are read in runs, and a few runs ahead of what the reader has taken; each run is a task
-//! of its own, so reading goes on while the client is being sent to. The first run is one stripe,
-//! and its first block is sent without waiting for the others. See `run.rs` for what happens to
+//! of its own, so reading goes on while the client is being sent to. The first of several runs is
+//! one stripe, and its first block is sent without waiting for the others. See `run.rs` for what happens to
 //! blocks that can't be had.
 
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use holdfast_types::{BlobLocation, Layout};
+use holdfast_types::{BlobLocation, Block, Layout};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -30,13 +30,11 @@ const RUNS_AHEAD: usize = 3;
 /// Data bytes of a run, where blocks are small: a call to a drive costs as much as 100 KiB of it.
 const RUN_DATA_BYTES: u64 = 512 << 10;
 
-/// The same where each call goes over a network and memory is plentiful: a request to a storage node takes
-/// 0.15 ms of CPU time, both sides together.
-const REMOTE_RUN_DATA_BYTES: u64 = 2 << 20;
-
+/// The same while memory is plentiful. A call takes 0.03 ms of CPU time on a local drive, and 0.15 ms on a storage
+/// node, both sides together.
+const LONG_RUN_DATA_BYTES: u64 = 2 << 20;
 /// Runs of that length that are read at once.
-const REMOTE_RUNS_AHEAD: usize = 2;
-
+const LONG_RUNS_AHEAD: usize = 2;
 /// Stripes of a run at most, for the smallest blocks.
 const RUN_STRIPES_MAX: u64 = 128;
 
@@ -96,7 +94,7 @@ impl Blobs {
     /// an error if nothing can be read, so look at it before you answer.
     ///
     /// Memory: three runs of stripes (512 KiB of data each, or one stripe), out of the budget,
-    /// until the stream ends or is dropped. Over a network, two runs of 2 MiB while most of the
+    /// until the stream ends or is dropped. Or two runs of 2 MiB while most of the
     /// budget is free.
     #[must_use]
     pub fn get(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
@@ -195,9 +193,9 @@ impl Open {
             Begun::No => MAX_WAIT,
             Begun::Yes => CONTINUED_WAIT,
         };
-        let generous = ReadAhead::over_network(layout);
+        let generous = ReadAhead::generous(layout);
         let wished = generous.memory_needed(layout, len, &stripes);
-        let read_ahead = match shared.store.is_remote() && shared.reads.has_plenty_for(wished) {
+        let read_ahead = match shared.reads.has_plenty_for(wished) {
             true => generous,
             false => ReadAhead::usual(layout),
         };
@@ -221,17 +219,48 @@ impl Open {
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, GetError>> {
+        let block = match self.only_block() {
+            Some(part) => self.read_in_place(&part).await,
+            None => self.next_of_runs().await?,
+        };
+        let len = block.as_ref().map_or(0, Bytes::len);
+        self.reading.shared.counting.bytes_got.add(len);
+        Some(block)
+    }
+
+    /// The block that has the whole range, if there is one and it was not read yet.
+    fn only_block(&self) -> Option<Block> {
+        let location = &self.reading.location;
+        let mut parts = location
+            .placement
+            .layout
+            .blocks(self.range.clone(), location.len);
+        parts
+            .next()
+            .filter(|part| part.stripe == self.next_stripe && parts.next().is_none())
+    }
+
+    /// With nothing to read ahead, a task would only cost a hand-over.
+    async fn read_in_place(&mut self, part: &Block) -> Result<Bytes, GetError> {
+        let stripes = self.next_stripe..self.end_stripe;
+        self.next_stripe = self.end_stripe;
+        let mut run = Run::start(
+            Arc::clone(&self.reading),
+            stripes,
+            [wanted(part)],
+            self.begun,
+        );
+        next_part(&mut run, part, &self.range).await
+    }
+
+    async fn next_of_runs(&mut self) -> Option<Result<Bytes, GetError>> {
         loop {
             while self.runs.len() < self.read_ahead.runs && self.next_stripe < self.end_stripe {
                 let run = self.start_run();
                 self.runs.push_back(run);
             }
             match self.runs.front_mut()?.blocks.recv().await {
-                Some(block) => {
-                    let len = block.as_ref().map_or(0, Bytes::len);
-                    self.reading.shared.counting.bytes_got.add(len);
-                    return Some(block);
-                }
+                Some(block) => return Some(block),
                 None => {
                     let run = self.runs.pop_front().expect("it was just there");
                     run.ended_well().await;
@@ -244,7 +273,10 @@ impl Open {
         let location = &self.reading.location;
         let layout = location.placement.layout;
         let first = self.next_stripe == self.range.start / layout.stripe_data_len();
-        let count = if first {
+        // A short first run sends the first byte sooner. For a short local read it would only double the calls.
+        let is_short = !self.reading.shared.store.is_remote()
+            && self.end_stripe - self.next_stripe <= self.read_ahead.run_stripes;
+        let count = if first && !is_short {
             1
         } else {
             self.read_ahead.run_stripes
@@ -274,10 +306,10 @@ impl ReadAhead {
         }
     }
 
-    fn over_network(layout: Layout) -> Self {
+    fn generous(layout: Layout) -> Self {
         Self {
-            run_stripes: stripes_of(REMOTE_RUN_DATA_BYTES, layout),
-            runs: REMOTE_RUNS_AHEAD,
+            run_stripes: stripes_of(LONG_RUN_DATA_BYTES, layout),
+            runs: LONG_RUNS_AHEAD,
         }
     }
 
@@ -295,6 +327,27 @@ pub(crate) fn run_stripes(layout: Layout) -> u64 {
     stripes_of(RUN_DATA_BYTES, layout)
 }
 
+impl Blobs {
+    /// For work that goes through a whole blob one run at a time: the stripes of a run, and the memory for them.
+    pub(crate) async fn reserve_run(&self, location: &BlobLocation) -> Result<(u64, Share), Busy> {
+        let (layout, reads) = (location.placement.layout, &self.shared.reads);
+        let stripes = 0..layout.stripes(location.len);
+        let needed = |run_stripes| {
+            ReadAhead {
+                run_stripes,
+                runs: 1,
+            }
+            .memory_needed(layout, location.len, &stripes)
+        };
+        let long = stripes_of(LONG_RUN_DATA_BYTES * LONG_RUNS_AHEAD as u64, layout);
+        let run = match reads.has_plenty_for(needed(long)) {
+            true => long,
+            false => run_stripes(layout),
+        };
+        Ok((run, reads.acquire(needed(run), self.sharer).await?))
+    }
+}
+
 fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
     (data_bytes / layout.stripe_data_len()).clamp(1, RUN_STRIPES_MAX)
 }
@@ -302,6 +355,24 @@ fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
 /// Bytes that a read of `stripes` holds at most with the usual read-ahead.
 pub(crate) fn memory_needed(layout: Layout, blob_len: u64, stripes: &Range<u64>) -> u64 {
     ReadAhead::usual(layout).memory_needed(layout, blob_len, stripes)
+}
+
+fn wanted(part: &Block) -> Wanted {
+    Wanted {
+        fragment: usize::from(part.fragment),
+        stripe: part.stripe,
+    }
+}
+
+/// What `range` has of the run's next block, which is `part`.
+async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<Bytes, GetError> {
+    let (_, block) = run
+        .next()
+        .await
+        .expect("one block for each that is wanted")?;
+    let from = range.start.saturating_sub(part.blob_start);
+    let to = (range.end - part.blob_start).min(u64::from(part.data_len));
+    Ok(block.slice(from as usize..to as usize))
 }
 
 /// A task that reads one run. Dropped, it stops.
@@ -317,20 +388,9 @@ impl RunTask {
         // Room for all: a run that has read its blocks ends, whoever waits for them.
         let (sender, blocks) = mpsc::channel(parts.len().max(1));
         let work = tokio::spawn(async move {
-            let wanted = parts.iter().map(|part| Wanted {
-                fragment: usize::from(part.fragment),
-                stripe: part.stripe,
-            });
-            let mut run = Run::start(reading, stripes, wanted, begun);
+            let mut run = Run::start(reading, stripes, parts.iter().map(wanted), begun);
             for part in &parts {
-                let item = match run.next().await.expect("one block for each that is wanted") {
-                    Ok((_, block)) => {
-                        let from = range.start.saturating_sub(part.blob_start);
-                        let to = (range.end - part.blob_start).min(u64::from(part.data_len));
-                        Ok(block.slice(from as usize..to as usize))
-                    }
-                    Err(unavailable) => Err(unavailable.into()),
-                };
+                let item = next_part(&mut run, part, &range).await;
                 let last = item.is_err();
                 if sender.send(item).await.is_err() || last {
                     return;

@@ -12,6 +12,7 @@ pub struct Readers(Arc<Mutex<Begun>>);
 #[derive(Debug, Default)]
 struct Begun {
     next: u64,
+    last: Option<tokio::time::Instant>,
     /// By number: the first began first.
     reads: BTreeMap<u64, Instant>,
 }
@@ -30,12 +31,19 @@ impl Readers {
         let mut begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let number = begun.next;
         begun.next += 1;
+        begun.last = Some(tokio::time::Instant::now());
         begun.reads.insert(number, Instant::now());
         drop(begun);
         Reader {
             readers: self.clone(),
             number,
         }
+    }
+
+    /// Whether a read has begun in the last `window`.
+    pub(crate) fn began_within(&self, window: Duration) -> bool {
+        let begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        begun.last.is_some_and(|last| last.elapsed() < window)
     }
 
     /// For how long the oldest read has been going on; zero if there is none.

@@ -8,7 +8,7 @@ use holdfast_types::{BlobLocation, DriveId};
 
 use crate::blobs::Shared;
 use crate::failure::{Damage, FragmentFailure, FragmentReport};
-use crate::health::{FAR, HEDGE_FAR_MAX, HEDGE_REGION_COPY};
+use crate::health::{FAR, HEDGE_FAR_MAX, HEDGE_MAX, HEDGE_REGION_COPY};
 use crate::location::fragment_index;
 use crate::quorum::FragmentSet;
 
@@ -22,6 +22,8 @@ pub(crate) struct Reading {
     far: Option<Duration>,
     /// See [`crate::Blobs::for_region_copies`].
     pub(crate) is_region_copy: bool,
+    /// Whether nobody is expected to read the same blocks again soon.
+    pub(crate) is_once: bool,
     found: Mutex<Found>,
 }
 
@@ -52,7 +54,7 @@ pub(crate) struct Wanted {
 }
 
 impl Reading {
-    /// A read that knows nothing yet. Of the fragments `but`, nothing is read.
+    /// A read that knows nothing yet. Of the fragments `but`, nothing is read: they are being rebuilt.
     pub(crate) fn new(shared: Arc<Shared>, location: BlobLocation, but: &[usize]) -> Self {
         let mut found = Found::default();
         for (index, drive) in location.placement.drives.iter().enumerate() {
@@ -75,6 +77,7 @@ impl Reading {
         Self {
             far: round_trip.filter(|it| *it >= FAR),
             is_region_copy: false,
+            is_once: !but.is_empty(),
             near: near.map(|(index, _)| index).collect(),
             shared,
             location,
@@ -94,6 +97,8 @@ impl Reading {
             // A backlog of large blobs fills the link at once, before the median has followed.
             true if self.far.is_some() && stripes > 2 => HEDGE_FAR_MAX,
             true => usual.max(HEDGE_REGION_COPY),
+            // Its runs are long, and come from the disk itself.
+            false if self.is_once => usual.max(HEDGE_MAX),
             false => usual,
         }
     }

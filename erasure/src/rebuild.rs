@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
-use crate::get::{memory_needed, run_stripes};
+use crate::get::run_stripes;
 use crate::location::{Located as _, MalformedPlacement};
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
@@ -25,6 +25,11 @@ pub use self::copy::CopyError;
 
 /// How long a drive may take for one block or the commit.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Clients count as busy for so long after one began a read. A few requests a second slow no repair.
+const BUSY_WINDOW: Duration = Duration::from_millis(20);
+/// So that a run which waited for a slow drive does not stop the rebuild for many times as long.
+const LONGEST_REST: Duration = Duration::from_millis(50);
 
 /// What became of one fragment that was to be rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,9 +107,7 @@ impl Blobs {
         check_targets(&location, targets)?;
         let layout = location.placement.layout;
         let stripes = layout.stripes(location.len);
-        let needed = memory_needed(layout, location.len, &(0..stripes.min(run_stripes(layout))));
-        let _share = self.shared.reads.acquire(needed, self.sharer).await?;
-
+        let (longest_run, _share) = self.reserve_run(&location).await?;
         let indices: Vec<usize> = targets
             .iter()
             .map(|target| usize::from(target.0.0))
@@ -113,7 +116,14 @@ impl Blobs {
         let reading = Arc::new(Reading::new(Arc::clone(&self.shared), location, &indices));
         let mut next = 0;
         while next < stripes && open.iter().any(Target::is_open) {
-            let run = next..(next + run_stripes(layout)).min(stripes);
+            let yields = self.rest_factor > 0 && self.readers().began_within(BUSY_WINDOW);
+            let count = if yields {
+                run_stripes(layout)
+            } else {
+                longest_run
+            };
+            let began = Instant::now();
+            let run = next..(next + count).min(stripes);
             next = run.end;
             let wanted = run.clone().flat_map(|stripe| {
                 indices
@@ -128,6 +138,9 @@ impl Blobs {
                     .iter_mut()
                     .find(|target| target.index == wanted.fragment);
                 target.expect("only targets are wanted").write(block).await;
+            }
+            if yields && next < stripes {
+                sleep((began.elapsed() * self.rest_factor).min(LONGEST_REST)).await;
             }
         }
         Ok(self.commit_all(&reading.location, open).await)

@@ -206,7 +206,7 @@ impl Run {
         let header = self.reading.location.header(fragment);
         let first = self.first + stripes.start as u64;
         let count = stripes.len() as u64;
-        let call = self.calls.len();
+        let (call, is_once) = (self.calls.len(), self.reading.is_once);
         self.calls.push(Some(Call {
             fragment,
             drive,
@@ -215,7 +215,10 @@ impl Run {
             late_at,
         }));
         self.answers.push(Box::pin(async move {
-            let read = store.read(drive, &header, first, count);
+            let read = match is_once {
+                true => store.read_once(drive, &header, first, count),
+                false => store.read(drive, &header, first, count),
+            };
             let result = match timeout(READ_DEADLINE, read).await {
                 Ok(result) => result.map_err(Some),
                 Err(_) => Err(None),

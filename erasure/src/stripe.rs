@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use holdfast_types::Layout;
+use holdfast_types::{Buffer, Layout};
 
 /// What was wrong with the body.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ where
     }
 
     /// The data blocks of the next stripe; `None` when `len` bytes were taken.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Vec<u8>>>, BodyError<E>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Buffer>>, BodyError<E>> {
         let block_len = self.layout.block_len_at(self.stripe, self.len) as usize;
         if block_len == 0 {
             return Ok(None);
@@ -66,21 +66,20 @@ where
         Ok(())
     }
 
-    async fn block(&mut self, block_len: usize) -> Result<Vec<u8>, BodyError<E>> {
+    async fn block(&mut self, block_len: usize) -> Result<Buffer, BodyError<E>> {
         let left = self.len - self.taken;
         let wanted = usize::try_from(left).map_or(block_len, |left| left.min(block_len));
-        let mut block = Vec::with_capacity(block_len);
-        while block.len() < wanted {
+        let (mut block, mut filled) = (Buffer::new(block_len), 0);
+        while filled < wanted {
             if !self.fill().await? {
                 return Err(BodyError::Length { found: self.taken });
             }
-            let part = self
-                .chunk
-                .split_to(self.chunk.len().min(wanted - block.len()));
+            let part = self.chunk.split_to(self.chunk.len().min(wanted - filled));
             self.taken += part.len() as u64;
-            block.extend_from_slice(&part);
+            block[filled..][..part.len()].copy_from_slice(&part);
+            filled += part.len();
         }
-        block.resize(block_len, 0);
+        block[filled..].fill(0);
         Ok(block)
     }
 

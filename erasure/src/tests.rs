@@ -51,6 +51,11 @@ impl Lab {
         Self::over(store_with(drives), 64 << 20)
     }
 
+    /// With so little memory that reads go in runs of 512 KiB.
+    fn with_short_runs(drives: usize) -> Self {
+        Self::over(store_with(drives), 5 << 20)
+    }
+
     fn over(store: MemoryStore, memory_budget_bytes: u64) -> Self {
         let reports = Arc::new(Reports::default());
         let blobs = Blobs::with_seed(

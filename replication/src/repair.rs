@@ -45,6 +45,8 @@ pub struct Repairer {
     in_vain: InVain,
     queue_len: usize,
     walk_took: Duration,
+    /// See [`Blobs::yielding`].
+    rest_factor: u32,
 }
 
 enum Phase {
@@ -85,6 +87,7 @@ impl Repairer {
             in_vain: InVain::default(),
             queue_len: QUEUE_LEN,
             walk_took: Duration::ZERO,
+            rest_factor: 0,
         };
         (repairer, handle)
     }
@@ -130,7 +133,13 @@ impl Repairer {
     async fn repair(&mut self, queue: &mut Vec<OwedBlob>) -> Result<(), WorkError> {
         let began = Instant::now();
         let next = queue.split_off(queue.len().saturating_sub(AT_ONCE));
-        let blobs = self.blobs.under(self.metadata.term()?);
+        // While one more lost drive would lose an object, the repair comes before clients.
+        let is_urgent = self.handle.status().by_spares.contains_key(&0);
+        let rest_factor = if is_urgent { 0 } else { self.rest_factor };
+        let blobs = self
+            .blobs
+            .under(self.metadata.term()?)
+            .yielding(rest_factor);
         let repair = Repair {
             metadata: &self.metadata,
             blobs: &blobs,
@@ -296,6 +305,12 @@ impl Worker for Repairer {
 
     fn lease(&self) -> &'static str {
         MOVING
+    }
+
+    /// Beside busy clients, rebuilds also rest within a step: the rest between steps does nothing for their latency.
+    fn set_pace(&mut self, percent: u8) {
+        let pace = u32::from(percent.clamp(1, 100));
+        self.rest_factor = 2 * AT_ONCE as u32 * (100 - pace) / pace;
     }
 
     fn is_regional(&self) -> bool {

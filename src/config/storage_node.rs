@@ -25,6 +25,8 @@ pub(crate) struct StorageNodeConfig {
     pub(crate) segment_bytes: u64,
     /// See [`StoreConfig`].
     pub(crate) scrub_period_seconds: u64,
+    /// See [`StoreConfig`].
+    pub(crate) direct_io: bool,
     /// Where `holdfast storage-node` serves its drives to gateways and workers.
     #[serde(deserialize_with = "listener::read")]
     pub(crate) listen: SocketAddr,
@@ -43,6 +45,7 @@ impl Default for StorageNodeConfig {
             reserve_bytes,
             segment_bytes,
             scrub_period_seconds,
+            direct_io,
         } = StoreConfig::default();
         Self {
             node,
@@ -51,6 +54,7 @@ impl Default for StorageNodeConfig {
             reserve_bytes,
             segment_bytes,
             scrub_period_seconds,
+            direct_io,
             listen: SocketAddr::from(([127, 0, 0, 1], 9100)),
             drives: Vec::new(),
             shared_disk: false,
@@ -68,6 +72,7 @@ impl StorageNodeConfig {
             reserve_bytes: self.reserve_bytes,
             segment_bytes: self.segment_bytes,
             scrub_period_seconds: self.scrub_period_seconds,
+            direct_io: self.direct_io,
         }
     }
 }

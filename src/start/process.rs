@@ -1,4 +1,4 @@
-//! The process itself: how many files it may have open.
+//! The process itself: how many files it may have open, and what its allocator keeps.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -20,6 +20,12 @@ pub(crate) fn raise_file_limit() {
             limit.current
         );
     }
+}
+
+/// Makes glibc keep the read buffers of sockets when they are freed, instead of faulting them in again: 9 % of a large
+/// PUT. It trims a heap above twice the largest mapped block that was freed so far; see `mallopt(3)`.
+pub(crate) fn raise_trim_threshold() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }
 
 /// How many files may be open.

@@ -3,13 +3,13 @@
 //! A block's checksum is seeded with its fragment's identity and its number, so that a block that
 //! landed in the wrong place, or in the wrong fragment, never verifies.
 
-use crc_fast::{CrcAlgorithm, Digest};
+use holdfast_digest::Crc64;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{FragmentHeader, FragmentId};
 
 /// The checksum of `bytes` on their own.
 pub(crate) fn of(bytes: &[u8]) -> u64 {
-    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+    let mut digest = Crc64::default();
     digest.update(bytes);
     digest.finalize()
 }
@@ -17,12 +17,12 @@ pub(crate) fn of(bytes: &[u8]) -> u64 {
 /// Makes the checksums of one fragment's blocks.
 #[derive(Clone)]
 pub(crate) struct BlockChecksum {
-    seeded: Digest,
+    seeded: Crc64,
 }
 
 impl BlockChecksum {
     pub(crate) fn new(id: &FragmentId) -> Self {
-        let mut seeded = Digest::new(CrcAlgorithm::Crc64Nvme);
+        let mut seeded = Crc64::default();
         seeded.update(id.blob.as_bytes());
         seeded.update(&[id.region.as_str().len() as u8]);
         seeded.update(id.region.as_str().as_bytes());

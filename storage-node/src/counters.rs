@@ -32,6 +32,8 @@ counters! {
     commits,
     /// Fragments that were removed.
     deletes,
+    /// Calls of any kind to the file system.
+    disk_calls,
     /// Syncs of files and segments.
     file_syncs,
     /// Syncs of folders.

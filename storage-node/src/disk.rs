@@ -8,6 +8,7 @@
 //! All paths are relative to the drive's folder, with `/` between names, and are made by this crate
 //! only: nothing that a client or peer says becomes a part of one.
 
+mod direct;
 mod look;
 mod real;
 mod sim;
@@ -15,8 +16,10 @@ mod sim;
 use std::any::Any;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use look::LookDisk;
@@ -116,6 +119,29 @@ pub trait DiskFile: Send + Sync + 'static {
     /// What the operating system says.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Writes `pieces` end to end from `offset`. Bypassing the cache makes nothing durable.
+    ///
+    /// # Errors
+    /// As [`DiskFile::write_at`].
+    fn write_pieces(&self, pieces: &[Bytes], mut offset: u64, _cache: Cache) -> io::Result<()> {
+        for piece in pieces {
+            self.write_at(piece, offset)?;
+            offset += piece.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// [`DiskFile::read_at`] with [`Cache::Bypass`].
+    ///
+    /// # Errors
+    /// The same.
+    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.read_at(buffer, offset)
+    }
+
+    /// Asks for contiguous space for bytes that will be written. Only a hint.
+    fn preallocate(&self, _range: Range<u64>) {}
+
     /// Makes the file's bytes and length durable.
     ///
     /// # Errors
@@ -137,6 +163,15 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Asks that clean cached pages be read again from the device. Only a hint.
     fn forget_cache(&self);
+}
+
+/// Whether bytes go through the page cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cache {
+    /// They do.
+    Use,
+    /// Direct I/O where the file system has it. Not on a file that another thread uses meanwhile.
+    Bypass,
 }
 
 /// Room in a file system, in bytes.

@@ -31,7 +31,7 @@ use holdfast_types::{
 };
 
 use crate::counters::{Counters, DriveStats};
-use crate::disk::{Disk, PAGE, Space, Stamp};
+use crate::disk::{Cache, Disk, PAGE, Space, Stamp};
 use crate::failure::Failure;
 use crate::format::segment::SMALL_UP_TO;
 use crate::identity::IDENTITY;
@@ -169,6 +169,15 @@ impl Core {
             .free_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken);
         Ok(())
+    }
+
+    /// `wanted`, unless direct I/O is switched off.
+    const fn allowed(&self, wanted: Cache) -> Cache {
+        if self.config.direct_io {
+            wanted
+        } else {
+            Cache::Use
+        }
     }
 
     fn measure(&self) -> Space {
@@ -433,6 +442,7 @@ impl LocalDrive {
     }
 
     pub(crate) fn stats(&self) -> DriveStats {
+        self.counters.disk_calls.set(self.health.calls().begun());
         self.counters.snapshot()
     }
 
@@ -506,6 +516,7 @@ impl LocalDrive {
         header: &FragmentHeader,
         first: u64,
         count: u64,
+        cache: Cache,
     ) -> Result<ReadBlocks, StoreError> {
         blocks::check_range(header, first, count)?;
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
@@ -513,7 +524,7 @@ impl LocalDrive {
         on_thread(&self.health, &self.lanes.reads, move || {
             let blocks = match core.index.get(&header.id) {
                 None => return Err(core.not_found(&header.id)),
-                Some(Slot::File) => large::read(&core, &header, first, count)?,
+                Some(Slot::File) => large::read(&core, &header, first, count, core.allowed(cache))?,
                 Some(Slot::Packed(_)) => small::read(&core, &header, first, count)?,
             };
             core.health.note_good_read();
@@ -589,7 +600,7 @@ impl Drop for LocalDrive {
 }
 
 /// Bytes of a fragment that are in memory at once while it is written: all of a small one; of a
-/// large one the block that is being written and the next.
+/// large one the block that is being written and the next. Longer batches have a limit of their own.
 fn held_bytes(header: &FragmentHeader) -> u64 {
     if header.len() <= SMALL_UP_TO {
         header.len()

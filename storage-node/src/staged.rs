@@ -5,13 +5,15 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::counters::Counters;
-use crate::disk::{DiskFile, Volume};
+use crate::disk::{Cache, DiskFile, Volume};
 use crate::drive::is_the_disks_fault;
 use crate::failure::{Context, Failure, Op};
 
@@ -136,6 +138,26 @@ impl Staged {
             .during(Op::Write, &self.path)?;
         self.tree.counters.written_bytes.add(bytes.len() as u64);
         Ok(())
+    }
+
+    /// See [`DiskFile::write_pieces`].
+    pub(crate) fn write_pieces(
+        &self,
+        pieces: &[Bytes],
+        offset: u64,
+        cache: Cache,
+    ) -> Result<(), Failure> {
+        self.file
+            .write_pieces(pieces, offset, cache)
+            .during(Op::Write, &self.path)?;
+        let len: usize = pieces.iter().map(Bytes::len).sum();
+        self.tree.counters.written_bytes.add(len as u64);
+        Ok(())
+    }
+
+    /// See [`DiskFile::preallocate`].
+    pub(crate) fn preallocate(&self, range: Range<u64>) {
+        self.file.preallocate(range);
     }
 
     /// Makes durable what was written so far.

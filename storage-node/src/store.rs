@@ -16,7 +16,7 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::counters::DriveStats;
-use crate::disk::{Disk, RealDisk};
+use crate::disk::{Cache, Disk, RealDisk};
 use crate::drive::LocalDrive;
 use crate::scrub::{Scrub, ScrubProgress};
 use crate::shelf::{DriveShelf, ShelfFolder};
@@ -61,6 +61,8 @@ pub struct StoreConfig {
     pub segment_bytes: u64,
     /// Within so many seconds every block of every fragment is read and compared with its checksum.
     pub scrub_period_seconds: u64,
+    /// Whether large fragments are written, and read by this process's background work, past the page cache.
+    pub direct_io: bool,
 }
 
 impl StoreConfig {
@@ -81,6 +83,7 @@ impl Default for StoreConfig {
             reserve_bytes: 1 << 30,
             segment_bytes: 64 << 20,
             scrub_period_seconds: Self::DEFAULT_SCRUB_PERIOD_SECONDS,
+            direct_io: true,
         }
     }
 }
@@ -421,7 +424,21 @@ impl FragmentStore for LocalStore {
         first: u64,
         count: u64,
     ) -> Result<ReadBlocks, StoreError> {
-        self.drive(drive)?.read(header, first, count).await
+        self.drive(drive)?
+            .read(header, first, count, Cache::Use)
+            .await
+    }
+
+    async fn read_once(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<ReadBlocks, StoreError> {
+        self.drive(drive)?
+            .read(header, first, count, Cache::Bypass)
+            .await
     }
 
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {

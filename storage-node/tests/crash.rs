@@ -379,3 +379,18 @@ fn opening_after_a_crash_can_crash_too() {
         }
     });
 }
+
+#[test]
+fn a_file_that_is_written_in_one_call_and_one_of_several_batches() {
+    let act: Act = |lab, store, ledger| {
+        async move {
+            for (layout, len) in [("1+0/131072", 140_000), ("1+0/524288", 1_050_000)] {
+                ledger
+                    .put_all(lab, store, &[Sample::new(layout, len, len)])
+                    .await;
+            }
+        }
+        .boxed()
+    };
+    run(async { cut_everywhere("batches", &Lab::new(), &Ledger::default(), act).await });
+}

@@ -143,7 +143,8 @@ fn a_writer_that_is_given_up_waits_for_no_disk() {
     run(async {
         let lab = Lab::new();
         let store = Arc::new(lab.open().await);
-        let sample = large(1);
+        // Each block is a whole batch.
+        let sample = Sample::new("1+0/1048576", 3 << 20, 1);
         let mut writer = store.create(lab.id, sample.header.clone()).await.unwrap();
         let before = lab.disk.operations();
         writer.write_block(sample.blocks[0].clone()).await.unwrap();

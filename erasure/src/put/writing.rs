@@ -24,7 +24,8 @@ mod rebuild;
 mod replace;
 
 /// Stripes that are kept for a drive that takes over: what is in memory anyway. When the block
-/// after them is in a fragment's queue, the first of them has been written.
+/// after them is in a fragment's queue, the drive has made the fragment's file. It writes in
+/// batches, so a write that fails may be noticed too late for this.
 const REPLAY_STRIPES: usize = 2;
 
 /// A drive may set the put's pace while it takes at most this many times as long as the median

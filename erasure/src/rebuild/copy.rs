@@ -6,7 +6,6 @@ use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 use super::{RebuildError, Rebuilt, Target, check_targets};
 use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
-use crate::get::{memory_needed, run_stripes};
 use crate::location::Located as _;
 
 /// Why a fragment was not copied, by what the caller does now. Nothing has become visible.
@@ -35,13 +34,13 @@ impl Blobs {
     ) -> Result<Rebuilt, CopyError> {
         location.check().map_err(RebuildError::from)?;
         check_targets(location, &[(index, to)])?;
-        let layout = location.placement.layout;
         let at = usize::from(index.0);
         let header = location.header(at);
-        let (blocks, run) = (header.blocks(), run_stripes(layout));
-        let needed = memory_needed(layout, location.len, &(0..blocks.min(run)));
-        let share = self.shared.reads.acquire(needed, self.sharer).await;
-        let _share = share.map_err(RebuildError::from)?;
+        let blocks = header.blocks();
+        let (run, _share) = self
+            .reserve_run(location)
+            .await
+            .map_err(RebuildError::from)?;
         let mut target = Target {
             index: at,
             drive: to,

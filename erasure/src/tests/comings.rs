@@ -34,7 +34,7 @@ async fn two_drives_return_while_two_others_go_at_any_point_of_a_read() {
     for first in sets_of(2) {
         for second in sets_of(2).filter(|second| second.iter().all(|it| !first.contains(it))) {
             for reads in 0..24 {
-                let lab = Lab::new(6);
+                let lab = Lab::with_short_runs(6);
                 let receipt = lab.put(LAYOUT, &data).await;
                 lab.store.away(&drives_of(&receipt, &first));
                 lab.store.away_after(reads, &drives_of(&receipt, &second));
@@ -52,7 +52,7 @@ async fn two_drives_return_while_two_others_go_at_any_point_of_a_read() {
 async fn a_read_that_has_begun_waits_for_drives_that_are_noticed_late() {
     let data = bytes(90 * STRIPE, 1);
     for seconds in 0..5 {
-        let lab = Lab::new(6);
+        let lab = Lab::with_short_runs(6);
         let receipt = lab.put(LAYOUT, &data).await;
         let gone = drives_of(&receipt, &[2, 3]);
         lab.store.away(&drives_of(&receipt, &[0, 1]));
@@ -74,7 +74,7 @@ async fn a_read_that_has_begun_waits_for_drives_that_are_noticed_late() {
 
 #[tokio::test(start_paused = true)]
 async fn what_follows_other_bytes_waits_from_its_first_byte_on() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     let some = drives_of(&receipt, &[0, 1, 2, 3]);
@@ -101,7 +101,7 @@ async fn with_more_than_m_gone_a_read_is_an_error_and_never_a_panic() {
     let data = bytes(90 * STRIPE, 1);
     for gone in (3..=6).flat_map(sets_of) {
         for how in ["away", "lost", "rotten at the end"] {
-            let lab = Lab::new(6);
+            let lab = Lab::with_short_runs(6);
             let receipt = lab.put(LAYOUT, &data).await;
             let fragments: Vec<_> = location(&receipt).fragments().collect();
             for &index in &gone {
@@ -133,7 +133,7 @@ async fn with_more_than_m_gone_a_read_is_an_error_and_never_a_panic() {
 
 #[tokio::test(start_paused = true)]
 async fn what_another_run_found_lost_is_not_waited_for() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let receipt = lab.put(LAYOUT, &bytes(STRIPE, 1)).await;
     for index in [0, 4, 5] {
         let (drive, id) = location(&receipt).fragments().nth(index).unwrap();
@@ -164,7 +164,7 @@ async fn a_write_waits_for_drives_that_it_can_not_do_without() {
         (2 * STRIPE, 2 * STRIPE),
     ] {
         for gone in sets_of(2).chain(sets_of(3)) {
-            let lab = Lab::new(6);
+            let lab = Lab::with_short_runs(6);
             let data = bytes(len, 1);
             let store = lab.store.clone();
             let all: Vec<DriveId> = lab
@@ -202,7 +202,7 @@ async fn with_more_than_m_gone_a_write_is_an_error_and_leaves_nothing_open() {
         (20 * STRIPE, 9 * STRIPE),
     ] {
         for gone in (2..=6).flat_map(sets_of) {
-            let lab = Lab::new(6);
+            let lab = Lab::with_short_runs(6);
             let data = bytes(len, 1);
             let drives: Vec<DriveId> = lab.store.drives().iter().map(|it| it.id).collect();
             let away: Vec<DriveId> = gone.iter().map(|&it| drives[it]).collect();

@@ -55,7 +55,7 @@ proptest! {
         let wide = range.start as u64..range.end as u64;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let lab = Lab::new(7);
+            let lab = Lab::with_short_runs(7);
             let data = bytes(len, 1);
             let receipt = lab.put(layout, &data).await;
             let got = read(lab.blobs.get(location(&receipt), wide.clone())).await.unwrap();
@@ -68,7 +68,7 @@ proptest! {
 
 #[tokio::test]
 async fn what_cannot_be_a_range_or_a_placement_is_refused() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let receipt = lab.put(LAYOUT, &bytes(100, 1)).await;
     let error = read(lab.blobs.get(location(&receipt), 0..101))
         .await
@@ -103,7 +103,7 @@ async fn what_cannot_be_a_range_or_a_placement_is_refused() {
 
 #[tokio::test]
 async fn consecutive_small_blocks_are_read_in_one_call() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(321 * STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     assert_eq!(lab.get(&receipt).await.unwrap(), data);
@@ -113,8 +113,21 @@ async fn consecutive_small_blocks_are_read_in_one_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn runs_are_long_while_memory_is_plentiful() {
+    for (stripes, runs) in [(128, 1), (1 + 3 * 128, 4)] {
+        let (lab, data) = (Lab::new(6), bytes(stripes * STRIPE, 1));
+        let receipt = lab.put(LAYOUT, &data).await;
+        assert!(lab.get(&receipt).await.unwrap() == data);
+        assert_eq!(lab.store.take_reads().len(), runs * 4);
+        lab.store
+            .away(&[1, 3].map(|index| receipt.placement.drives[index].unwrap()));
+        assert!(lab.get(&receipt).await.unwrap() == data);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_first_byte_waits_for_one_block_only() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(50 * STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     for fragment in 1..6 {
@@ -134,7 +147,7 @@ async fn the_first_byte_waits_for_one_block_only() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_drive_costs_the_hedge_and_is_then_spared() {
     for fault in [Fault::HangRead, Fault::SlowRead(Duration::from_secs(20))] {
-        let lab = Lab::new(6);
+        let lab = Lab::with_short_runs(6);
         let data = bytes(STRIPE, 1);
         let receipt = lab.put(LAYOUT, &data).await;
         let slow = drive(&receipt, 1);
@@ -182,7 +195,7 @@ async fn a_slow_drive_costs_the_hedge_and_is_then_spared() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_block_that_comes_first_is_welcome() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     // Late, but its replacements are later.
@@ -198,7 +211,7 @@ async fn a_slow_block_that_comes_first_is_welcome() {
 
 #[tokio::test(start_paused = true)]
 async fn without_parity_a_slow_drive_is_waited_for_and_a_dead_one_named() {
-    let lab = Lab::new(3);
+    let lab = Lab::with_short_runs(3);
     let data = bytes(3 * 4096 * 5, 1);
     let receipt = lab.put("3+0/4096", &data).await;
     lab.store
@@ -228,7 +241,7 @@ async fn without_parity_a_slow_drive_is_waited_for_and_a_dead_one_named() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drive_that_failed_is_not_asked_for_every_block() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(640 * STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     let bad = [drive(&receipt, 0), drive(&receipt, 3)];
@@ -255,7 +268,7 @@ async fn a_drive_that_failed_is_not_asked_for_every_block() {
 
 #[tokio::test(start_paused = true)]
 async fn suspects_are_asked_when_nothing_else_is_left() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     for fragment in 0..6 {
@@ -279,7 +292,7 @@ async fn suspects_are_asked_when_nothing_else_is_left() {
 
 #[tokio::test]
 async fn copies_are_read_from_any_drive() {
-    let lab = Lab::new(3);
+    let lab = Lab::with_short_runs(3);
     let data = bytes(300_000, 1);
     let receipt = lab.put("copies:3", &data).await;
     let fragments: Vec<_> = location(&receipt).fragments().collect();
@@ -301,7 +314,7 @@ async fn copies_are_read_from_any_drive() {
 
 #[tokio::test]
 async fn the_ends_of_a_blob_are_read_though_its_middle_is_lost() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let data = bytes(10 * STRIPE, 1);
     let receipt = lab.put(LAYOUT, &data).await;
     for (drive, id) in location(&receipt).fragments().take(3) {
@@ -339,7 +352,7 @@ async fn the_ends_of_a_blob_are_read_though_its_middle_is_lost() {
 
 #[tokio::test]
 async fn a_reader_that_leaves_leaves_nothing() {
-    let lab = Lab::new(6);
+    let lab = Lab::with_short_runs(6);
     let receipt = lab.put(LAYOUT, &bytes(500 * STRIPE, 1)).await;
     for taken in 0..20 {
         let reader = lab.blobs.get(location(&receipt), 0..receipt.len);

@@ -21,7 +21,7 @@ fn blocks(store: &MemoryStore, drive: DriveId, id: &FragmentId, count: usize) ->
 async fn any_two_fragments_are_rebuilt_bit_for_bit() {
     for layout in [LAYOUT, "copies:3"] {
         let layout: Layout = layout.parse().unwrap();
-        let lab = Lab::new(8);
+        let lab = Lab::with_short_runs(8);
         let len = layout.stripe_data_len() as usize * 35 + 11;
         let receipt = lab.put(&layout.to_string(), &bytes(len, 1)).await;
         let location = location(&receipt);
@@ -187,4 +187,24 @@ async fn a_delete_says_what_is_gone_and_what_is_not() {
     let again = lab.blobs.delete(fragments.clone()).await;
     assert_eq!((again.gone.len(), again.unreached.len()), (6, 0));
     assert_eq!(lab.store.fragment_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_yields_only_if_asked_to_and_only_to_clients() {
+    let lab = Lab::new(6);
+    let receipt = lab.put(LAYOUT, &bytes(128 * STRIPE, 1)).await;
+    let (drive, id) = location(&receipt).fragments().next().unwrap();
+    let before = blocks(&lab.store, drive, &id, 128);
+    // Each run is one read of four fragments.
+    for (rest_factor, has_client, runs) in [(1, false, 1), (0, true, 1), (1, true, 4)] {
+        assert!(lab.store.lose(drive, &id));
+        let _client = has_client.then(|| lab.blobs.readers().begin());
+        let (blobs, reads) = (lab.blobs.yielding(rest_factor), lab.blobs.counters().reads);
+        blobs
+            .rebuild(location(&receipt), &[(id.index, drive)])
+            .await
+            .unwrap();
+        assert_eq!(lab.blobs.counters().reads - reads, 4 * runs);
+        assert!(blocks(&lab.store, drive, &id, 128) == before);
+    }
 }

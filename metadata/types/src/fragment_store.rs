@@ -168,6 +168,20 @@ pub trait FragmentStore: Send + Sync + 'static {
         count: u64,
     ) -> Result<ReadBlocks, StoreError>;
 
+    /// [`FragmentStore::read`] for background work: the blocks need not be cached.
+    ///
+    /// # Errors
+    /// The same.
+    async fn read_once(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<ReadBlocks, StoreError> {
+        self.read(drive, header, first, count).await
+    }
+
     /// What the fragment says of itself.
     ///
     /// # Errors

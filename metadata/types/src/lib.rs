@@ -3,6 +3,7 @@
 //! No I/O and no policy: what is here is either a value that is right by construction or a trait
 //! with two real implementations. Everything may import this crate; it imports none of the others.
 
+pub mod buffer;
 pub mod clock;
 pub mod fragment_store;
 pub mod id;
@@ -12,6 +13,7 @@ pub mod mutant;
 pub mod shelf;
 pub mod topology;
 
+pub use buffer::Buffer;
 pub use clock::{Clock, JumpingClock, ManualClock, SystemClock};
 pub use fragment_store::{
     Deleted, FragmentHeader, FragmentStore, FragmentWriter, ReadBlocks, StoreError,

@@ -6,18 +6,20 @@
 use std::any::Any;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rustix::fs::{
-    Advice, AtFlags, Dir, FlockOperation, Mode, OFlags, RenameFlags, fadvise, flock, fstatvfs,
-    linkat, mkdirat, openat, renameat_with, unlinkat,
+    Advice, AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, RenameFlags, fadvise,
+    fallocate, flock, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::{Disk, DiskFile, Space, Stamp, Volume};
+use super::{Cache, Disk, DiskFile, Space, Stamp, Volume, direct};
 
 /// A folder of this machine.
 #[derive(Debug, Clone)]
@@ -178,6 +180,35 @@ impl DiskFile for RealFile {
             }
         }
         Ok(done)
+    }
+
+    fn write_pieces(&self, pieces: &[Bytes], offset: u64, cache: Cache) -> io::Result<()> {
+        let written = match cache {
+            Cache::Use => 0,
+            Cache::Bypass => direct::write(&self.0, pieces, offset)?,
+        };
+        let mut start = 0;
+        for piece in pieces {
+            let done = written.saturating_sub(start).min(piece.len());
+            self.write_at(&piece[done..], offset + (start + done) as u64)?;
+            start += piece.len();
+        }
+        Ok(())
+    }
+
+    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let done = direct::read(&self.0, buffer, offset)?;
+        Ok(done + self.read_at(&mut buffer[done..], offset + done as u64)?)
+    }
+
+    fn preallocate(&self, range: Range<u64>) {
+        // If there is no room, the write says so.
+        let _ = fallocate(
+            &self.0,
+            FallocateFlags::empty(),
+            range.start,
+            range.end - range.start,
+        );
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -1,11 +1,11 @@
 //! Reading blocks and comparing them with their checksums, the same for files and records.
 
 use bytes::Bytes;
-use holdfast_types::{FragmentHeader, StoreError};
+use holdfast_types::{Buffer, FragmentHeader, StoreError};
 
 use super::{Core, MAX_READ_BYTES};
 use crate::checksum::BlockChecksum;
-use crate::disk::DiskFile;
+use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Failure, Op};
 
 /// Blocks that follow each other are read together, up to this many bytes.
@@ -59,6 +59,7 @@ pub(super) struct Source<'f> {
     /// Where block 0 is.
     pub(super) data_at: u64,
     pub(super) header: &'f FragmentHeader,
+    pub(super) cache: Cache,
 }
 
 impl Source<'_> {
@@ -125,12 +126,13 @@ impl Source<'_> {
     }
 
     fn read_run(&self, first: u64, count: u64) -> Result<Vec<Option<Bytes>>, Failure> {
-        let mut buffer = vec![0; self.len_of(first, count) as usize];
-        let got = self
-            .file
-            .read_at(&mut buffer, self.block_at(first))
-            .during(Op::Read, self.path)?;
-        let buffer = Bytes::from(buffer);
+        let mut buffer = Buffer::new(self.len_of(first, count) as usize);
+        let got = match self.cache {
+            Cache::Use => self.file.read_at(&mut buffer, self.block_at(first)),
+            Cache::Bypass => self.file.read_uncached(&mut buffer, self.block_at(first)),
+        };
+        let got = got.during(Op::Read, self.path)?;
+        let buffer = buffer.freeze();
         let mut start = 0;
         Ok((first..first + count)
             .map(|number| {

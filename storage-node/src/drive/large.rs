@@ -1,25 +1,24 @@
 //! Large fragments: one file each.
 
+mod batch;
+mod writer;
+
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{Deleted, FragmentHeader, FragmentId, FragmentWriter, StoreError};
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use holdfast_types::{Deleted, FragmentHeader, FragmentId, StoreError};
 
-use super::blocks::{Source, check_block};
-use super::index::{Reservation, Slot};
-use super::lanes::{self, Held, Lanes, on_thread};
+pub(super) use self::writer::LargeWriter;
+use super::blocks::Source;
+use super::index::Slot;
 use super::{Core, FRAGMENTS};
-use crate::checksum::{self, BlockChecksum};
-use crate::disk::DiskFile;
+use crate::checksum;
+use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Op};
 use crate::format::fragment_file::{self, ENTRY_LEN, Geometry, HEAD_LEN};
 use crate::format::u64_at;
-use crate::staged::{PublishError, Staged};
 
 /// The folder of a fragment's file: by the last byte of the blob's id, which is random (the first
 /// ones are the time, and would put all new files into one folder).
@@ -29,182 +28,6 @@ pub(super) fn folder(id: &FragmentId) -> String {
 
 fn path(id: &FragmentId) -> String {
     format!("{}/{id}", folder(id))
-}
-
-/// A fragment that is being written: while one block goes to the disk the caller makes the next.
-pub(super) struct LargeWriter {
-    core: Arc<Core>,
-    lanes: Lanes,
-    header: FragmentHeader,
-    next: u64,
-    stage: Stage,
-    _held: Held,
-}
-
-enum Stage {
-    Ready(Box<Draft>),
-    Writing(JoinHandle<Result<Box<Draft>, StoreError>>),
-    Failed,
-}
-
-/// The staged file and what belongs to it. It goes to the thread that writes, and comes back.
-struct Draft {
-    staged: Staged,
-    geometry: Geometry,
-    checksum: BlockChecksum,
-    table: Vec<u64>,
-    _reservation: Reservation,
-}
-
-impl Draft {
-    fn write(&mut self, block: &[u8]) -> Result<(), crate::failure::Failure> {
-        let number = self.table.len() as u64;
-        self.table.push(self.checksum.of(number, block));
-        self.staged.write(block, self.geometry.block_at(number))
-    }
-}
-
-impl LargeWriter {
-    pub(super) async fn create(
-        core: Arc<Core>,
-        lanes: Lanes,
-        header: FragmentHeader,
-        reservation: Reservation,
-        held: Held,
-    ) -> Result<Self, StoreError> {
-        let (beginner, id, len) = (Arc::clone(&core), header.id.clone(), header.len());
-        let staged = on_thread(&core.health, &lanes.writes, move || {
-            let core = beginner;
-            let _gate = core.enter()?;
-            core.check_room(len)?;
-            Staged::create(&core.tree, &id.to_string()).map_err(|failure| core.fail(failure))
-        })
-        .await?;
-        let draft = Draft {
-            staged,
-            geometry: Geometry::of(&header),
-            checksum: BlockChecksum::new(&header.id),
-            table: Vec::with_capacity(header.blocks() as usize),
-            _reservation: reservation,
-        };
-        Ok(Self {
-            core,
-            lanes,
-            header,
-            next: 0,
-            stage: Stage::Ready(Box::new(draft)),
-            _held: held,
-        })
-    }
-
-    /// Waits for the block that is being written. If the caller goes away meanwhile, nothing is
-    /// lost: the stage stays as it is.
-    async fn settle(&mut self) -> Result<Box<Draft>, StoreError> {
-        if let Stage::Writing(job) = &mut self.stage {
-            let done = self.core.health.unless_silent(job).await?;
-            let done = done.unwrap_or_else(|_| Err(self.core.health.stopped()));
-            self.stage = match done {
-                Ok(draft) => Stage::Ready(draft),
-                Err(error) => {
-                    self.stage = Stage::Failed;
-                    return Err(error);
-                }
-            };
-        }
-        match std::mem::replace(&mut self.stage, Stage::Failed) {
-            Stage::Ready(draft) => Ok(draft),
-            _ => Err(StoreError::Contract("a writer that failed was used again")),
-        }
-    }
-}
-
-#[async_trait]
-impl FragmentWriter for LargeWriter {
-    async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
-        check_block(&self.header, self.next, &block)?;
-        let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
-        let mut draft = self.settle().await?;
-        let core = Arc::clone(&self.core);
-        self.next += 1;
-        self.stage = Stage::Writing(tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            match draft.write(&block) {
-                Ok(()) => Ok(draft),
-                Err(failure) => Err(core.fail(failure)),
-            }
-        }));
-        Ok(())
-    }
-
-    async fn commit(mut self: Box<Self>) -> Result<(), StoreError> {
-        if self.next != self.header.blocks() {
-            return Err(StoreError::Contract(
-                "commit before all blocks were written",
-            ));
-        }
-        let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
-        let draft = self.settle().await?;
-        let (core, header) = (Arc::clone(&self.core), self.header.clone());
-        let (acknowledge, acknowledged) = oneshot::channel();
-        // From here on it is done or cleaned up, whether or not the caller waits for it.
-        tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            let mut acknowledge = Some(acknowledge);
-            let done = publish(&core, &header, *draft, &mut acknowledge);
-            if let Some(acknowledge) = acknowledge {
-                // The caller may be gone: then nobody needs the answer.
-                let _ = acknowledge.send(done);
-            }
-        });
-        let answer = self.core.health.unless_silent(acknowledged).await?;
-        answer.unwrap_or_else(|_| Err(self.core.health.stopped()))
-    }
-}
-
-impl Drop for LargeWriter {
-    fn drop(&mut self) {
-        // Removing a long file takes long, or for ever: not on a thread that serves others.
-        match std::mem::replace(&mut self.stage, Stage::Failed) {
-            Stage::Ready(draft) => lanes::drop_on_thread(&self.lanes.writes, draft),
-            // If it has ended, what it gave is dropped with it.
-            Stage::Writing(job) => lanes::drop_on_thread(&self.lanes.writes, job),
-            Stage::Failed => {}
-        }
-    }
-}
-
-type Acknowledge = Option<oneshot::Sender<Result<(), StoreError>>>;
-
-fn publish(
-    core: &Core,
-    header: &FragmentHeader,
-    draft: Draft,
-    acknowledge: &mut Acknowledge,
-) -> Result<(), StoreError> {
-    let _gate = core.enter()?;
-    core.health.check_writable()?;
-    let head = fragment_file::encode(header, &draft.table);
-    draft
-        .staged
-        .write(&head, 0)
-        .map_err(|failure| core.fail(failure))?;
-    if mutant::active(Mutant::AckBeforeFsync)
-        && let Some(acknowledge) = acknowledge.take()
-    {
-        let _ = acknowledge.send(Ok(()));
-    }
-    match draft
-        .staged
-        .publish(&folder(&header.id), &header.id.to_string())
-    {
-        Ok(_) => {
-            core.index.insert(header.id.clone(), Slot::File);
-            core.counters.commits.one();
-            Ok(())
-        }
-        Err(PublishError::Exists) => Err(core.exists(&header.id)),
-        Err(PublishError::Failed(failure)) => Err(core.fail(failure)),
-    }
 }
 
 /// Opens a fragment's file; one that is gone without our doing may mean that the drive is.
@@ -277,6 +100,7 @@ pub(super) fn read(
     header: &FragmentHeader,
     first: u64,
     count: u64,
+    cache: Cache,
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
     let path = path(&header.id);
     let file = open(core, &header.id, &path)?;
@@ -310,6 +134,7 @@ pub(super) fn read(
         path: &path,
         data_at,
         header: &found,
+        cache,
     };
     // Its failures were noted where they happened.
     source

@@ -82,6 +82,11 @@ impl Outstanding {
         UnderWay { of: self, number }
     }
 
+    /// How many calls there have been.
+    pub(super) fn begun(&self) -> u64 {
+        self.calls().next
+    }
+
     /// Counts `time` as passed.
     pub(super) fn pass(&self, time: Duration) {
         let mut calls = self.calls();

@@ -15,7 +15,7 @@ use super::lanes::Held;
 use super::log::{Job, PutJob};
 use super::{Core, SEGMENTS};
 use crate::checksum;
-use crate::disk::DiskFile;
+use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, MAX_RECORD_HEAD, Record, put_head_len};
 
@@ -173,6 +173,7 @@ pub(super) fn read(
         path: &opened.path,
         data_at,
         header: found,
+        cache: Cache::Use,
     };
     source
         .read(core, first, table)

@@ -12,7 +12,7 @@ use super::health::{Health, is_the_disks_fault};
 use super::index::Slot;
 use super::lanes::on_thread;
 use super::{LocalDrive, large};
-use crate::disk::DiskFile;
+use crate::disk::{Cache, DiskFile};
 use crate::failure::Failure;
 use crate::format::segment;
 use crate::scrub::ScrubProgress;
@@ -79,7 +79,7 @@ impl LocalDrive {
             Err(error) => return self.judge(error),
         };
         let count = piece(&header, first);
-        match self.read(&header, first, count).await {
+        match self.read(&header, first, count, Cache::Bypass).await {
             Ok(read) if read.blocks.iter().any(Option::is_none) => Ok(Looked::Corrupt),
             Ok(read) => {
                 let bytes = read.blocks.iter().flatten().map(|b| b.len() as u64).sum();

@@ -3,11 +3,14 @@
 use std::any::Any;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
+
 use super::outstanding::Outstanding;
-use crate::disk::{Disk, DiskFile, Space, Stamp, Volume};
+use crate::disk::{Cache, Disk, DiskFile, Space, Stamp, Volume};
 
 /// See the module.
 pub(super) struct WatchedDisk {
@@ -110,6 +113,11 @@ impl Volume for WatchedVolume {
 }
 
 impl WatchedFile {
+    fn add_unsynced(&self, len: usize) {
+        self.unsynced_bytes.fetch_add(len as u64, Ordering::Relaxed);
+        self.calls.add_unsynced(len as u64);
+    }
+
     fn file(&self) -> &dyn DiskFile {
         let file = self.file.as_ref();
         &**file.expect("it is taken only when this is dropped")
@@ -118,9 +126,7 @@ impl WatchedFile {
 
 impl DiskFile for WatchedFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let len = bytes.len() as u64;
-        self.unsynced_bytes.fetch_add(len, Ordering::Relaxed);
-        self.calls.add_unsynced(len);
+        self.add_unsynced(bytes.len());
         let _call = self.calls.begin("writing");
         self.file().write_at(bytes, offset)
     }
@@ -128,6 +134,22 @@ impl DiskFile for WatchedFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let _call = self.calls.begin("reading");
         self.file().read_at(buffer, offset)
+    }
+
+    fn write_pieces(&self, pieces: &[Bytes], offset: u64, cache: Cache) -> io::Result<()> {
+        self.add_unsynced(pieces.iter().map(Bytes::len).sum());
+        let _call = self.calls.begin("writing");
+        self.file().write_pieces(pieces, offset, cache)
+    }
+
+    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let _call = self.calls.begin("reading");
+        self.file().read_uncached(buffer, offset)
+    }
+
+    fn preallocate(&self, range: Range<u64>) {
+        let _call = self.calls.begin("allocating space");
+        self.file().preallocate(range);
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -1,0 +1,112 @@
+//! Direct I/O: between the device and our memory, without a copy into the page cache.
+//!
+//! It takes whole, aligned pages only, and some file systems refuse it. These functions do what can be done that way
+//! and say how far they came; the caller does the rest through the cache.
+
+use std::fs::File;
+use std::io::{self, IoSlice};
+
+use bytes::Bytes;
+use holdfast_types::Buffer;
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::{Errno, pread, pwritev};
+
+use super::PAGE;
+
+/// Writes the whole pages of `pieces`; how many bytes were written.
+pub(super) fn write(file: &File, pieces: &[Bytes], offset: u64) -> io::Result<usize> {
+    let pages = pages(pieces);
+    let mut slices: Vec<IoSlice<'_>> = pages.iter().map(|it| IoSlice::new(it)).collect();
+    slices.retain(|slice| !slice.is_empty());
+    directly(file, || pwritev(file, &slices, offset))
+}
+
+/// Reads the whole pages of `buffer`; how many bytes were read.
+pub(super) fn read(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    let len = buffer.len() / PAGE * PAGE;
+    directly(file, || pread(file, &mut buffer[..len], offset))
+}
+
+fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Result<usize> {
+    if fcntl_setfl(file, OFlags::DIRECT).is_err() {
+        return Ok(0);
+    }
+    let done = call();
+    fcntl_setfl(file, OFlags::empty())?;
+    match done {
+        Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::INTR) => Ok(0),
+        done => Ok(done?),
+    }
+}
+
+/// The whole pages of `pieces` in aligned memory. Pieces are copied only where they must be.
+fn pages(pieces: &[Bytes]) -> Vec<Bytes> {
+    let is_aligned = |piece: &Bytes| piece.as_ptr().addr().is_multiple_of(PAGE);
+    let mut pages = Vec::with_capacity(pieces.len());
+    for run in pieces.chunk_by(|one, next| !is_aligned(one) && !is_aligned(next)) {
+        let aligned = match run {
+            [piece] if is_aligned(piece) => piece.clone(),
+            _ => joined(run),
+        };
+        pages.push(aligned.slice(..aligned.len() / PAGE * PAGE));
+        if !aligned.len().is_multiple_of(PAGE) {
+            break;
+        }
+    }
+    pages
+}
+
+fn joined(pieces: &[Bytes]) -> Bytes {
+    let mut buffer = Buffer::aligned(pieces.iter().map(Bytes::len).sum());
+    let mut filled = 0;
+    for piece in pieces {
+        buffer[filled..][..piece.len()].copy_from_slice(piece);
+        filled += piece.len();
+    }
+    buffer.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Buffer, Bytes, PAGE, pages};
+    use crate::disk::{Cache, Disk as _, RealDisk};
+
+    fn piece(skew: usize, len: usize) -> Bytes {
+        let mut buffer = Buffer::aligned(skew + len);
+        for (at, byte) in buffer.iter_mut().enumerate() {
+            *byte = ((at + len) % 251) as u8;
+        }
+        buffer.freeze().slice(skew..)
+    }
+
+    #[test]
+    fn any_alignment_of_memory_length_and_offset_is_written_and_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let volume = RealDisk::new(folder.path()).attach().unwrap();
+        let shapes = [(0, 2 * PAGE), (1, PAGE), (0, PAGE + 9), (3, 5)];
+        for case in 0..128 {
+            let pieces =
+                [case, case >> 2, case >> 4].map(|it| piece(shapes[it % 4].0, shapes[it % 4].1));
+            let (offset, expected) = ([PAGE, 7][case >> 6], pieces.concat());
+            let file = volume.create_new(&case.to_string()).unwrap();
+            file.write_pieces(&pieces, offset as u64, Cache::Bypass)
+                .unwrap();
+            let written = std::fs::read(folder.path().join(case.to_string())).unwrap();
+            assert!(written[offset..] == expected, "case {case}");
+            let mut buffer = Buffer::aligned(expected.len() + case % 3 * PAGE);
+            let len = file.read_uncached(&mut buffer, offset as u64).unwrap();
+            assert!(buffer[..len] == expected, "case {case}");
+        }
+    }
+
+    #[test]
+    fn aligned_pieces_are_not_copied() {
+        let pieces = [piece(1, PAGE), piece(0, PAGE + 1)];
+        let pages = pages(&pieces);
+        assert!(pages[0].as_ptr().addr().is_multiple_of(PAGE));
+        assert_eq!(
+            (pages[1].as_ptr(), pages[1].len()),
+            (pieces[1].as_ptr(), PAGE)
+        );
+    }
+}

@@ -1,0 +1,255 @@
+//! Writes a large fragment: while one batch of blocks goes to the disk the caller makes the next.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{FragmentHeader, FragmentWriter, StoreError};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::batch::{Batch, WRITE_BEHIND};
+use super::folder;
+use crate::checksum::BlockChecksum;
+use crate::disk::Cache;
+use crate::drive::Core;
+use crate::drive::blocks::check_block;
+use crate::drive::index::{Reservation, Slot};
+use crate::drive::lanes::{self, Held, Lanes, on_thread};
+use crate::format::fragment_file::{self, Geometry};
+use crate::staged::{PublishError, Staged};
+
+/// A fragment of so few blocks gets its file at the commit, which saves a hand-over. A put can still move it to another
+/// drive then; for a longer one it must learn early that the drive fails.
+const SHORT_BLOCKS: u64 = 2;
+
+/// Direct writes get no delayed allocation, so concurrent files would interleave on the disk batch by batch.
+const PREALLOCATED_BYTES: u64 = 8 << 20;
+
+/// See the module.
+pub(in crate::drive) struct LargeWriter {
+    core: Arc<Core>,
+    lanes: Lanes,
+    header: FragmentHeader,
+    checksum: BlockChecksum,
+    /// Of all blocks that were taken.
+    table: Vec<u64>,
+    batch: Batch,
+    stage: Stage,
+    _held: Held,
+}
+
+enum Stage {
+    Ready(Box<Draft>),
+    Writing(JoinHandle<Result<Box<Draft>, StoreError>>),
+    Failed,
+}
+
+/// The staged file and what belongs to it. It goes to the thread that writes, and comes back.
+struct Draft {
+    staged: Option<Staged>,
+    header: FragmentHeader,
+    written_blocks: u64,
+    allocated_to: u64,
+    _reservation: Reservation,
+}
+
+impl Draft {
+    /// Makes the file. The caller has entered `core`.
+    fn create_file(&self, core: &Core) -> Result<Staged, StoreError> {
+        core.check_room(self.header.len())?;
+        Staged::create(&core.tree, &self.header.id.to_string())
+            .map_err(|failure| core.fail(failure))
+    }
+
+    fn file(&mut self, core: &Core) -> Result<&Staged, StoreError> {
+        let staged = match self.staged.take() {
+            Some(staged) => staged,
+            None => core.enter().and_then(|_gate| self.create_file(core))?,
+        };
+        Ok(self.staged.insert(staged))
+    }
+
+    fn write(&mut self, core: &Core, batch: &Batch) -> Result<(), StoreError> {
+        let (geometry, cache) = (Geometry::of(&self.header), core.allowed(batch.cache()));
+        let start = geometry.block_at(self.written_blocks);
+        self.written_blocks += batch.blocks().len() as u64;
+        if cache == Cache::Bypass && geometry.block_at(self.written_blocks) > self.allocated_to {
+            let range = self.allocated_to..geometry.file_len().min(start + PREALLOCATED_BYTES);
+            self.allocated_to = range.end;
+            self.file(core)?.preallocate(range);
+        }
+        let written = self.file(core)?.write_pieces(batch.blocks(), start, cache);
+        written.map_err(|failure| core.fail(failure))
+    }
+
+    /// Writes the last blocks and the head, in one call if they are the whole file. The caller has entered `core`.
+    fn finish(&mut self, core: &Core, head: Bytes, last: &Batch) -> Result<Staged, StoreError> {
+        let staged = self
+            .staged
+            .take()
+            .map_or_else(|| self.create_file(core), Ok)?;
+        let write = |pieces: &[Bytes], at| {
+            let written = staged.write_pieces(pieces, at, core.allowed(Cache::Bypass));
+            written.map_err(|failure| core.fail(failure))
+        };
+        let mut front = vec![head];
+        match self.written_blocks {
+            0 => front.extend_from_slice(last.blocks()),
+            first => write(last.blocks(), Geometry::of(&self.header).block_at(first))?,
+        }
+        write(&front, 0)?;
+        Ok(staged)
+    }
+}
+
+impl LargeWriter {
+    pub(in crate::drive) async fn create(
+        core: Arc<Core>,
+        lanes: Lanes,
+        header: FragmentHeader,
+        reservation: Reservation,
+        held: Held,
+    ) -> Result<Self, StoreError> {
+        let mut draft = Box::new(Draft {
+            staged: None,
+            header: header.clone(),
+            written_blocks: 0,
+            allocated_to: 0,
+            _reservation: reservation,
+        });
+        if header.blocks() > SHORT_BLOCKS {
+            let beginner = Arc::clone(&core);
+            let begin = move || {
+                draft.file(&beginner)?;
+                Ok(draft)
+            };
+            draft = on_thread(&core.health, &lanes.writes, begin).await?;
+        }
+        Ok(Self {
+            core,
+            lanes,
+            checksum: BlockChecksum::new(&header.id),
+            table: Vec::with_capacity(header.blocks() as usize),
+            header,
+            batch: WRITE_BEHIND.batch(),
+            stage: Stage::Ready(draft),
+            _held: held,
+        })
+    }
+
+    fn take_batch(&mut self) -> Batch {
+        std::mem::replace(&mut self.batch, WRITE_BEHIND.batch())
+    }
+
+    /// Waits for the batch that is being written. If the caller goes away meanwhile, nothing is
+    /// lost: the stage stays as it is.
+    async fn settle(&mut self) -> Result<Box<Draft>, StoreError> {
+        if let Stage::Writing(job) = &mut self.stage {
+            let done = self.core.health.unless_silent(job).await?;
+            let done = done.unwrap_or_else(|_| Err(self.core.health.stopped()));
+            self.stage = match done {
+                Ok(draft) => Stage::Ready(draft),
+                Err(error) => {
+                    self.stage = Stage::Failed;
+                    return Err(error);
+                }
+            };
+        }
+        match std::mem::replace(&mut self.stage, Stage::Failed) {
+            Stage::Ready(draft) => Ok(draft),
+            _ => Err(StoreError::Contract("a writer that failed was used again")),
+        }
+    }
+}
+
+#[async_trait]
+impl FragmentWriter for LargeWriter {
+    async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
+        let number = self.table.len() as u64;
+        check_block(&self.header, number, &block)?;
+        // Here, while the block is still in the processor's cache.
+        self.table.push(self.checksum.of(number, &block));
+        self.batch.push(block);
+        if !self.batch.is_full() || number + 1 == self.header.blocks() {
+            return Ok(());
+        }
+        let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
+        let mut draft = self.settle().await?;
+        let core = Arc::clone(&self.core);
+        let batch = self.take_batch();
+        self.stage = Stage::Writing(tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            draft.write(&core, &batch).map(|()| draft)
+        }));
+        Ok(())
+    }
+
+    async fn commit(mut self: Box<Self>) -> Result<(), StoreError> {
+        if self.table.len() as u64 != self.header.blocks() {
+            return Err(StoreError::Contract(
+                "commit before all blocks were written",
+            ));
+        }
+        let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
+        let draft = self.settle().await?;
+        let core = Arc::clone(&self.core);
+        let head = fragment_file::encode(&self.header, &self.table);
+        let batch = self.take_batch();
+        let (acknowledge, acknowledged) = oneshot::channel();
+        // From here on it is done or cleaned up, whether or not the caller waits for it.
+        tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let mut acknowledge = Some(acknowledge);
+            let done = publish(&core, *draft, head.into(), &batch, &mut acknowledge);
+            if let Some(acknowledge) = acknowledge {
+                // The caller may be gone: then nobody needs the answer.
+                let _ = acknowledge.send(done);
+            }
+        });
+        let answer = self.core.health.unless_silent(acknowledged).await?;
+        answer.unwrap_or_else(|_| Err(self.core.health.stopped()))
+    }
+}
+
+impl Drop for LargeWriter {
+    fn drop(&mut self) {
+        // Removing a long file takes long, or for ever: not on a thread that serves others.
+        match std::mem::replace(&mut self.stage, Stage::Failed) {
+            Stage::Ready(draft) => lanes::drop_on_thread(&self.lanes.writes, draft),
+            // If it has ended, what it gave is dropped with it.
+            Stage::Writing(job) => lanes::drop_on_thread(&self.lanes.writes, job),
+            Stage::Failed => {}
+        }
+    }
+}
+
+type Acknowledge = Option<oneshot::Sender<Result<(), StoreError>>>;
+
+fn publish(
+    core: &Core,
+    mut draft: Draft,
+    head: Bytes,
+    last: &Batch,
+    acknowledge: &mut Acknowledge,
+) -> Result<(), StoreError> {
+    let _gate = core.enter()?;
+    core.health.check_writable()?;
+    let staged = draft.finish(core, head, last)?;
+    if mutant::active(Mutant::AckBeforeFsync)
+        && let Some(acknowledge) = acknowledge.take()
+    {
+        let _ = acknowledge.send(Ok(()));
+    }
+    let header = &draft.header;
+    match staged.publish(&folder(&header.id), &header.id.to_string()) {
+        Ok(_) => {
+            core.index.insert(header.id.clone(), Slot::File);
+            core.counters.commits.one();
+            Ok(())
+        }
+        Err(PublishError::Exists) => Err(core.exists(&header.id)),
+        Err(PublishError::Failed(failure)) => Err(core.fail(failure)),
+    }
+}
