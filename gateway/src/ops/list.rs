@@ -108,7 +108,7 @@ fn object_page(page: ListPage) -> Result<ObjectPage, S3Error> {
         ListEntry::CommonPrefix(prefix) => prefix.clone(),
     });
     let mut shown = ObjectPage {
-        objects: Vec::new(),
+        objects: Vec::with_capacity(page.entries.len()),
         common_prefixes: Vec::new(),
         next: last.filter(|_| page.truncated),
     };

@@ -9,6 +9,7 @@ use std::time::UNIX_EPOCH;
 
 use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
+use time::UtcDateTime;
 
 /// A moment: milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -42,11 +43,30 @@ impl Timestamp {
     /// The same with its milliseconds: for times that a client has set.
     #[must_use]
     pub fn iso8601_exact(self) -> String {
-        // The formatter leaves out a fraction of zero, which AWS always writes.
-        let whole = DateTime::from_secs(self.seconds())
-            .fmt(Format::DateTime)
-            .unwrap_or_else(|_| LAST_SECOND_ISO8601.to_owned());
-        format!("{}.{:03}Z", whole.trim_end_matches('Z'), self.0 % 1000)
+        // Digit by digit: a listing writes a thousand of these.
+        let at = UtcDateTime::from_unix_timestamp(self.seconds()).unwrap_or(UtcDateTime::MAX);
+        let (year, month, day) = at.to_calendar_date();
+        let fields: [(u32, u32, char); 7] = [
+            (year.unsigned_abs(), 4, '-'),
+            (u8::from(month).into(), 2, '-'),
+            (day.into(), 2, 'T'),
+            (at.hour().into(), 2, ':'),
+            (at.minute().into(), 2, ':'),
+            (at.second().into(), 2, '.'),
+            ((self.0 % 1000) as u32, 3, 'Z'),
+        ];
+        let mut text = String::with_capacity(24);
+        for (number, width, separator) in fields {
+            let digits =
+                [number / 1000, number / 100, number / 10, number].map(|it| b'0' + (it % 10) as u8);
+            text.extend(
+                digits[4 - width as usize..]
+                    .iter()
+                    .map(|&digit| char::from(digit)),
+            );
+            text.push(separator);
+        }
+        text
     }
 
     /// As in headers: `Mon, 12 Oct 2009 17:50:30 GMT`.
@@ -85,8 +105,7 @@ impl Timestamp {
     }
 }
 
-/// The last second that either form can write; what a corrupt clock would give is shown as this.
-const LAST_SECOND_ISO8601: &str = "9999-12-31T23:59:59Z";
+/// The last second that a header can have; what a corrupt clock would give is shown as this.
 const LAST_SECOND_HTTP: &str = "Fri, 31 Dec 9999 23:59:59 GMT";
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ impl Names {
         xml.element("Contents", |xml| {
             self.leaf(xml, "Key", object.key.as_str());
             xml.leaf("LastModified", &object.last_modified.iso8601());
-            xml.leaf("ETag", &object.etag.quoted());
+            xml.quoted_leaf("ETag", object.etag.as_str());
             checksum(xml, object.checksum);
             xml.number("Size", object.size);
             if let Some(who) = owner {
@@ -223,7 +223,7 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, owner: &Owne
             ..
         } = &entry.kind
         {
-            xml.leaf("ETag", &etag.quoted());
+            xml.quoted_leaf("ETag", etag.as_str());
             checksum(xml, *stored);
             xml.number("Size", *size);
         }

@@ -66,6 +66,7 @@ impl XmlWriter {
     }
 
     /// An element with text in it.
+    #[inline]
     pub fn leaf(&mut self, name: &str, text: &str) {
         if text.is_empty() {
             self.put(&["<", name, "/>"]);
@@ -74,6 +75,13 @@ impl XmlWriter {
         self.put(&["<", name, ">"]);
         self.escape(text);
         self.put(&["</", name, ">"]);
+    }
+
+    /// An element with text in double quotes in it.
+    pub fn quoted_leaf(&mut self, name: &str, text: &str) {
+        self.put(&["<", name, ">&quot;"]);
+        self.escape(text);
+        self.put(&["&quot;</", name, ">"]);
     }
 
     /// An element with text in it, if there is some.
@@ -99,6 +107,8 @@ impl XmlWriter {
         self.text
     }
 
+    // Inlined, pieces of known length need no call to `memcpy`.
+    #[inline(always)]
     fn put(&mut self, pieces: &[&str]) {
         for piece in pieces {
             self.text.push_str(piece);
@@ -109,6 +119,9 @@ impl XmlWriter {
     /// XML can't carry at all is written as U+FFFD: no reader takes the document otherwise, and the
     /// client would believe that what was done had failed. (Listings encode such names.)
     fn escape(&mut self, text: &str) {
+        if is_plain(text) {
+            return self.text.push_str(text);
+        }
         for character in text.chars() {
             match character {
                 '&' => self.text.push_str("&amp;"),
@@ -121,6 +134,18 @@ impl XmlWriter {
             }
         }
     }
+}
+
+/// Whether it is printable ASCII without markup. No early exit, so that the loop is vectorised.
+fn is_plain(text: &str) -> bool {
+    text.bytes().fold(true, |is_plain, byte| {
+        is_plain
+            & (b' '..=b'~').contains(&byte)
+            & (byte != b'&')
+            & (byte != b'<')
+            & (byte != b'>')
+            & (byte != b'"')
+    })
 }
 
 impl Default for XmlWriter {
