@@ -1,0 +1,139 @@
+//! What a request costs, in counts that a busy machine does not change. A count that grows by more than a tenth fails.
+//!
+//! Signed requests go through the whole gateway, without a socket, to SQLite with its journal and six real folders.
+//! After a change that is worth its cost, or one that saves, copy the table that `--nocapture` prints into `recorded.txt`.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod store;
+
+use std::alloc::System;
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use holdfast_codec::{Code, Codec, Vectorized};
+use holdfast_digest::Md5Stream;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+
+use crate::store::{Store, signed};
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// Tasks are spawned futures and jobs for blocking threads: each is a hand-over. Disk calls are those of the drives.
+const COUNTS: [&str; 4] = ["allocations", "tasks", "statements", "disk-calls"];
+type Counts = [u64; COUNTS.len()];
+
+/// Timers, hedged reads and cold caches only ever add, so the least of several rounds counts.
+const ROUNDS: usize = 9;
+
+async fn counts(store: &Store) -> Counts {
+    // Tokio numbers its tasks consecutively, which `the_counters_count` checks.
+    let task = tokio::spawn(async { tokio::task::id() }).await.unwrap();
+    let stats = ALLOCATOR.stats();
+    [
+        (stats.allocations + stats.reallocations) as u64,
+        task.to_string().parse().unwrap(),
+        store.statements(),
+        store.disk_calls(),
+    ]
+}
+
+/// The cost of the futures that `prepare` makes, one for each round.
+async fn cost<F: Future>(store: &Store, mut prepare: impl FnMut(usize) -> F) -> Counts {
+    let mut least = [u64::MAX; _];
+    for round in 0..ROUNDS {
+        let work = prepare(round);
+        store.warm_up().await;
+        let before = counts(store).await;
+        work.await;
+        let mut after = counts(store).await;
+        after[1] -= 1; // The task that asked for its number.
+        least = std::array::from_fn(|at| least[at].min(after[at] - before[at]));
+    }
+    least
+}
+
+async fn the_counters_count(store: &Store) {
+    let counted = cost(store, |_| async {
+        tokio::task::spawn_blocking(|| ()).await
+    })
+    .await;
+    assert!(matches!(counted, [(1..), 1, 0, 0]), "{counted:?}");
+}
+
+async fn of_codec(store: &Store) -> Counts {
+    let (codec, code) = (&Vectorized::new(), Code::new(4, 2).unwrap());
+    let block = &vec![7; 128 << 10][..];
+    cost(store, |_| {
+        let (mut first, mut second) = (block.to_vec(), block.to_vec());
+        async move {
+            codec
+                .encode(code, &[block; 4], &mut [&mut first, &mut second])
+                .unwrap();
+            let sources = [1, 2, 3, 4].map(|index| (index, block));
+            codec
+                .reconstruct(code, &sources, &mut [(0, &mut first)])
+                .unwrap();
+        }
+    })
+    .await
+}
+
+async fn measure(store: &Store) -> Vec<(String, Counts)> {
+    let mut costs = vec![("codec".to_owned(), of_codec(store).await)];
+    // An upload that is alone is hashed on another thread, as often as it happens to get ahead.
+    let mut other_upload = Md5Stream::new();
+    other_upload.update(vec![0; 64 << 10].into()).await;
+    for (size, len) in [("4KiB", 4 << 10), ("1MiB", 1 << 20), ("16MiB", 16 << 20)] {
+        for (method, len) in [("PUT", len), ("GET", 0), ("HEAD", 0)] {
+            let body = Bytes::from(vec![7; len]);
+            let send = |round| store.send(signed(method, &format!("/costs/{size}-{round}"), &body));
+            costs.push((format!("{method}-{size}"), cost(store, send).await));
+        }
+    }
+    let nothing = Bytes::new();
+    let put = |number| store.send(signed("PUT", &format!("/costs/key-{number}"), &nothing));
+    futures::future::join_all((0..1000).map(put)).await;
+    let list = |_| store.send(signed("GET", "/costs?list-type=2", &nothing));
+    costs.push(("list-1000".to_owned(), cost(store, list).await));
+    costs
+}
+
+// One test, since the counters are the process's.
+#[tokio::test]
+async fn no_count_grows_by_more_than_a_tenth() {
+    let store = Store::new().await;
+    store.send(signed("PUT", "/costs", &Bytes::new())).await;
+    the_counters_count(&store).await;
+    let costs = measure(&store).await;
+    store.close().await;
+
+    let mut table = format!(
+        "{:12}{}\n",
+        "work",
+        COUNTS.map(|it| format!("{it:>12}")).concat()
+    );
+    for (work, counts) in &costs {
+        writeln!(
+            table,
+            "{work:12}{}",
+            counts.map(|it| format!("{it:12}")).concat()
+        )
+        .unwrap();
+    }
+    println!("{table}");
+    let mut recorded = include_str!("recorded.txt")
+        .split_whitespace()
+        .skip(1 + COUNTS.len());
+    for (work, counts) in costs {
+        assert_eq!(recorded.next(), Some(work.as_str()));
+        for (name, count) in COUNTS.into_iter().zip(counts) {
+            let before: u64 = recorded.next().unwrap().parse().unwrap();
+            assert!(
+                count * 10 <= before * 11,
+                "{work}: {count} {name}, up from {before}"
+            );
+        }
+    }
+}

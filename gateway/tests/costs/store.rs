@@ -1,0 +1,252 @@
+//! A store as `holdfast serve` assembles it, without listeners and background workers.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{
+    PayloadChecksumKind, SignableBody, SignableRequest, SigningSettings, sign,
+};
+use aws_sigv4::sign::v4::SigningParams;
+use bytes::Bytes;
+use holdfast_codec::Vectorized;
+use holdfast_erasure::{Blobs, Config};
+use holdfast_gateway::credentials::MetadataCredentials;
+use holdfast_gateway::metrics::Metrics;
+use holdfast_gateway::ops::{DebtReporter, Gateway, GatewayParts};
+use holdfast_gateway::rate::RateLimitKeeper;
+use holdfast_gateway::s3::address::Addressing;
+use holdfast_gateway::s3::pipeline::{Pipeline, PipelineParts};
+use holdfast_gateway::s3::sigv4::Verifier;
+use holdfast_metadata::journal::JournalConfig;
+use holdfast_metadata::model::{AccessKey, Policy};
+use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
+use holdfast_net::server::BodyError;
+use holdfast_sealing::{Keyring, MasterKey};
+use holdfast_storage_node::{DriveConfig, LocalStore, ShelfFolder, StoreConfig, format_drive};
+use holdfast_types::{
+    ClusterId, DriveId, FailureDomain, FragmentStore, Region, SizeRule, SystemClock,
+};
+use http::Request;
+use http_body::Frame;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, StreamBody};
+use tempfile::TempDir;
+
+const REGION: &str = "us-east-1";
+const ACCESS_KEY: &str = "COSTSKEY";
+const SECRET_KEY: &str = "costs-secret";
+const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
+
+pub(crate) struct Store {
+    pipeline: Pipeline,
+    metadata: Metadata,
+    drives: Arc<LocalStore>,
+    statements: Arc<Statements>,
+    _folder: TempDir,
+}
+
+#[derive(Default)]
+struct Statements(AtomicU64);
+
+#[async_trait]
+impl StatementHook for Statements {
+    async fn before(&self, _sql: &str) -> Result<(), sqlx::Error> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl Store {
+    pub(crate) async fn new() -> Self {
+        // In memory where there is room, so that no slow disk causes a hedged read.
+        let has_room =
+            rustix::fs::statvfs("/dev/shm").is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30);
+        let folder = if has_room {
+            tempfile::tempdir_in("/dev/shm")
+        } else {
+            tempfile::tempdir()
+        }
+        .unwrap();
+        let statements = Arc::<Statements>::default();
+        let drives = open_drives(folder.path()).await;
+        let metadata = open_metadata(folder.path(), drives.clone(), statements.clone()).await;
+        Self {
+            pipeline: pipeline(&metadata, drives.clone()),
+            metadata,
+            drives,
+            statements,
+            _folder: folder,
+        }
+    }
+
+    /// Sends a request that must succeed, and reads its answer to the end.
+    pub(crate) async fn send(&self, request: Request<BoxBody<Bytes, BodyError>>) {
+        let response = self.pipeline.serve(request).await;
+        assert_eq!(response.status(), 200);
+        let mut body = std::pin::pin!(response.into_body());
+        while let Some(frame) = body.frame().await {
+            frame.unwrap();
+        }
+    }
+
+    /// After a stall, up to 200 lookups are handed to other threads.
+    pub(crate) async fn warm_up(&self) {
+        for _ in 0..200 {
+            self.metadata.key(ACCESS_KEY).await.unwrap();
+        }
+    }
+
+    pub(crate) fn statements(&self) -> u64 {
+        self.statements.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn disk_calls(&self) -> u64 {
+        self.drives
+            .stats()
+            .iter()
+            .map(|(_, it)| it.disk_calls)
+            .sum()
+    }
+
+    pub(crate) async fn close(self) {
+        self.metadata.close().await;
+    }
+}
+
+fn region() -> Region {
+    Region::parse(REGION).unwrap()
+}
+
+async fn open_drives(folder: &Path) -> Arc<LocalStore> {
+    let drives = (0..6).map(|number| {
+        let (id, path) = (DriveId::generate(), folder.join(number.to_string()));
+        std::fs::create_dir(&path).unwrap();
+        format_drive(&path, CLUSTER, id).unwrap();
+        DriveConfig {
+            id,
+            path,
+            region: region(),
+            zone: "zone".to_owned(),
+            node: "node".to_owned(),
+        }
+    });
+    let config = StoreConfig {
+        reserve_bytes: 0,
+        ..StoreConfig::default()
+    };
+    Arc::new(
+        LocalStore::open(CLUSTER, drives.collect(), config)
+            .await
+            .unwrap(),
+    )
+}
+
+async fn open_metadata(folder: &Path, drives: Arc<LocalStore>, hook: Arc<Statements>) -> Metadata {
+    let config = MetadataConfig::new(format!("sqlite:{}", folder.join("costs.db").display()));
+    let metadata = Metadata::open_hooked(&config, region(), Arc::new(SystemClock), Some(hook))
+        .await
+        .unwrap();
+    metadata.upsert_drives(drives.drives()).await.unwrap();
+    let policy = Policy::new(
+        "standard".to_owned(),
+        SizeRule::new("4+2".parse().unwrap()),
+        FailureDomain::Drive,
+    );
+    metadata.put_policy(policy).await.unwrap();
+    let key = AccessKey {
+        access_key: ACCESS_KEY.to_owned(),
+        secret_key: SECRET_KEY.to_owned(),
+        description: String::new(),
+        created_ms: 0,
+        disabled: false,
+        policy: None,
+    };
+    metadata.create_key(key).await.unwrap();
+    let journal = JournalConfig {
+        cluster: CLUSTER,
+        may_lose: 2,
+        write_quorum: 5,
+        shelves: Arc::new(move || drives.shelves(ShelfFolder::Metadata)),
+        rebase_bytes: JournalConfig::REBASE_BYTES,
+        check_every: JournalConfig::CHECK_EVERY,
+    };
+    metadata.keep_journal(journal).await.unwrap();
+    metadata
+}
+
+fn pipeline(metadata: &Metadata, drives: Arc<LocalStore>) -> Pipeline {
+    let (metrics, clock) = (Metrics::new(), Arc::new(SystemClock));
+    let (reporter, _) = DebtReporter::new(clock.clone(), metrics.clone());
+    let gateway = Arc::new(Gateway::new(GatewayParts {
+        metadata: metadata.clone(),
+        blobs: Blobs::new(
+            drives,
+            Arc::new(Vectorized::new()),
+            &Config::default(),
+            Arc::new(reporter),
+        ),
+        region: region(),
+        default_policy: "standard".to_owned(),
+        metrics: metrics.clone(),
+        keyring: Keyring::new([MasterKey::random(1)]).unwrap(),
+    }));
+    let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
+    let pipeline = Pipeline::new(PipelineParts {
+        service: gateway.clone(),
+        verifier: Verifier::new("s3", REGION, credentials, clock.clone()),
+        addressing: Addressing::new(Vec::<String>::new()),
+        region: REGION.to_owned(),
+        host_id: "costs".to_owned(),
+        clock,
+        metrics,
+        limits: RateLimitKeeper::new(metadata.clone()).limits().clone(),
+    });
+    pipeline.with_read_modes(gateway)
+}
+
+/// A request whose body arrives in pieces of 256 KiB.
+pub(crate) fn signed(
+    method: &str,
+    target: &str,
+    body: &Bytes,
+) -> Request<BoxBody<Bytes, BodyError>> {
+    let identity = Credentials::from_keys(ACCESS_KEY, SECRET_KEY, None).into();
+    let mut settings = SigningSettings::default();
+    settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
+    let parameters = SigningParams::builder()
+        .identity(&identity)
+        .region(REGION)
+        .name("s3")
+        .time(SystemTime::now())
+        .settings(settings);
+    let url = format!("http://127.0.0.1{target}");
+    let signable = SignableRequest::new(
+        method,
+        url,
+        std::iter::empty(),
+        SignableBody::UnsignedPayload,
+    );
+    let signature = sign(signable.unwrap(), &parameters.build().unwrap().into()).unwrap();
+
+    let frames: Vec<_> = body
+        .chunks(256 << 10)
+        .map(|it| Ok(Frame::data(body.slice_ref(it))))
+        .collect();
+    let request = Request::builder()
+        .method(method)
+        .uri(target)
+        .header("host", "127.0.0.1")
+        .header("content-length", body.len());
+    let mut request = request
+        .body(StreamBody::new(futures::stream::iter(frames)).boxed())
+        .unwrap();
+    signature
+        .into_parts()
+        .0
+        .apply_to_request_http1x(&mut request);
+    request
+}
