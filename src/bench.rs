@@ -59,6 +59,8 @@ async fn bench(args: BenchArgs) -> anyhow::Result<()> {
     };
     let payload = if args.signed {
         PayloadSigning::Hashed
+    } else if args.trailer {
+        PayloadSigning::Trailer
     } else {
         PayloadSigning::Unsigned
     };
@@ -134,7 +136,11 @@ impl Bench {
             Workload::Mixed => "mixed",
         };
         let chooser = Chooser::new(args.workload, args.mix, args.objects);
-        self.load(chooser, until).run(name).await
+        let load = Load {
+            rate: args.rate,
+            ..self.load(chooser, until)
+        };
+        load.run(name).await
     }
 
     /// Puts what the workload reads or deletes.
@@ -184,6 +190,7 @@ impl Bench {
             part_len: args.part_size,
             page: args.page,
             concurrency: args.concurrency,
+            rate: None,
             until,
             counters: Counters::default(),
         }

@@ -41,6 +41,16 @@ pub(crate) struct Signed {
 
 /// Signs a request.
 pub(crate) fn sign(key: &Key, request: &ToSign<'_>) -> Signed {
+    sign_with(key, &[], request)
+}
+
+/// The same with more headers, in the order of their names, which all sort behind `x-amz-date`.
+pub(crate) fn sign_with(key: &Key, more: &[(&str, String)], request: &ToSign<'_>) -> Signed {
+    let (mut names, mut lines) = (SIGNED_HEADERS.to_owned(), String::new());
+    for (name, value) in more {
+        names.extend([";", name]);
+        lines.extend([*name, ":", value, "\n"]);
+    }
     let date = amz_date(request.now_secs);
     let day = &date[..8];
     // A parameter without a value is signed with an empty one.
@@ -52,8 +62,8 @@ pub(crate) fn sign(key: &Key, request: &ToSign<'_>) -> Signed {
     let pairs = pairs.iter().map(|(name, value)| format!("{name}={value}"));
     let query = pairs.collect::<Vec<String>>().join("&");
     let canonical = format!(
-        "{}\n{}\n{query}\nhost:{}\nx-amz-content-sha256:{}\nx-amz-date:{date}\n\n\
-         {SIGNED_HEADERS}\n{}",
+        "{}\n{}\n{query}\nhost:{}\nx-amz-content-sha256:{}\nx-amz-date:{date}\n{lines}\n\
+         {names}\n{}",
         request.method, request.path, request.host, request.content_sha256, request.content_sha256
     );
     let scope = format!("{day}/{}/{}/aws4_request", request.region, request.service);
@@ -67,7 +77,7 @@ pub(crate) fn sign(key: &Key, request: &ToSign<'_>) -> Signed {
         .fold(secret.into_bytes(), |key, part| hmac(&key, part));
     let signature = hex::encode(hmac(&signing_key, &to_sign));
     let authorization = format!(
-        "{ALGORITHM} Credential={}/{scope}, SignedHeaders={SIGNED_HEADERS}, Signature={signature}",
+        "{ALGORITHM} Credential={}/{scope}, SignedHeaders={names}, Signature={signature}",
         key.access_key
     );
     Signed {

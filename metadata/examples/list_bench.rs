@@ -79,8 +79,9 @@ async fn fill(url: &str, bucket: BucketId, keys: i64) -> Result<()> {
         let options = sqlx::sqlite::SqliteConnectOptions::new().filename(path);
         let mut connection = sqlx::SqliteConnection::connect_with(&options).await?;
         let sql = format!(
-            "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {keys}) \
-             {COLUMNS} SELECT randomblob(16), {bucket}, \
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; \
+             WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {keys}) \
+             {COLUMNS} SELECT unhex(printf('%032x', i)), {bucket}, \
              CAST(printf('%06d/%04d', i / 1000, i % 1000) AS BLOB), 1, 'null', 1, 0, 0, {ETAG}, \
              1800000000000, {ATTRIBUTES} FROM n"
         );
@@ -106,7 +107,9 @@ async fn fill(url: &str, bucket: BucketId, keys: i64) -> Result<()> {
 }
 
 async fn read_pages(url: &str, bucket: BucketId, keys: i64) -> Result<()> {
+    let began = Instant::now();
     let metadata = open(url).await?;
+    let opened_ms = began.elapsed().as_millis();
     let middle = format!("{:06}/0500", keys / 2000);
     let folder = format!("{:06}/", keys / 2000);
     let pages: [(&str, &str, Option<&str>, &str, usize); 6] = [
@@ -140,5 +143,12 @@ async fn read_pages(url: &str, bucket: BucketId, keys: i64) -> Result<()> {
         );
     }
     metadata.close().await;
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let peak = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .unwrap_or_default()
+        .trim();
+    println!("{keys:>9} opened in {opened_ms} ms; peak memory {peak}");
     Ok(())
 }

@@ -57,6 +57,12 @@ pub(crate) struct BenchArgs {
     /// Sign bodies by their hash too, instead of leaving them unsigned.
     #[arg(long)]
     pub(crate) signed: bool,
+    /// Send objects in chunks with a CRC32 in the trailer, as AWS's SDKs do over HTTPS.
+    #[arg(long, conflicts_with = "signed")]
+    pub(crate) trailer: bool,
+    /// Begin so many operations a second. Latency then counts from when an operation was due.
+    #[arg(long, value_name = "N")]
+    pub(crate) rate: Option<std::num::NonZeroU32>,
 
     /// Size of the objects, or several sizes, which take turns [default: 1MiB; 64MiB for range and
     /// multipart].

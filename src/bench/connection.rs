@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use holdfast_net::Wire;
-use http::header::{AUTHORIZATION, HOST, RANGE};
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, HOST, RANGE};
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::body::Incoming;
@@ -18,7 +18,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
 use super::content::ContentBody;
-use crate::sign::{Key, ToSign, sha256_hex, sign};
+use crate::sign::{Key, ToSign, sha256_hex, sign_with};
 
 /// Where the bucket is and who asks for it.
 #[derive(Clone)]
@@ -40,6 +40,8 @@ pub(crate) struct Endpoint {
 pub(crate) enum PayloadSigning {
     Unsigned,
     Hashed,
+    /// Unsigned chunks, and a CRC32 behind them.
+    Trailer,
 }
 
 /// How the bucket is addressed.
@@ -162,15 +164,27 @@ impl Endpoint {
         }
     }
 
-    fn request(&self, call: Call<'_>) -> Result<Request<Outgoing>, Failure> {
+    fn request(&self, mut call: Call<'_>) -> Result<Request<Outgoing>, Failure> {
         let path = self.path(call.key);
+        let mut more_headers = Vec::new();
+        if let (Either::Right(body), PayloadSigning::Trailer) = (&mut call.body, self.payload) {
+            more_headers = vec![
+                (
+                    "x-amz-decoded-content-length",
+                    body.add_trailer().to_string(),
+                ),
+                ("x-amz-trailer", "x-amz-checksum-crc32".to_owned()),
+            ];
+        }
         let content_sha256 = match (&call.body_sha256, self.payload) {
             (Some(hash), PayloadSigning::Hashed) => hash.as_str(),
+            _ if !more_headers.is_empty() => "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
             _ => UNSIGNED_PAYLOAD,
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let signed = sign(
+        let signed = sign_with(
             &self.key,
+            &more_headers,
             &ToSign {
                 method: &call.method,
                 host: &self.host,
@@ -193,6 +207,12 @@ impl Endpoint {
             .header("x-amz-date", signed.date)
             .header("x-amz-content-sha256", content_sha256)
             .header(AUTHORIZATION, signed.authorization);
+        if !more_headers.is_empty() {
+            request = request.header(CONTENT_ENCODING, "aws-chunked");
+        }
+        for (name, value) in more_headers {
+            request = request.header(name, value);
+        }
         if let Some((first, last)) = call.range {
             request = request.header(RANGE, format!("bytes={first}-{last}"));
         }

@@ -7,12 +7,15 @@
 //! any distance that a store might be wrong by, do not fit. Bodies are slices of the pattern:
 //! nothing is copied to send them, and a comparison is all it takes to check them.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use sha2::{Digest, Sha256};
@@ -66,6 +69,7 @@ impl Content {
         ContentBody {
             content: self.clone(),
             rest: range,
+            framed: VecDeque::new(),
         }
     }
 
@@ -155,6 +159,31 @@ impl Check<'_> {
 pub(crate) struct ContentBody {
     content: Content,
     rest: Range<u64>,
+    /// All frames of a body in chunks; `rest` is then empty.
+    framed: VecDeque<Bytes>,
+}
+
+impl ContentBody {
+    /// Turns it into `aws-chunked` with a CRC32 in the trailer. Returns the length that it had.
+    pub(crate) fn add_trailer(&mut self) -> u64 {
+        let len = self.rest.end - self.rest.start;
+        let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32IsoHdlc);
+        while !self.rest.is_empty() {
+            let mut chunk = self.rest.start..self.rest.end.min(self.rest.start + CHUNK_LEN);
+            self.rest.start = chunk.end;
+            self.framed
+                .push_back(format!("{:x}\r\n", chunk.end - chunk.start).into());
+            while let Some(piece) = self.content.take(&mut chunk) {
+                crc.update(&piece);
+                self.framed.push_back(piece);
+            }
+            self.framed.push_back("\r\n".into());
+        }
+        let crc = STANDARD.encode((crc.finalize() as u32).to_be_bytes());
+        self.framed
+            .push_back(format!("0\r\nx-amz-checksum-crc32:{crc}\r\n\r\n").into());
+        len
+    }
 }
 
 impl Body for ContentBody {
@@ -169,16 +198,18 @@ impl Body for ContentBody {
         Poll::Ready(
             this.content
                 .take(&mut this.rest)
+                .or_else(|| this.framed.pop_front())
                 .map(|piece| Ok(Frame::data(piece))),
         )
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty()
+        self.rest.is_empty() && self.framed.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.rest.end - self.rest.start)
+        let framed: usize = self.framed.iter().map(Bytes::len).sum();
+        SizeHint::with_exact(self.rest.end - self.rest.start + framed as u64)
     }
 }
 
@@ -196,6 +227,8 @@ pub(crate) fn split_mix(state: &mut u64) -> u64 {
 const PATTERN_LEN: usize = 4_194_319;
 /// Large enough to cost few calls, small enough to go into a socket's buffer.
 const PIECE_LEN: usize = 256 << 10;
+/// As long as botocore's chunks.
+const CHUNK_LEN: u64 = 1 << 20;
 const STAMP_LEN: usize = 32;
 const MAGIC: &[u8; 16] = b"holdfast-bench-1";
 /// Part of the format: objects of one run are checked by the next.

@@ -1,6 +1,7 @@
 //! Many workers, each with a connection of its own, carry out operations until the count or the
 //! time is reached, or somebody says stop. What is under way then is finished and counted.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -26,6 +27,8 @@ pub(crate) struct Load {
     pub(crate) part_len: u64,
     pub(crate) page: u64,
     pub(crate) concurrency: u16,
+    /// Operations a second; `None`: as many as can be.
+    pub(crate) rate: Option<NonZeroU32>,
     pub(crate) until: Until,
     pub(crate) counters: Counters,
 }
@@ -101,7 +104,7 @@ impl Load {
         };
         while let Some(number) = self.next(began) {
             let step = self.chooser.choose(number, &self.objects, self.range_len);
-            let start = Instant::now();
+            let start = self.wait_until_due(number, began).await;
             let done = timeout(OPERATION_DEADLINE, operator.carry_out(step, &mut stats)).await;
             let done = done.unwrap_or_else(|_| {
                 Err(Failure::NoAnswer("not done before the deadline".to_owned()))
@@ -122,6 +125,19 @@ impl Load {
             }
         }
         stats
+    }
+
+    /// When the operation's latency begins: time that it has waited for a free connection counts.
+    async fn wait_until_due(&self, number: u64, began: Instant) -> Instant {
+        let Some(rate) = self.rate else {
+            return Instant::now();
+        };
+        let due = began + Duration::from_secs(number) / rate.get();
+        if due <= Instant::now() {
+            return due;
+        }
+        tokio::time::sleep_until(due.into()).await;
+        Instant::now()
     }
 
     /// The number of the next operation, unless it is time to stop.

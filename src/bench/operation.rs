@@ -220,7 +220,7 @@ impl Operator<'_> {
         Call {
             body_sha256: match self.connection.payload() {
                 PayloadSigning::Hashed => Some(content.sha256_hex(range.clone())),
-                PayloadSigning::Unsigned => None,
+                PayloadSigning::Unsigned | PayloadSigning::Trailer => None,
             },
             body: Either::Right(content.body(range)),
             ..call

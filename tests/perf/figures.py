@@ -34,9 +34,10 @@ class Server:
         self.binary = binary
         self.folder = tempfile.mkdtemp(prefix="holdfast-perf-", dir=folder)
         self.host, admin = f"127.0.0.1:{free_port()}", free_port()
+        self.admin = f"http://127.0.0.1:{admin}"
         command = [binary, "serve", "--data", self.folder + "/data", "--listen", self.host]
         command += ["--admin-listen", f"127.0.0.1:{admin}"]
-        self.process = subprocess.Popen(command, env={**os.environ, **KEYS, "HOLDFAST_LOG": "warn"},
+        self.process = subprocess.Popen(command, env={**os.environ, **KEYS, "HOLDFAST_LOG": "error"},
                                         stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 60
         while True:

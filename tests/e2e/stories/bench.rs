@@ -194,3 +194,21 @@ fn a_bucket_may_be_a_host_name() {
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(said.contains("(no answer): can't connect"), "{said}");
 }
+
+#[test]
+fn objects_with_a_trailer_arrive_whole_and_with_their_crc32() {
+    let server = Server::start("bench-trailer");
+    let objects = "--size 100,2500000 --objects 4 --count 4";
+    figures(&server, &format!("put --prepare --trailer {objects}"));
+    let get = figures(&server, &format!("get --rate 50 {objects}"));
+    assert_eq!(get["bytes"], 2 * 2_500_100);
+    let client = server.client();
+    let head =
+        Call::object("HEAD", "load", &keys(&client)[0]).header("x-amz-checksum-mode", "ENABLED");
+    assert!(
+        client
+            .expect(200, &head)
+            .header("x-amz-checksum-crc32")
+            .is_some()
+    );
+}

@@ -1,0 +1,105 @@
+#!/usr/bin/env python3
+"""What the repair of a lost drive costs: CPU time, and the p99 latency of clients that read beside it.
+
+    cargo build --release && tests/perf/background.py [BINARY]
+"""
+
+import os
+import pathlib
+import statistics
+import subprocess
+import sys
+import time
+import urllib.request
+
+from figures import KEYS, ROOT, Server
+
+OBJECTS = 96
+FRAGMENT_BYTES = OBJECTS * (32 << 20) // 4
+READS = "get --objects 100 --size 1MiB --concurrency 16 --prefix read"
+
+
+def admin(server, line):
+    command = [server.binary, "admin", *line.split(), "--endpoint", server.admin]
+    subprocess.run(command, env={**os.environ, **KEYS}, check=True, stdout=subprocess.DEVNULL)
+
+
+def repaired_bytes(server):
+    with urllib.request.urlopen(f"{server.admin}/metrics") as answer:
+        lines = answer.read().decode().splitlines()
+    return sum(float(line.split()[-1]) for line in lines if line.startswith("holdfast_repair_repaired_bytes_total"))
+
+
+def cpu_seconds(server):
+    fields = pathlib.Path(f"/proc/{server.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def replace_drive(server, drive):
+    """Loses a drive and puts an empty one in its place. The repair is left paused."""
+    admin(server, "repair pause")
+    server.take_away(drive)
+    folder = f"{server.folder}/data/drives/{drive}"
+    os.mkdir(folder)
+    admin(server, f"drive replace {folder} {folder} --shared-disk")
+    time.sleep(2)
+
+
+def resume(server):
+    admin(server, "repair resume")
+    admin(server, "repair run")
+
+
+def repair_cost(server):
+    replace_drive(server, "02")
+    before, deadline = cpu_seconds(server), time.monotonic() + 300
+    resume(server)
+    while repaired_bytes(server) < FRAGMENT_BYTES:
+        if time.monotonic() > deadline:
+            raise SystemExit("the repair did not end")
+        time.sleep(0.5)
+    return (cpu_seconds(server) - before) * 1e9 / FRAGMENT_BYTES
+
+
+def latency_beside_repair(server):
+    """The median of five pairs, at a rate at which server and client leave half of the CPU free."""
+    replace_drive(server, "03")
+    flat_out = server.bench("reads", f"{READS} --prepare --count 3000")
+    seconds_each = (flat_out["server"]["cpu_seconds"] + flat_out["client_cpu_seconds"]) / flat_out["operations"]
+    rate = int(len(os.sched_getaffinity(0)) / 2 / seconds_each)
+
+    def p99():
+        return server.bench("reads", f"{READS} --rate {rate} --duration 2s")["by_operation"]["get"]["latency_ms"]["p99"]
+
+    ratios, speeds = [], []
+    for _ in range(5):
+        alone, before, began = p99(), repaired_bytes(server), time.monotonic()
+        resume(server)
+        beside = p99()
+        admin(server, "repair pause")
+        if repaired_bytes(server) >= 2 * FRAGMENT_BYTES:
+            raise SystemExit("the repair ended before the clients did: raise OBJECTS")
+        speeds.append((repaired_bytes(server) - before) / (time.monotonic() - began) / 1e6)
+        # The step that is under way still ends.
+        time.sleep(2)
+        ratios.append(beside / alone)
+        print(f"p99 at {rate} GET/s: {alone:.1f} ms alone, {beside:.1f} ms beside the repair", file=sys.stderr)
+    return statistics.median(ratios), statistics.mean(speeds)
+
+
+def measure(binary, folder=None):
+    """Yields the name, figure and target of each row."""
+    server = Server(binary, folder)
+    try:
+        server.bench("objects", f"put --prepare --count {OBJECTS} --size 32MiB --prefix lost")
+        yield "repair, CPU-s per GB of fragments", repair_cost(server), "at most 1.0"
+        ratio, speed = latency_beside_repair(server)
+        yield "clients' p99 beside a repair, against without", ratio, "at most 1.2"
+        yield "that repair, MB/s of fragments", speed, ""
+    finally:
+        server.stop()
+
+
+if __name__ == "__main__":
+    for name, figure, _ in measure(sys.argv[1] if sys.argv[1:] else str(ROOT / "target/release/holdfast")):
+        print(f"{name}: {figure:.2f}", flush=True)
