@@ -398,7 +398,12 @@ async fn a_worker_that_dies_anywhere_leaves_a_job_that_another_ends() {
         blobs.push(world.put(key).await);
     }
     let mut cuts = 0;
-    for polls in 1..=24 {
+    // How many steps are cut depends on how much is done between two polls: on a busy machine it takes more rounds.
+    for (round, polls) in (1..=24).cycle().take(24 * 12).enumerate() {
+        if round >= 24 && cuts > 10 {
+            println!("{cuts} cuts in {round} rounds");
+            return;
+        }
         let layout = ["copies:3", "4+2"][polls as usize % 2];
         keep(&world, layout, &[]).await;
         start(&world, "", JobKind::Reencode).await;
@@ -423,6 +428,5 @@ async fn a_worker_that_dies_anywhere_leaves_a_job_that_another_ends() {
         assert_eq!(job(&world).await.progress.failed.blobs, 0);
         assert_clean(&world, &blobs).await;
     }
-    // How many there are depends on how much is done between two polls.
-    assert!(cuts > 10, "{cuts}");
+    panic!("only {cuts} steps were cut");
 }
