@@ -25,8 +25,9 @@ use crate::kernel::{self, Block, INITIAL_STATE, MAX_LANES, State};
 /// A run hashes at most this much of each stream: less than 1 ms at 0.45 GB/s per lane.
 const RUN_LEN: usize = 384 << 10;
 
-/// A stream with this much waiting has to hash, or to wait for a run, before it takes more.
-const MAX_WAITING: usize = 1 << 20;
+/// A stream with this much waiting has to hash, or to wait for a run, before it takes more. A body of 1 MiB can wait
+/// whole, until its fragments are durable and other bodies have come.
+const MAX_WAITING: usize = (1 << 20) + (64 << 10);
 
 /// The streams that may be hashed together.
 #[derive(Debug)]

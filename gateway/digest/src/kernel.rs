@@ -52,12 +52,27 @@ pub(crate) fn compress(states: &mut [State], blocks: &[&[Block]]) {
     assert!(states.len() == blocks.len() && states.len() <= MAX_LANES);
     assert!(blocks.iter().all(|other| other.len() == blocks[0].len()));
     #[cfg(target_arch = "x86_64")]
-    if states.len() >= avx2::MIN_LANES && std::arch::is_x86_feature_detected!("avx2") {
-        #[expect(unsafe_code, reason = "the compiler does not know the CPU")]
-        // SAFETY: the function needs nothing but AVX2, which the CPU has.
-        return unsafe { avx2::compress(states, blocks) };
+    if states.len() >= avx2::MIN_LANES
+        && let Some(kernel) = vector_kernels().next()
+    {
+        return kernel(states, blocks);
     }
     compress_scalar(states, blocks);
+}
+
+#[cfg(any(test, target_arch = "x86_64"))]
+type Kernel = fn(&mut [State], &[&[Block]]);
+
+/// The kernels that this CPU can run besides the scalar one, the fastest first.
+#[cfg(target_arch = "x86_64")]
+#[expect(unsafe_code, reason = "the compiler does not know the CPU")]
+fn vector_kernels() -> impl Iterator<Item = Kernel> {
+    // SAFETY: each is returned only if the CPU has the features that it is compiled for.
+    let ternary: Kernel = |states, blocks| unsafe { avx2::compress_ternary(states, blocks) };
+    let plain: Kernel = |states, blocks| unsafe { avx2::compress(states, blocks) };
+    let has_avx2 = is_x86_feature_detected!("avx2");
+    let has_avx512 = has_avx2 && is_x86_feature_detected!("avx512vl");
+    (has_avx512.then_some(ternary).into_iter()).chain(has_avx2.then_some(plain))
 }
 
 /// [`compress`] for every CPU.
@@ -170,7 +185,14 @@ mod tests {
     use proptest::prelude::{any, prop};
     use proptest::{prop_assert_eq, proptest};
 
-    use super::{Block, MAX_LANES, State, compress, compress_scalar};
+    use super::{Block, Kernel, MAX_LANES, State, compress, compress_scalar};
+
+    fn kernels() -> Vec<Kernel> {
+        let kernels = [compress, compress_scalar].into_iter();
+        #[cfg(target_arch = "x86_64")]
+        let kernels = kernels.chain(super::vector_kernels());
+        kernels.collect()
+    }
 
     fn streams(seed: u64, lanes: usize, len: usize) -> Vec<(State, Vec<Block>)> {
         let mut random = seed | 1;
@@ -195,7 +217,7 @@ mod tests {
             seed in any::<u64>(),
             lanes in 1..=MAX_LANES,
             len in 0..20_usize,
-            kernel in prop::sample::select(vec![compress as fn(&mut [State], &[&[Block]]), compress_scalar]),
+            kernel in prop::sample::select(kernels()),
         ) {
             let streams = streams(seed, lanes, len);
             let mut states: Vec<State> = streams.iter().map(|(state, _)| *state).collect();

@@ -213,7 +213,7 @@ impl Gateway {
         let op = blob
             .as_ref()
             .map_or_else(OpId::generate, |blob| blob.id.into());
-        match digests.get().cloned() {
+        match digests.take().await {
             Some(digests) if digests.object_len == 0 => {
                 // All of it is padding.
                 self.discard(unpublished);

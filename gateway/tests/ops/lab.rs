@@ -474,7 +474,7 @@ fn body_of(
         },
     };
     let end = stream::poll_fn(move |_| {
-        slot.fill(computed.clone());
+        slot.fill(std::future::ready(computed.clone()));
         std::task::Poll::Ready(None)
     });
     ObjectBody {

@@ -1,11 +1,11 @@
-//! Up to sixteen streams in the 32-bit lanes of AVX2 registers.
+//! Up to sixteen streams in the 32-bit lanes of AVX2 registers, with AVX-512's instructions on them where there are any.
 
 use std::arch::x86_64::{
     __m256i, _mm256_add_epi32, _mm256_and_si256, _mm256_andnot_si256, _mm256_extract_epi32,
     _mm256_or_si256, _mm256_permute2x128_si256, _mm256_set1_epi32, _mm256_setr_epi32,
     _mm256_setr_epi64x, _mm256_setzero_si256, _mm256_slli_epi32, _mm256_srli_epi32,
-    _mm256_unpackhi_epi32, _mm256_unpackhi_epi64, _mm256_unpacklo_epi32, _mm256_unpacklo_epi64,
-    _mm256_xor_si256,
+    _mm256_ternarylogic_epi32, _mm256_unpackhi_epi32, _mm256_unpackhi_epi64, _mm256_unpacklo_epi32,
+    _mm256_unpacklo_epi64, _mm256_xor_si256,
 };
 
 use super::{Block, SINES, State, word_of_step};
@@ -16,84 +16,105 @@ pub(super) const MIN_LANES: usize = 3;
 /// Lanes of one register.
 const WIDTH: usize = 8;
 
-/// [`super::compress`] with one stream in each lane; lanes left over repeat the first stream.
-#[target_feature(enable = "avx2")]
-pub(super) fn compress(states: &mut [State], blocks: &[&[Block]]) {
-    if states.len() <= WIDTH {
-        interleaved::<1>(states, blocks);
-    } else {
-        interleaved::<2>(states, blocks);
-    }
+/// Adds a step's function of `b`, `c` and `d` to `sum`. What does not need `b`, which is known last, goes first.
+macro_rules! mix {
+    (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+        _mm256_add_epi32(
+            ordered($sum),
+            _mm256_xor_si256($d, _mm256_and_si256($b, _mm256_xor_si256($c, $d))),
+        )
+    };
+    (G, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+        _mm256_add_epi32(
+            ordered(_mm256_add_epi32($sum, _mm256_andnot_si256($d, $c))),
+            _mm256_and_si256($b, $d),
+        )
+    };
+    (H, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+        _mm256_add_epi32(
+            ordered($sum),
+            _mm256_xor_si256($b, ordered(_mm256_xor_si256($c, $d))),
+        )
+    };
+    (I, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
+        let not_d = _mm256_xor_si256($d, _mm256_set1_epi32(-1));
+        _mm256_add_epi32(
+            ordered($sum),
+            _mm256_xor_si256($c, _mm256_or_si256($b, not_d)),
+        )
+    }};
 }
 
-/// `N` sets of lanes, one step of each in turn: the second runs while the first waits for its last result.
-#[target_feature(enable = "avx2")]
-fn interleaved<const N: usize>(states: &mut [State], blocks: &[&[Block]]) {
-    let blocks: [[&[Block]; WIDTH]; N] = std::array::from_fn(|set| {
-        std::array::from_fn(|lane| *blocks.get(set * WIDTH + lane).unwrap_or(&blocks[0]))
-    });
-    let mut state: [_; N] = std::array::from_fn(|set| load_states(&states[set * WIDTH..]));
-    let mut words = [[_mm256_setzero_si256(); 16]; N];
-    for i in 0..blocks[0][0].len() {
-        for set in 0..N {
-            let mut next = [&blocks[set][0][i]; WIDTH];
-            for (next, blocks) in next.iter_mut().zip(&blocks[set]) {
-                *next = &blocks[i];
-            }
-            words[set] = load_words(next);
-        }
-        let mut sets = state;
-        macro_rules! mix {
-            (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-                _mm256_add_epi32(
-                    ordered($sum),
-                    _mm256_xor_si256($d, _mm256_and_si256($b, _mm256_xor_si256($c, $d))),
-                )
-            };
-            (G, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-                _mm256_add_epi32(
-                    ordered(_mm256_add_epi32($sum, _mm256_andnot_si256($d, $c))),
-                    _mm256_and_si256($b, $d),
-                )
-            };
-            (H, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-                _mm256_add_epi32(
-                    ordered($sum),
-                    _mm256_xor_si256($b, ordered(_mm256_xor_si256($c, $d))),
-                )
-            };
-            (I, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
-                let not_d = _mm256_xor_si256($d, _mm256_set1_epi32(-1));
-                _mm256_add_epi32(
-                    ordered($sum),
-                    _mm256_xor_si256($c, _mm256_or_si256($b, not_d)),
-                )
-            }};
-        }
-        macro_rules! step {
-            ($function:ident, $i:expr, $shift:literal) => {
-                for set in 0..N {
-                    let [a, b, c, d] = sets[set];
-                    let sum = _mm256_add_epi32(a, _mm256_set1_epi32(SINES[$i].cast_signed()));
-                    let sum = _mm256_add_epi32(sum, words[set][const { word_of_step($i) }]);
-                    let sum = mix!($function, sum, b, c, d);
-                    let rotated = _mm256_or_si256(
-                        _mm256_slli_epi32::<$shift>(sum),
-                        _mm256_srli_epi32::<{ 32 - $shift }>(sum),
-                    );
-                    sets[set] = [d, _mm256_add_epi32(rotated, b), b, c];
-                }
-            };
-        }
-        for_each_step!(step);
-        for (word, added) in state.as_flattened_mut().iter_mut().zip(sets.as_flattened()) {
-            *word = _mm256_add_epi32(*word, *added);
-        }
-    }
-    for (state, states) in state.into_iter().zip(states.chunks_mut(WIDTH)) {
-        store_states(state, states);
-    }
+/// The same in one instruction of AVX-512, which takes the function's truth table.
+macro_rules! mix_ternary {
+    (F, $($words:ident),*) => { mix_ternary!(0xca, $($words),*) };
+    (G, $($words:ident),*) => { mix_ternary!(0xe4, $($words),*) };
+    (H, $($words:ident),*) => { mix_ternary!(0x96, $($words),*) };
+    (I, $($words:ident),*) => { mix_ternary!(0x39, $($words),*) };
+    ($table:literal, $sum:ident, $b:ident, $c:ident, $d:ident) => {
+        _mm256_add_epi32(ordered($sum), _mm256_ternarylogic_epi32::<$table>($b, $c, $d))
+    };
 }
+
+/// Defines [`super::compress`] with one stream in each lane; lanes left over repeat the first stream.
+macro_rules! kernel {
+    ($name:ident, $features:literal, $mix:ident) => {
+        #[target_feature(enable = $features)]
+        pub(super) fn $name(states: &mut [State], blocks: &[&[Block]]) {
+            /// `N` sets of lanes, one step of each in turn: the second runs while the first waits for its last result.
+            #[target_feature(enable = $features)]
+            fn interleaved<const N: usize>(states: &mut [State], blocks: &[&[Block]]) {
+                let blocks: [[&[Block]; WIDTH]; N] = std::array::from_fn(|set| {
+                    std::array::from_fn(|lane| *blocks.get(set * WIDTH + lane).unwrap_or(&blocks[0]))
+                });
+                let mut state: [_; N] = std::array::from_fn(|set| load_states(&states[set * WIDTH..]));
+                let mut words = [[_mm256_setzero_si256(); 16]; N];
+                for i in 0..blocks[0][0].len() {
+                    for set in 0..N {
+                        let mut next = [&blocks[set][0][i]; WIDTH];
+                        for (next, blocks) in next.iter_mut().zip(&blocks[set]) {
+                            *next = &blocks[i];
+                        }
+                        words[set] = load_words(next);
+                    }
+                    let mut sets = state;
+                    macro_rules! step {
+                        ($function:ident, $i:expr, $shift:literal) => {
+                            for set in 0..N {
+                                let [a, b, c, d] = sets[set];
+                                let sum = _mm256_add_epi32(a, _mm256_set1_epi32(SINES[$i].cast_signed()));
+                                let sum = _mm256_add_epi32(sum, words[set][const { word_of_step($i) }]);
+                                let sum = $mix!($function, sum, b, c, d);
+                                let rotated = _mm256_or_si256(
+                                    _mm256_slli_epi32::<$shift>(sum),
+                                    _mm256_srli_epi32::<{ 32 - $shift }>(sum),
+                                );
+                                sets[set] = [d, _mm256_add_epi32(rotated, b), b, c];
+                            }
+                        };
+                    }
+                    for_each_step!(step);
+                    for (word, added) in state.as_flattened_mut().iter_mut().zip(sets.as_flattened()) {
+                        *word = _mm256_add_epi32(*word, *added);
+                    }
+                }
+                for (state, states) in state.into_iter().zip(states.chunks_mut(WIDTH)) {
+                    store_states(state, states);
+                }
+            }
+
+            if states.len() <= WIDTH {
+                interleaved::<1>(states, blocks);
+            } else {
+                interleaved::<2>(states, blocks);
+            }
+        }
+    };
+}
+
+kernel!(compress, "avx2", mix);
+// The compiler also makes one instruction of each rotation. Registers of 512 bits would be slower for up to eight streams.
+kernel!(compress_ternary, "avx2,avx512vl", mix_ternary);
 
 /// See [`super::ordered`].
 #[inline]

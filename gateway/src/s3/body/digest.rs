@@ -3,6 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{Either, ready};
 use holdfast_digest::Md5Stream;
 use sha2::{Digest, Sha256};
 
@@ -50,15 +52,22 @@ impl BodyHasher {
         self.md5.update(piece.clone()).await;
     }
 
-    /// The digests, if they are what was claimed in the head and in the trailer.
-    pub(crate) async fn finish(self, in_trailer: Option<Checksum>) -> Result<BodyDigests, S3Error> {
+    /// The digests, if they are what was claimed in the head and in the trailer. An MD5 that was not claimed is finished
+    /// only when they are awaited.
+    pub(crate) async fn finish(
+        self,
+        in_trailer: Option<Checksum>,
+    ) -> Result<impl Future<Output = BodyDigests>, S3Error> {
         if let Some((sha256, expected)) = self.sha256 {
             compare_sha256(sha256.finalize().into(), expected)?;
         }
-        let md5 = self.md5.finish().await;
-        if let Some(expected) = self.claims.md5 {
-            compare_md5(md5, expected)?;
-        }
+        let md5 = match self.claims.md5 {
+            Some(expected) => {
+                compare_md5(self.md5.finish().await, expected)?;
+                Either::Left(ready(expected))
+            }
+            None => Either::Right(self.md5.finish()),
+        };
         let checksum = self.checksum.finish();
         let (claimed, expected) = match self.claims.checksum {
             ChecksumClaim::None => (Claimed::Default, None),
@@ -76,12 +85,12 @@ impl BodyHasher {
                 ),
             ));
         }
-        Ok(BodyDigests {
+        Ok(md5.map(move |md5| BodyDigests {
             md5,
             object_len: self.len,
             checksum,
             claimed,
-        })
+        }))
     }
 }
 

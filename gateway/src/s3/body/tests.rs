@@ -160,7 +160,10 @@ impl Upload {
                         body.stream.next().await.is_none(),
                         "an error is the last item"
                     );
-                    assert!(body.digests.get().is_none(), "no digests of what is wrong");
+                    assert!(
+                        body.digests.take().await.is_none(),
+                        "no digests of what is wrong"
+                    );
                     return Err((data.len(), error));
                 }
             }
@@ -169,9 +172,9 @@ impl Upload {
         Ok((
             data,
             body.digests
-                .get()
-                .expect("digests are there at the end")
-                .clone(),
+                .take()
+                .await
+                .expect("digests are there at the end"),
         ))
     }
 

@@ -9,9 +9,10 @@
 //! The producing side is in `s3::body`; it fills the [`DigestSlot`] before the stream ends.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use super::checksum::{Checksum, ChecksumAlgorithm};
@@ -64,8 +65,8 @@ pub enum Claimed {
 }
 
 /// A place for the digests that the reader of the body fills and the operation reads.
-#[derive(Debug, Clone, Default)]
-pub struct DigestSlot(Arc<OnceLock<BodyDigests>>);
+#[derive(Clone, Default)]
+pub struct DigestSlot(Arc<Mutex<Option<BoxFuture<'static, BodyDigests>>>>);
 
 impl DigestSlot {
     /// An empty slot.
@@ -74,16 +75,16 @@ impl DigestSlot {
         Self::default()
     }
 
-    /// Fills the slot. Only the first call counts.
-    pub fn fill(&self, digests: BodyDigests) {
-        // A second filling would be a second end of one stream: the first stands.
-        let _already_full = self.0.set(digests);
+    /// Fills the slot. What no claim depends on may be left to compute.
+    pub fn fill(&self, digests: impl Future<Output = BodyDigests> + Send + 'static) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(digests));
     }
 
-    /// The digests, once the stream has ended without an `Err`.
-    #[must_use]
-    pub fn get(&self) -> Option<&BodyDigests> {
-        self.0.get()
+    /// The digests, once the stream has ended without an `Err`. The later this is called, the more bodies share the
+    /// work of their MD5.
+    pub async fn take(self) -> Option<BodyDigests> {
+        let filled = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Some(filled?.await)
     }
 }
 

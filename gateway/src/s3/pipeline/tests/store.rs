@@ -81,7 +81,7 @@ impl S3Service for RecordingStore {
         self.record(Operation::PutObject(input.clone()));
         let mut bytes: BytesMut = body.stream.try_collect().await?;
         assert_eq!(bytes.len() as u64, body.len, "a body is as long as it says");
-        let digests = body.digests.get().unwrap();
+        let digests = body.digests.take().await.unwrap();
         bytes.truncate(digests.object_len as usize);
         let head = ObjectHead {
             expiration: None,
