@@ -25,11 +25,10 @@ impl Coder {
     }
 
     /// All `k + m` blocks of a stripe, from its `k` data blocks of one length.
-    pub(crate) async fn encode(&self, layout: Layout, data: Vec<Buffer>) -> Vec<Bytes> {
+    pub(crate) async fn encode(&self, layout: Layout, data: Vec<Bytes>) -> Vec<Bytes> {
         let m = usize::from(layout.m());
         if let Layout::Copies { n } = layout {
-            let block =
-                Buffer::freeze(data.into_iter().next().expect("copies have one data block"));
+            let block = data.into_iter().next().expect("copies have one data block");
             return vec![block; usize::from(n)];
         }
         let work = data.len() * m * data[0].len();
@@ -37,7 +36,7 @@ impl Coder {
         run(work, move || {
             let mut parity = buffers(m, data[0].len());
             if m > 0 {
-                let inputs: Vec<&[u8]> = data.iter().map(Buffer::as_ref).collect();
+                let inputs: Vec<&[u8]> = data.iter().map(Bytes::as_ref).collect();
                 let mut outputs: Vec<&mut [u8]> =
                     parity.iter_mut().map(Buffer::deref_mut).collect();
                 codec
@@ -49,7 +48,9 @@ impl Coder {
                     *byte ^= 1;
                 }
             }
-            data.into_iter().chain(parity).map(Buffer::freeze).collect()
+            data.into_iter()
+                .chain(parity.into_iter().map(Buffer::freeze))
+                .collect()
         })
         .await
     }

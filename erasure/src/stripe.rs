@@ -1,5 +1,7 @@
 //! A body cut into stripes: `k` data blocks of one length, the last one padded with zeros.
 //!
+//! A chunk that is one block in page-aligned memory is taken as it is; all others are copied.
+//!
 //! The body must have exactly the announced length. That it ends there is checked by
 //! [`StripeReader::finish`], before anything becomes visible: a body's stream may report a wrong
 //! checksum or signature as late as its end.
@@ -43,7 +45,7 @@ where
     }
 
     /// The data blocks of the next stripe; `None` when `len` bytes were taken.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Buffer>>, BodyError<E>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>, BodyError<E>> {
         let block_len = self.layout.block_len_at(self.stripe, self.len) as usize;
         if block_len == 0 {
             return Ok(None);
@@ -66,9 +68,16 @@ where
         Ok(())
     }
 
-    async fn block(&mut self, block_len: usize) -> Result<Buffer, BodyError<E>> {
+    async fn block(&mut self, block_len: usize) -> Result<Bytes, BodyError<E>> {
         let left = self.len - self.taken;
         let wanted = usize::try_from(left).map_or(block_len, |left| left.min(block_len));
+        if wanted > 0 && !self.fill().await? {
+            return Err(BodyError::Length { found: self.taken });
+        }
+        if wanted == block_len && self.chunk.len() == block_len && Buffer::is_aligned(&self.chunk) {
+            self.taken += block_len as u64;
+            return Ok(std::mem::take(&mut self.chunk));
+        }
         let (mut block, mut filled) = (Buffer::new(block_len), 0);
         while filled < wanted {
             if !self.fill().await? {
@@ -80,7 +89,7 @@ where
             filled += part.len();
         }
         block[filled..].fill(0);
-        Ok(block)
+        Ok(block.freeze())
     }
 
     /// Makes sure that there are bytes at hand; `false` at the body's end.
@@ -92,5 +101,29 @@ where
             }
         }
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::pin::pin;
+
+    use futures::stream::unfold;
+
+    use super::{BodyError, Buffer, StripeReader};
+
+    #[tokio::test]
+    async fn whole_blocks_are_not_copied_and_a_body_that_ends_after_one_is_short() {
+        let block = Buffer::aligned(4096).freeze();
+        // It panics if it is polled after its end.
+        let body = pin!(unfold(Some(block.clone()), async |block| {
+            Some((Ok::<_, Infallible>(block?), None))
+        }));
+        let mut stripes = StripeReader::new(body, "1+1/4096".parse().unwrap(), 8192);
+        let first = stripes.next().await.unwrap().unwrap();
+        assert_eq!(first[0].as_ptr(), block.as_ptr());
+        let second = stripes.next().await;
+        assert!(matches!(second, Err(BodyError::Length { found: 4096 })));
     }
 }

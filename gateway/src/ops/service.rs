@@ -35,7 +35,8 @@ macro_rules! run {
     // To its end, whoever leaves.
     (write $name:ident, $self:ident, $context:ident, $method:ident($($input:ident),*)) => {{
         let gateway = $self.asked_by($context, cause(OperationKind::$name));
-        let work = async move { gateway.$method($($input),*).await };
+        // Boxed at once: it has many kilobytes, and each move would copy them.
+        let work = Box::pin(async move { gateway.$method($($input),*).await });
         $self.to_its_end(work).await
     }};
 }

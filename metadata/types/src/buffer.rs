@@ -74,6 +74,12 @@ impl Buffer {
         }
     }
 
+    /// Whether `bytes` begin on a page boundary.
+    #[must_use]
+    pub fn is_aligned(bytes: &[u8]) -> bool {
+        bytes.as_ptr().addr().is_multiple_of(ALIGNMENT)
+    }
+
     /// The same memory, shared and read-only.
     #[must_use]
     pub fn freeze(self) -> Bytes {

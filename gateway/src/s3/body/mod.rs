@@ -8,6 +8,7 @@
 //! last piece is held back until everything has been verified, so that not even a consumer that
 //! counts bytes and forgets to wait for the end gets them all.
 
+mod blocks;
 mod chunked;
 mod digest;
 mod framing;

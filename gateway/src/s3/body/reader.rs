@@ -10,6 +10,7 @@ use http::HeaderMap;
 use http_body::Body;
 use http_body_util::BodyExt;
 
+use super::blocks::Blocks;
 use super::chunked::ChunkedDecoder;
 use super::digest::BodyHasher;
 use super::framing::Framing;
@@ -98,6 +99,7 @@ struct BodyReader {
 /// What is used up at the end.
 struct Work {
     decoder: Decoder,
+    blocks: Blocks,
     hasher: BodyHasher,
     trailer: Option<ChecksumAlgorithm>,
 }
@@ -132,6 +134,7 @@ impl BodyReader {
         let hasher = BodyHasher::new(claims, authenticated.payload);
         let work = Some(Work {
             decoder,
+            blocks: Blocks::new(len),
             hasher,
             trailer: framing.trailer,
         });
@@ -147,13 +150,19 @@ impl BodyReader {
     /// The next piece; `None` after the last, when all has been verified.
     async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         while let Some(work) = &mut self.work {
-            if let Some(piece) = work.decoder.decode(&mut self.input)? {
+            if let Some(piece) = work.blocks.pop() {
                 work.hasher.update(&piece).await;
                 if let Some(ready) = self.held.replace(piece) {
                     return Ok(Some(ready));
                 }
                 continue;
             }
+            if let Some(piece) = work.decoder.decode(&mut self.input)? {
+                work.blocks.push(piece);
+                continue;
+            }
+            // Frees the read buffer for the next read.
+            self.input = Bytes::new();
             match self.raw.frame().await {
                 // HTTP's own trailers carry nothing that we use.
                 Some(frame) => {
@@ -170,6 +179,7 @@ impl BodyReader {
             decoder,
             hasher,
             trailer,
+            ..
         }) = self.work.take()
         {
             let in_trailer = decoder.finish(trailer)?;

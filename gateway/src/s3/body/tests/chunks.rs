@@ -280,6 +280,7 @@ async fn small_signed_chunks_are_refused_as_aws_does() {
 async fn a_chunk_of_a_gibibyte_is_not_buffered() {
     const PIECE: usize = 64 << 10;
     const PIECES: usize = 512;
+    const BLOCK: usize = holdfast_types::Layout::DEFAULT_BLOCK_LEN as usize;
     let announced = 1_u64 << 30;
     let mut wire = format!("{announced:x};chunk-signature={}\r\n", "0".repeat(64)).into_bytes();
     wire.extend_from_slice(&vec![b'x'; PIECE * PIECES]);
@@ -305,12 +306,12 @@ async fn a_chunk_of_a_gibibyte_is_not_buffered() {
         }
         let kept = taken.load(Ordering::Relaxed) - given;
         assert!(
-            kept <= 2 * PIECE + 200,
+            kept <= 2 * BLOCK + 200,
             "{kept} bytes are kept after {given}"
         );
     }
     assert!(
-        given >= PIECE * (PIECES - 1),
+        given >= PIECE * PIECES - BLOCK,
         "most of it was passed on: {given}"
     );
 }

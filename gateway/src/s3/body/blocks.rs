@@ -1,0 +1,81 @@
+//! Copies a long body into pooled blocks as it arrives.
+//!
+//! The bytes must be copied once, into memory that can be written directly. Done first, the socket's read buffer is free
+//! again while it is still in the processor's cache, and digests, parity and drives all share the one copy.
+
+use bytes::{Buf as _, Bytes};
+use holdfast_types::{Buffer, Layout};
+
+/// `erasure` takes blocks of this length as they are.
+const BLOCK_LEN: usize = Layout::DEFAULT_BLOCK_LEN as usize;
+
+/// See the module.
+pub(super) struct Blocks {
+    /// Whole blocks that the body has still to fill. What follows them is passed on as it comes.
+    left: u64,
+    /// What was pushed and not yet taken.
+    piece: Bytes,
+    block: Option<Buffer>,
+    filled: usize,
+}
+
+impl Blocks {
+    /// For a body of `len` bytes.
+    pub(super) const fn new(len: u64) -> Self {
+        Self {
+            left: len / BLOCK_LEN as u64,
+            piece: Bytes::new(),
+            block: None,
+            filled: 0,
+        }
+    }
+
+    /// Takes the body's next bytes, after [`Blocks::pop`] has returned `None`.
+    pub(super) fn push(&mut self, piece: Bytes) {
+        assert!(self.piece.is_empty(), "bytes would be lost");
+        self.piece = piece;
+    }
+
+    /// The next block, or piece of the body's end; `None` if it takes more bytes.
+    pub(super) fn pop(&mut self) -> Option<Bytes> {
+        // Taken, since even an empty rest would keep the read buffer from being reused.
+        let mut piece = Some(std::mem::take(&mut self.piece)).filter(|it| !it.is_empty())?;
+        if self.left == 0 {
+            return Some(piece);
+        }
+        let block = self.block.get_or_insert_with(|| Buffer::new(BLOCK_LEN));
+        let len = piece.len().min(BLOCK_LEN - self.filled);
+        piece.copy_to_slice(&mut block[self.filled..][..len]);
+        self.filled += len;
+        if self.filled < BLOCK_LEN {
+            return None;
+        }
+        (self.piece, self.filled, self.left) = (piece, 0, self.left - 1);
+        self.block.take().map(Buffer::freeze)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BLOCK_LEN, Blocks, Bytes};
+
+    #[test]
+    fn a_body_comes_out_whole_however_it_was_cut() {
+        for len in [5, BLOCK_LEN - 1, BLOCK_LEN, 3 * BLOCK_LEN + 1000] {
+            let body: Bytes = (0..len).map(|at| (at % 251) as u8).collect();
+            for piece_len in [999, BLOCK_LEN, 2 * BLOCK_LEN + 1] {
+                let (mut blocks, mut out) = (Blocks::new(len as u64), Vec::new());
+                for piece in body.chunks(piece_len) {
+                    blocks.push(body.slice_ref(piece));
+                    out.extend(std::iter::from_fn(|| blocks.pop()));
+                }
+                assert!(out.concat() == body);
+                assert!(
+                    out[..len / BLOCK_LEN]
+                        .iter()
+                        .all(|it| it.len() == BLOCK_LEN)
+                );
+            }
+        }
+    }
+}
