@@ -15,6 +15,7 @@ use crate::config::MetadataConfig;
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::engine::database_clock::DatabaseClock;
 use crate::engine::postgres::Replica;
+use crate::engine::settings_cache::Cached;
 use crate::engine::{self, Engine, Surroundings};
 use crate::error::{MetadataError, OpenError};
 use crate::hook::StatementHook;
@@ -180,6 +181,22 @@ impl Metadata {
     async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         self.inner.engine.run(command, term).await
+    }
+
+    /// The row called `name` out of the engine's cache, or else by `query`.
+    async fn cached<T: Cached>(
+        &self,
+        name: &str,
+        query: impl Future<Output = Result<Option<T>>>,
+    ) -> Result<Option<T>> {
+        let Some(cache) = self.inner.engine.settings_cache() else {
+            return query.await;
+        };
+        let miss = match cache.get(name) {
+            Ok(row) => return Ok(Some(row)),
+            Err(miss) => miss,
+        };
+        Ok(query.await?.inspect(|row| cache.insert(&miss, name, row)))
     }
 }
 

@@ -17,6 +17,7 @@ use crate::sql::{Statement, Tx};
 #[async_trait]
 impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
+    const MAY_CHANGE_SETTINGS: bool = false;
 
     fn op(&self) -> Option<OpId> {
         Some(self.op)

@@ -73,6 +73,9 @@ pub(crate) trait Apply: Send + Sync + 'static {
     /// What it answers when it is committed.
     type Outcome: Send + 'static;
 
+    /// Whether it may change an access key, a bucket's row or a policy, which SQLite's engine caches.
+    const MAY_CHANGE_SETTINGS: bool = true;
+
     /// The attempt whose row decides what happened when a COMMIT's reply is lost. Without one the
     /// command must be safe to repeat: it is then answered `Unavailable`.
     fn op(&self) -> Option<OpId> {

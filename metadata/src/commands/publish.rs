@@ -41,6 +41,7 @@ pub(crate) fn published(
 #[async_trait]
 impl Apply for PutObject {
     type Outcome = Published;
+    const MAY_CHANGE_SETTINGS: bool = false;
 
     fn stores(&self) -> bool {
         true

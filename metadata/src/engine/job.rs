@@ -29,6 +29,9 @@ pub(super) trait Job: Send {
 
     /// See [`Apply::stores`].
     fn stores(&self) -> bool;
+
+    /// See [`Apply::MAY_CHANGE_SETTINGS`].
+    fn may_change_settings(&self) -> bool;
 }
 
 /// See [`Job`].
@@ -99,5 +102,9 @@ impl<C: Apply> Job for Pending<C> {
 
     fn stores(&self) -> bool {
         self.command.stores()
+    }
+
+    fn may_change_settings(&self) -> bool {
+        C::MAY_CHANGE_SETTINGS
     }
 }

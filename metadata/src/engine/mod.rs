@@ -13,6 +13,7 @@ mod readers;
 pub(crate) mod reserve;
 mod resume;
 pub(crate) mod room;
+pub(crate) mod settings_cache;
 pub(crate) mod sole_server;
 mod sqlite;
 mod writer;
@@ -30,6 +31,7 @@ use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
 use self::postgres::{Leader, PostgresEngine, Replica, Tries};
 use self::reserve::Reserve;
+use self::settings_cache::SettingsCache;
 use self::sole_server::{Sharing, SoleServer};
 use self::sqlite::SqliteEngine;
 use crate::clock_guard::{ClockGuard, Moment};
@@ -183,6 +185,14 @@ impl Engine {
         match self {
             Self::Postgres(engine) if engine.has_servers() => Some(engine),
             _ => None,
+        }
+    }
+
+    /// Only the embedded database has one.
+    pub(crate) fn settings_cache(&self) -> Option<&SettingsCache> {
+        match self {
+            Self::Sqlite(engine) => Some(engine.settings_cache()),
+            Self::Postgres(_) => None,
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use super::job::Job;
 use super::readers::Readers;
 use super::reserve::{self, Reserve};
+use super::settings_cache::SettingsCache;
 use super::writer::{Room, Writer};
 use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
 use crate::error::{MetadataError, OpenError};
@@ -54,6 +55,7 @@ pub(super) struct Files {
     readers: RwLock<Option<Pools>>,
     trouble: Mutex<Option<String>>,
     lock: Mutex<Option<File>>,
+    pub(super) settings: SettingsCache,
 }
 
 /// The connections that only read.
@@ -109,6 +111,10 @@ impl SqliteEngine {
     /// See [`super::Engine::now_ms`].
     pub(super) fn now_ms(&self) -> u64 {
         self.surroundings.clock.now_ms()
+    }
+
+    pub(super) fn settings_cache(&self) -> &SettingsCache {
+        &self.files.settings
     }
 
     /// See [`super::Engine::keep_journal`].
@@ -273,6 +279,7 @@ impl Files {
             readers: RwLock::new(None),
             trouble: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
+            settings: SettingsCache::default(),
         })
     }
 

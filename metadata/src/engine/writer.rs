@@ -28,6 +28,7 @@ use uuid::Uuid;
 use super::job::Job;
 use super::reserve::Reserve;
 use super::resume::Stop;
+use super::settings_cache::SettingsCache;
 use super::sqlite::{Files, JournalOrder};
 use super::{Surroundings, room};
 use crate::clock_guard::ClockGuard;
@@ -43,6 +44,12 @@ const GROUP_LEN: usize = 128;
 /// How long a group is filled before it is committed, so that a heavy command does not keep a full
 /// group of light ones waiting behind it.
 const GROUP_TIME: Duration = Duration::from_millis(100);
+
+/// While commands come concurrently, a group waits for more of them: as long as the last one took, and at most this.
+/// A command that is alone does not wait.
+const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
+/// With so many waiting, the syncs are shared well enough.
+const ENOUGH_WAITING: usize = 8;
 
 /// How often an unknown group is looked into before its callers are told `OutcomeUnknown`.
 const RESOLVE_TRIES: u32 = 5;
@@ -134,13 +141,27 @@ impl Writer {
         self.files.set_trouble(self.room.short.clone());
         let mut tend = tokio::time::interval(TEND);
         tend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut commit_delay = Duration::ZERO;
         loop {
+            // After a stop a group may still be done again.
+            match self.stopped {
+                None => self.files.settings.resume(),
+                Some(_) => self.files.settings.suspend(),
+            }
             tokio::select! {
                 taken = jobs.recv_many(&mut group, 1) => {
                     if taken == 0 {
                         break;
                     }
+                    if jobs.len() < ENOUGH_WAITING {
+                        std::thread::sleep(commit_delay);
+                    }
+                    let began = Instant::now();
                     self.commit_group(&mut group, &mut jobs).await;
+                    commit_delay = match group.len() {
+                        1 => Duration::ZERO,
+                        _ => began.elapsed().min(MAX_COMMIT_DELAY),
+                    };
                     group.clear();
                 }
                 Some(JournalOrder { config, done }) = orders.recv() => {
@@ -148,6 +169,8 @@ impl Writer {
                     let _ = done.send(self.keep_journal(config).await);
                 }
                 _ = tend.tick() => {
+                    // So that a row which was changed by hand is seen within a second.
+                    self.files.settings.suspend();
                     if self.stopped.is_some() {
                         // What is still in its way is in the health.
                         let _stopped = self.make_ready().await;
@@ -163,6 +186,7 @@ impl Writer {
                 }
             }
         }
+        self.files.settings.suspend();
         if let Some(mut connection) = self.connection.take() {
             // SQLite leaves this to the last that closes the file, and a reader may be later than us.
             if let Err(error) = self.bring_in_log(&mut connection).await {
@@ -275,10 +299,13 @@ impl Writer {
             },
         };
         let mut tx = self.surroundings.tx(Connection::Sqlite(connection));
-        let guard = &self.surroundings.guard;
-        let short = self.room.short.as_deref();
+        let context = GroupContext {
+            guard: &self.surroundings.guard,
+            settings: &self.files.settings,
+            short: self.room.short.as_deref(),
+        };
         let journal = self.journal.as_mut();
-        match apply_group(&mut tx, group, jobs, &steps, journal, guard, short).await {
+        match apply_group(&mut tx, group, jobs, &steps, journal, context).await {
             End::Committed => {
                 self.position = steps.next;
                 if let Some(journal) = &mut self.journal {
@@ -404,6 +431,14 @@ struct Steps {
     next: Position,
 }
 
+/// What a group needs of its writer.
+struct GroupContext<'w> {
+    guard: &'w ClockGuard,
+    settings: &'w SettingsCache,
+    /// See [`Room::short`].
+    short: Option<&'w str>,
+}
+
 /// Runs the commands of a group, and those that come meanwhile, and commits them.
 async fn apply_group(
     tx: &mut Tx<'_>,
@@ -411,8 +446,11 @@ async fn apply_group(
     jobs: &mut mpsc::Receiver<Box<dyn Job>>,
     steps: &Steps,
     journal: Option<&mut Journal>,
-    guard: &ClockGuard,
-    short: Option<&str>,
+    GroupContext {
+        guard,
+        settings,
+        short,
+    }: GroupContext<'_>,
 ) -> End {
     if let Err(error) = tx.control("BEGIN IMMEDIATE").await {
         return End::RolledBack(error.into());
@@ -431,6 +469,9 @@ async fn apply_group(
         // One that came later must not be dated before it was asked for.
         tx.set_moment(guard.moment());
         let job = group[next].as_mut();
+        if job.may_change_settings() {
+            settings.suspend();
+        }
         if let Some(full) = short.filter(|_| job.stores()) {
             job.refuse(MetadataError::NoRoom(full.to_owned()));
         } else if let Err(error) = apply_one(tx, job, capture).await {

@@ -94,7 +94,9 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`, `Corrupt`.
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
-        query!(self.reader(Lookup), buckets::bucket(name))
+        let query = async { query!(self.reader(Lookup), buckets::bucket(name)).map(Some) };
+        let found = self.cached(name, query).await?;
+        found.ok_or(crate::MetadataError::NoSuchBucket)
     }
 
     /// Switches versioning on, or suspends it.

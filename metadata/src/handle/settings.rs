@@ -60,7 +60,8 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
-        query!(self.reader(Lookup), access::policy(name))
+        let query = async { query!(self.reader(Lookup), access::policy(name)) };
+        self.cached(name, query).await
     }
 
     /// All policies, by name.
@@ -84,7 +85,8 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
-        query!(self.reader(Lookup), access::key(access_key))
+        let query = async { query!(self.reader(Lookup), access::key(access_key)) };
+        self.cached(access_key, query).await
     }
 
     /// All access keys, by name.

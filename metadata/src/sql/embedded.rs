@@ -88,7 +88,7 @@ impl Embedded {
             RunOn::CallerUnless(stalls) => {
                 // A page of common prefixes is a thousand statements.
                 tokio::task::coop::consume_budget().await;
-                stalls.admit()
+                stalls.admit_soon().await
             }
             RunOn::Caller | RunOn::BlockingPool => None,
         };

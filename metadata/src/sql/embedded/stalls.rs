@@ -16,6 +16,9 @@ const TOLERATED_US: u32 = 100;
 /// More than a time slice that the scheduler gives to another thread.
 const LIMIT_US: u32 = 20_000;
 
+/// How often a lookup lets other tasks run before it goes to another thread.
+const YIELDS: usize = 8;
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Stalls {
@@ -34,8 +37,18 @@ impl Stalls {
         }
     }
 
-    /// Permission to run one lookup on the caller's thread.
-    pub(super) fn admit(&self) -> Option<SemaphorePermit<'_>> {
+    /// Permission to run one lookup on the caller's thread. Those that have it are about to end, unless they hang: so
+    /// other tasks run first a few times.
+    pub(super) async fn admit_soon(&self) -> Option<SemaphorePermit<'_>> {
+        for _ in 0..YIELDS {
+            if self.threads.available_permits() == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.admit()
+    }
+
+    fn admit(&self) -> Option<SemaphorePermit<'_>> {
         self.threads
             .try_acquire()
             .ok()

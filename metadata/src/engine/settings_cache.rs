@@ -1,0 +1,116 @@
+//! Access keys, buckets and policies as SQLite has them, so that a request need not read them again.
+//!
+//! One writer makes all changes. It suspends the cache before a command that might change any of these, and resumes it
+//! when that is committed or rolled back. So the cache never answers other than the database would. PostgreSQL has other
+//! writers, and no such cache.
+
+use std::collections::HashMap;
+use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+
+use crate::model::{AccessKey, Bucket, Policy};
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct SettingsCache(RwLock<State>);
+
+#[derive(Default)]
+struct State {
+    generation: u64,
+    is_suspended: bool,
+    rows: CachedRows,
+}
+
+/// By name. Only rows that exist, so that no client can make it grow.
+#[derive(Default)]
+pub(crate) struct CachedRows {
+    keys: HashMap<String, AccessKey>,
+    buckets: HashMap<String, Bucket>,
+    policies: HashMap<String, Policy>,
+}
+
+/// A kind of row that is cached.
+pub(crate) trait Cached: Clone {
+    fn of(rows: &CachedRows) -> &HashMap<String, Self>;
+    fn of_mut(rows: &mut CachedRows) -> &mut HashMap<String, Self>;
+}
+
+macro_rules! cached {
+    ($($row:ty: $field:ident),*) => {$(
+        impl Cached for $row {
+            fn of(rows: &CachedRows) -> &HashMap<String, Self> {
+                &rows.$field
+            }
+
+            fn of_mut(rows: &mut CachedRows) -> &mut HashMap<String, Self> {
+                &mut rows.$field
+            }
+        }
+    )*};
+}
+cached!(AccessKey: keys, Bucket: buckets, Policy: policies);
+
+/// That a row was not cached, and when. To be had before the database is asked.
+pub(crate) struct Miss {
+    /// `None` while the cache was suspended.
+    generation: Option<u64>,
+}
+
+impl SettingsCache {
+    pub(crate) fn get<T: Cached>(&self, name: &str) -> Result<T, Miss> {
+        let state = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        T::of(&state.rows).get(name).cloned().ok_or(Miss {
+            generation: (!state.is_suspended).then_some(state.generation),
+        })
+    }
+
+    /// Keeps a row that was read after `miss`, unless it may have changed since.
+    pub(crate) fn insert<T: Cached>(&self, miss: &Miss, name: &str, row: &T) {
+        let mut state = self.state();
+        if miss.generation == Some(state.generation) {
+            T::of_mut(&mut state.rows).insert(name.to_owned(), row.clone());
+        }
+    }
+
+    /// Forgets all rows, and takes none until [`SettingsCache::resume`].
+    pub(super) fn suspend(&self) {
+        let mut state = self.state();
+        state.generation += 1;
+        state.is_suspended = true;
+        state.rows = CachedRows::default();
+    }
+
+    pub(super) fn resume(&self) {
+        self.state().is_suspended = false;
+    }
+
+    fn state(&self) -> RwLockWriteGuard<'_, State> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{FailureDomain, SizeRule};
+
+    use super::{Policy, SettingsCache};
+
+    #[test]
+    fn a_row_that_was_read_before_or_during_a_change_is_not_kept() {
+        let rule = SizeRule::new("4+2".parse().unwrap());
+        let policy = Policy::new("p".to_owned(), rule, FailureDomain::Drive);
+        let cache = SettingsCache::default();
+        let get = || cache.get::<Policy>("p");
+        let before = get().unwrap_err();
+        cache.suspend();
+        let during = get().unwrap_err();
+        cache.resume();
+        for miss in [before, during] {
+            cache.insert(&miss, "p", &policy);
+            assert!(get().is_err());
+        }
+        cache.insert(&get().unwrap_err(), "p", &policy);
+        assert_eq!(get().ok(), Some(policy));
+        cache.suspend();
+        assert!(get().is_err());
+    }
+}
