@@ -256,6 +256,12 @@ impl Config {
                 reason,
             ));
         }
+        let (min, max) = StoreConfig::PACKED_BYTES;
+        let packed = self.storage_node.packed_bytes.unwrap_or(min);
+        if !(min..=max).contains(&packed) {
+            let reason = format!("{packed} is not between {min} and {max}");
+            return Err(found(text, ["storage_node", "packed_bytes"], reason));
+        }
         for (section, field, name) in [
             ("storage_node", "node", Some(&self.storage_node.node)),
             ("storage_node", "zone", Some(&self.storage_node.zone)),

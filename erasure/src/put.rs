@@ -5,8 +5,8 @@
 //! Nothing is asked to commit before the body has ended as it should, so a wrong, short or broken
 //! body, or a client that leaves, leaves nothing visible.
 //!
-//! **A drive that fails** is replaced by a spare while the first two stripes are at hand (so blobs
-//! of up to two stripes can be re-placed until their very commit); later it is a debt, or, where the
+//! **A drive that fails** is replaced by a spare while the first two stripes are at hand (blobs
+//! of up to three stripes can be re-placed until their very commit); later it is a debt, or, where the
 //! put would fail for want of it, rebuilt at the end from those that are durable. Where no spare
 //! is left and the put would fail, the drives that failed are asked once more, for as long as the
 //! stripes are at hand. One that stalls, or is many times slower, while the others could finish

@@ -35,7 +35,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
         region,
         folders: own.drives.clone(),
         may_share_disk: own.shared_disk,
-        store: own.store(),
+        store: own.store_of_node(),
     })
     .await?;
     announce(&format!(

@@ -23,6 +23,8 @@ pub(crate) struct StorageNodeConfig {
     pub(crate) reserve_bytes: u64,
     /// See [`StoreConfig`].
     pub(crate) segment_bytes: u64,
+    /// See [`StoreConfig`]. Its default depends on the role.
+    pub(crate) packed_bytes: Option<u64>,
     /// See [`StoreConfig`].
     pub(crate) scrub_period_seconds: u64,
     /// See [`StoreConfig`].
@@ -44,6 +46,7 @@ impl Default for StorageNodeConfig {
             region,
             reserve_bytes,
             segment_bytes,
+            packed_bytes: _,
             scrub_period_seconds,
             direct_io,
         } = StoreConfig::default();
@@ -54,6 +57,7 @@ impl Default for StorageNodeConfig {
             reserve_bytes,
             segment_bytes,
             scrub_period_seconds,
+            packed_bytes: None,
             direct_io,
             listen: SocketAddr::from(([127, 0, 0, 1], 9100)),
             drives: Vec::new(),
@@ -63,14 +67,24 @@ impl Default for StorageNodeConfig {
 }
 
 impl StorageNodeConfig {
-    /// How drives are kept.
+    /// How `serve` keeps drives.
     pub(crate) fn store(&self) -> StoreConfig {
+        self.store_packing(StoreConfig::PACKED_BYTES.1)
+    }
+
+    /// How a node of a cluster keeps them: by default so that it can go back to the release before.
+    pub(crate) fn store_of_node(&self) -> StoreConfig {
+        self.store_packing(StoreConfig::default().packed_bytes)
+    }
+
+    fn store_packing(&self, default_packed_bytes: u64) -> StoreConfig {
         StoreConfig {
             node: self.node.clone(),
             zone: self.zone.clone(),
             region: self.region.clone(),
             reserve_bytes: self.reserve_bytes,
             segment_bytes: self.segment_bytes,
+            packed_bytes: self.packed_bytes.unwrap_or(default_packed_bytes),
             scrub_period_seconds: self.scrub_period_seconds,
             direct_io: self.direct_io,
         }

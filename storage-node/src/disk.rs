@@ -20,6 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_types::Buffer;
 use serde::{Deserialize, Serialize};
 
 pub use look::LookDisk;
@@ -66,6 +67,9 @@ pub trait Volume: Send + Sync + 'static {
     /// # Errors
     /// `NotFound`; else what the operating system says.
     fn unlink(&self, path: &str) -> io::Result<()>;
+
+    /// Frees whole pages of a file, which then read as zeros. Only a hint: some file systems can't.
+    fn punch_hole(&self, path: &str, range: Range<u64>);
 
     /// Makes one folder.
     ///
@@ -131,12 +135,18 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(())
     }
 
-    /// [`DiskFile::read_at`] with [`Cache::Bypass`].
+    /// [`DiskFile::read_at`] into `pieces`, end to end, as one read.
     ///
     /// # Errors
     /// The same.
-    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.read_at(buffer, offset)
+    fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, _cache: Cache) -> io::Result<usize> {
+        let mut whole = vec![0; pieces.iter().map(|piece| piece.len()).sum()];
+        let len = self.read_at(&mut whole, offset)?;
+        let mut rest = &whole[..];
+        pieces
+            .iter_mut()
+            .try_for_each(|piece| io::Read::read_exact(&mut rest, piece))?;
+        Ok(len)
     }
 
     /// Asks for contiguous space for bytes that will be written. Only a hint.

@@ -15,6 +15,7 @@ mod log;
 mod open;
 mod outstanding;
 mod scan;
+mod short_reads;
 mod small;
 pub(crate) mod verify;
 mod watched;
@@ -33,7 +34,6 @@ use holdfast_types::{
 use crate::counters::{Counters, DriveStats};
 use crate::disk::{Cache, Disk, PAGE, Space, Stamp};
 use crate::failure::Failure;
-use crate::format::segment::SMALL_UP_TO;
 use crate::identity::IDENTITY;
 use crate::scrub::ScrubProgress;
 use crate::staged::Tree;
@@ -41,8 +41,10 @@ use crate::store::{DriveConfig, StoreConfig};
 use health::Health;
 pub(crate) use health::is_the_disks_fault;
 use index::{Index, Slot};
-use lanes::{Lanes, on_thread};
+use lanes::{Lanes, on_shared_thread, on_thread};
 use log::Log;
+use short_reads::SHORT_READ_BYTES;
+pub(crate) use short_reads::ShortReads;
 use watched::WatchedDisk;
 
 /// Where large fragments are.
@@ -172,7 +174,7 @@ impl Core {
     }
 
     /// `wanted`, unless direct I/O is switched off.
-    const fn allowed(&self, wanted: Cache) -> Cache {
+    pub(crate) const fn allowed(&self, wanted: Cache) -> Cache {
         if self.config.direct_io {
             wanted
         } else {
@@ -268,6 +270,7 @@ pub(crate) struct LocalDrive {
     health: Arc<Health>,
     counters: Arc<Counters>,
     lanes: Lanes,
+    short_reads: Arc<ShortReads>,
     running: RwLock<Option<Arc<Running>>>,
     space: Mutex<Space>,
     scrub: Mutex<ScrubProgress>,
@@ -282,6 +285,7 @@ impl LocalDrive {
         config: DriveConfig,
         disk: Arc<dyn Disk>,
         store: StoreConfig,
+        short_reads: Arc<ShortReads>,
     ) -> Self {
         Self {
             cluster,
@@ -296,6 +300,7 @@ impl LocalDrive {
             store,
             counters: Arc::default(),
             lanes: Lanes::default(),
+            short_reads,
             running: RwLock::default(),
             space: Mutex::default(),
             scrub: Mutex::default(),
@@ -490,12 +495,15 @@ impl LocalDrive {
             });
         }
         let core = Arc::clone(&running.core);
-        let held = self.lanes.hold(&self.health, held_bytes(&header))?;
+        let is_packed = header.len() <= self.store.packed_bytes;
+        let held = self
+            .lanes
+            .hold(&self.health, held_bytes(&header, is_packed))?;
         let reservation = core
             .index
             .reserve(&header.id)
             .ok_or_else(|| core.exists(&header.id))?;
-        if header.len() <= SMALL_UP_TO {
+        if is_packed {
             let log = running.log.sender();
             return Ok(Box::new(small::SmallWriter::new(
                 core,
@@ -520,17 +528,24 @@ impl LocalDrive {
     ) -> Result<ReadBlocks, StoreError> {
         blocks::check_range(header, first, count)?;
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
+        let is_short = header.len() <= SHORT_READ_BYTES;
         let header = header.clone();
-        on_thread(&self.health, &self.lanes.reads, move || {
+        let work = move || {
             let blocks = match core.index.get(&header.id) {
                 None => return Err(core.not_found(&header.id)),
                 Some(Slot::File) => large::read(&core, &header, first, count, core.allowed(cache))?,
-                Some(Slot::Packed(_)) => small::read(&core, &header, first, count)?,
+                Some(Slot::Packed(_)) => {
+                    small::read(&core, &header, first, count, core.allowed(cache))?
+                }
             };
             core.health.note_good_read();
             Ok(ReadBlocks { blocks })
-        })
-        .await
+        };
+        let (health, lane) = (&self.health, &self.lanes.reads);
+        match is_short {
+            true => on_shared_thread(health, lane, &self.short_reads, work).await,
+            false => on_thread(health, lane, work).await,
+        }
     }
 
     pub(crate) async fn stat(&self, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
@@ -601,8 +616,8 @@ impl Drop for LocalDrive {
 
 /// Bytes of a fragment that are in memory at once while it is written: all of a small one; of a
 /// large one the block that is being written and the next. Longer batches have a limit of their own.
-fn held_bytes(header: &FragmentHeader) -> u64 {
-    if header.len() <= SMALL_UP_TO {
+fn held_bytes(header: &FragmentHeader, is_packed: bool) -> u64 {
+    if is_packed {
         header.len()
     } else {
         header.len().min(2 * u64::from(header.layout.block_len()))

@@ -6,6 +6,7 @@
 pub(crate) mod fragment_file;
 pub(crate) mod header;
 pub(crate) mod segment;
+pub(crate) mod summary;
 
 pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(array_at(bytes, at))

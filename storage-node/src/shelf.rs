@@ -14,9 +14,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_types::{DriveId, Shelf, ShelfFile, ShelfRead, StoreError};
 
-use crate::disk::{Disk, DiskFile, RealDisk, Volume};
+use crate::disk::{Cache, Disk, DiskFile, RealDisk, Volume};
 use crate::drive::{Core, LocalDrive};
 use crate::failure::{Context, Failure, Op};
 use crate::identity::{self, DriveIdentity, IdentityError};
@@ -286,7 +287,14 @@ impl ShelfFile for NewFile {
         let (core, path, len) = (Arc::clone(&self.core), self.path.clone(), self.len);
         self.step(&core, |state| match state {
             State::Staged(staged) => staged.write(bytes, len),
-            State::Published(file) => file.write_at(bytes, len).during(Op::Write, &path),
+            // Nobody reads it soon, and a direct write with its sync takes a third less CPU time.
+            State::Published(file) => file
+                .write_pieces(
+                    &[Bytes::copy_from_slice(bytes)],
+                    len,
+                    core.allowed(Cache::Bypass),
+                )
+                .during(Op::Write, &path),
             State::Broken => Err(broken(&path)),
         })?;
         self.len += bytes.len() as u64;

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::DriveStats;
 use crate::disk::{Cache, Disk, RealDisk};
-use crate::drive::LocalDrive;
+use crate::drive::{LocalDrive, ShortReads};
+use crate::format::segment;
 use crate::scrub::{Scrub, ScrubProgress};
 use crate::shelf::{DriveShelf, ShelfFolder};
 
@@ -59,6 +60,9 @@ pub struct StoreConfig {
     pub reserve_bytes: u64,
     /// Bytes after which a segment is sealed and the next one begun.
     pub segment_bytes: u64,
+    /// Fragments of up to this length are packed into segments, which saves a file and its syncs. Above the default,
+    /// segments are of version 2, which release 0.4.0 does not open.
+    pub packed_bytes: u64,
     /// Within so many seconds every block of every fragment is read and compared with its checksum.
     pub scrub_period_seconds: u64,
     /// Whether large fragments are written, and read by this process's background work, past the page cache.
@@ -68,6 +72,8 @@ pub struct StoreConfig {
 impl StoreConfig {
     /// The name of a node, and of a zone, that was given no other.
     pub const LOCAL: &str = "local";
+    /// The least and most.
+    pub const PACKED_BYTES: (u64, u64) = (segment::SHORT_UP_TO, segment::LONG_UP_TO);
     /// 14 days: at a thousandth of the data rotting in a year a longer period begins to cost nines.
     pub const DEFAULT_SCRUB_PERIOD_SECONDS: u64 = 14 * 24 * 3600;
     /// The least and most: below a second nothing else would be done, above a year nothing at all.
@@ -82,6 +88,7 @@ impl Default for StoreConfig {
             region: None,
             reserve_bytes: 1 << 30,
             segment_bytes: 64 << 20,
+            packed_bytes: Self::PACKED_BYTES.0,
             scrub_period_seconds: Self::DEFAULT_SCRUB_PERIOD_SECONDS,
             direct_io: true,
         }
@@ -104,6 +111,9 @@ pub enum OpenError {
         /// What was asked for.
         found: u64,
     },
+    /// See `SegmentBytes`.
+    #[error("packed_bytes must be {min} to {max}, not {0}", min = StoreConfig::PACKED_BYTES.0, max = StoreConfig::PACKED_BYTES.1)]
+    PackedBytes(u64),
     /// See `SegmentBytes`.
     #[error("scrub_period_seconds must be {min} to {max}, not {found}")]
     ScrubPeriod {
@@ -142,6 +152,7 @@ pub struct LocalStore {
     cluster: ClusterId,
     config: StoreConfig,
     drives: RwLock<BTreeMap<DriveId, Arc<LocalDrive>>>,
+    short_reads: Arc<ShortReads>,
 }
 
 impl LocalStore {
@@ -183,6 +194,10 @@ impl LocalStore {
         disks: Vec<(DriveConfig, Arc<dyn Disk>)>,
         config: StoreConfig,
     ) -> Result<Self, OpenError> {
+        let (min, max) = StoreConfig::PACKED_BYTES;
+        if !(min..=max).contains(&config.packed_bytes) {
+            return Err(OpenError::PackedBytes(config.packed_bytes));
+        }
         let (min, max) = SEGMENT_BYTES;
         if !(min..=max).contains(&config.segment_bytes) {
             return Err(OpenError::SegmentBytes {
@@ -200,9 +215,16 @@ impl LocalStore {
             });
         }
         let mut drives: BTreeMap<DriveId, Arc<LocalDrive>> = BTreeMap::new();
+        let short_reads = Arc::<ShortReads>::default();
         for (drive, disk) in disks {
             let id = drive.id;
-            let drive = LocalDrive::new(cluster, drive, disk, config.clone());
+            let drive = LocalDrive::new(
+                cluster,
+                drive,
+                disk,
+                config.clone(),
+                Arc::clone(&short_reads),
+            );
             if drives.insert(id, Arc::new(drive)).is_some() {
                 return Err(OpenError::Twice(id));
             }
@@ -211,7 +233,19 @@ impl LocalStore {
             cluster,
             config,
             drives: RwLock::new(drives),
+            short_reads,
         })
+    }
+
+    fn new_drive(&self, drive: DriveConfig, disk: Arc<dyn Disk>) -> Arc<LocalDrive> {
+        let (config, short_reads) = (self.config.clone(), Arc::clone(&self.short_reads));
+        Arc::new(LocalDrive::new(
+            self.cluster,
+            drive,
+            disk,
+            config,
+            short_reads,
+        ))
     }
 
     /// Looks at each drive: notices one that vanished or was swapped, opens one that is back,
@@ -290,12 +324,7 @@ impl LocalStore {
         if self.drive(id).is_ok() {
             return Err(AddError::Twice(id));
         }
-        let drive = Arc::new(LocalDrive::new(
-            self.cluster,
-            drive,
-            disk,
-            self.config.clone(),
-        ));
+        let drive = self.new_drive(drive, disk);
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // One that hangs is not taken in: it stays "not opened yet".
@@ -330,8 +359,7 @@ impl LocalStore {
             return false;
         }
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&drive.path));
-        let drive = LocalDrive::new(self.cluster, drive, disk, self.config.clone());
-        let drive = Arc::new(drive);
+        let drive = self.new_drive(drive, disk);
         let opened = Arc::clone(&drive);
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // One that hangs goes on by itself.

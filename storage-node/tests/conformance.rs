@@ -9,7 +9,7 @@ use std::path::Path;
 use common::{Lab, drive, drive_config, large, run, small};
 use holdfast_storage_node::conformance::{self, Sample};
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig, format_drive};
-use holdfast_types::{ClusterId, DriveId, DriveState, FragmentStore};
+use holdfast_types::{ClusterId, DriveId, DriveState, FragmentStore, StoreError};
 
 fn real_drives(folder: &Path, cluster: ClusterId, count: usize) -> Vec<DriveConfig> {
     (0..count)
@@ -67,6 +67,50 @@ fn tiny_segments_that_are_compacted_all_the_time_are_a_fragment_store() {
         conformance::all(&store).await;
         assert!(store.stats()[0].1.compactions > 0);
     });
+}
+
+#[test]
+fn segments_with_long_records_are_a_fragment_store() {
+    run(async {
+        let folder = tempfile::tempdir().unwrap();
+        let cluster = ClusterId::generate();
+        let drives = real_drives(folder.path(), cluster, 1);
+        let id = drives[0].id;
+        let config = StoreConfig {
+            packed_bytes: StoreConfig::PACKED_BYTES.1,
+            ..config()
+        };
+        let store = LocalStore::open(cluster, drives, config).await.unwrap();
+        conformance::all(&store).await;
+
+        // A delete frees the space at once, and a read beside it finds the fragment whole or not at all.
+        let samples: Vec<Sample> = (0..20).map(large).collect();
+        for sample in &samples {
+            sample.put(&store, id).await.unwrap();
+        }
+        let before = allocated_bytes(folder.path());
+        for sample in &samples {
+            let read_until_gone = async {
+                loop {
+                    match sample.read(&store, id).await {
+                        Err(StoreError::NotFound { .. }) => break,
+                        read => assert!(read.unwrap() == sample.whole()),
+                    }
+                }
+            };
+            let ((), deleted) = tokio::join!(read_until_gone, store.delete(id, &sample.header.id));
+            deleted.unwrap();
+        }
+        let freed = before - allocated_bytes(folder.path());
+        assert!(freed > 20 * 180_000, "{freed} bytes");
+    });
+}
+
+fn allocated_bytes(path: &std::path::Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.map(|it| allocated_bytes(&it.unwrap().path())).sum(),
+        Err(_) => std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) * 512,
+    }
 }
 
 #[test]

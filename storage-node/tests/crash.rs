@@ -298,6 +298,27 @@ fn rotating_segments() {
 }
 
 #[test]
+fn long_records_that_are_summed_up_freed_and_compacted() {
+    run(async {
+        let lab = Lab::packing_long();
+        cut_everywhere("long", &lab, &Ledger::default(), |lab, store, ledger| {
+            async move {
+                let samples = [large(0), small(1), large(2), large(3), small(4)];
+                for some in samples.chunks(2) {
+                    ledger.put_all(lab, store, some).await;
+                }
+                ledger.delete_all(lab, store, &samples[2..4]).await;
+                quiet(lab).await;
+                let stats = store.stats()[0].1;
+                assert!(lab.disk.is_cut() || stats.compactions > 0, "{stats:?}");
+            }
+            .boxed()
+        })
+        .await;
+    });
+}
+
+#[test]
 fn compacting_segments() {
     run(async {
         let lab = Lab::new();

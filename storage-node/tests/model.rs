@@ -43,6 +43,9 @@ impl World {
     async fn new(seed: u64) -> Self {
         let mut lab = Lab::new();
         lab.config.segment_bytes = 24 << 10;
+        if seed % 2 == 1 {
+            lab = Lab::packing_long();
+        }
         let store = Some(lab.open().await);
         let random = StdRng::seed_from_u64(seed);
         Self {

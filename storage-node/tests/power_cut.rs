@@ -45,13 +45,13 @@ fn drive_id() -> DriveId {
     DriveId::from_bytes([0xD1; 16])
 }
 
-/// Fragment number `number`: every third is large.
+/// Fragment number `number`: every third is a long record or a file.
 fn sample(number: u64) -> Sample {
     let mut blob = [0; 16];
     blob[..8].copy_from_slice(&number.to_be_bytes());
     blob[15] = number as u8;
     let len = if number.is_multiple_of(3) {
-        150_000 + number % 100_000
+        150_000 + number * 7919 % 100_000
     } else {
         number % 9000 + 1
     };
@@ -62,6 +62,7 @@ async fn open(mount: &Path) -> LocalStore {
     let config = StoreConfig {
         reserve_bytes: 8 << 20,
         segment_bytes: 256 << 10,
+        packed_bytes: 200_000,
         ..StoreConfig::default()
     };
     let drives = vec![DriveConfig {

@@ -7,7 +7,7 @@ mod common;
 
 use std::time::Duration;
 
-use common::{Lab, drive, run};
+use common::{Lab, drive, large, run};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Fault, SimOp, Survival};
@@ -230,5 +230,77 @@ fn a_page_that_cannot_be_read_costs_its_records_only() {
             }
         }
         assert_eq!(lost, 1);
+    });
+}
+
+/// A drive with three full segments of long records, and a fourth.
+async fn with_long_records() -> (Lab, Vec<Sample>) {
+    let lab = Lab::packing_long();
+    let store = lab.open().await;
+    let samples: Vec<Sample> = (0..10).map(large).collect();
+    for sample in &samples {
+        lab.put(&store, sample).await.unwrap();
+    }
+    assert_eq!(lab.disk.names("segments").len(), 4);
+    (lab, samples)
+}
+
+async fn assert_all_whole(lab: &Lab, store: &LocalStore, samples: &[Sample]) {
+    assert_eq!(
+        store.list(lab.id, None, 100).await.unwrap().len(),
+        samples.len()
+    );
+    for sample in samples {
+        assert!(sample.read(store, lab.id).await.unwrap() == sample.whole());
+    }
+}
+
+#[test]
+fn a_full_segment_is_opened_by_its_summary_and_scanned_if_that_is_damaged() {
+    run(async {
+        let (lab, samples) = with_long_records().await;
+        let path = format!("segments/{:016x}.seg", 1);
+        let bytes = lab.disk.peek(&path).unwrap();
+
+        // Only a scan would lose the record whose head is damaged.
+        let bad_head = lab.fork();
+        bad_head.disk.flip_bit(&path, 4096 + 50, 0);
+        let store = bad_head.open().await;
+        let read = samples[0].read(&store, lab.id).await;
+        assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{read:?}");
+
+        for damaged in [bytes.len() - 4096 + 50, bytes.len() - 20] {
+            let lab = lab.fork();
+            lab.disk.flip_bit(&path, damaged, 0);
+            let store = lab.open().await;
+            assert_eq!(drive(&store).state, DriveState::Online);
+            assert_all_whole(&lab, &store, &samples).await;
+        }
+    });
+}
+
+#[test]
+fn segments_are_of_version_1_unless_long_records_may_get_into_them() {
+    run(async {
+        let versions = |lab: &Lab| -> Vec<u8> {
+            let names = lab.disk.names("segments").into_iter();
+            names
+                .map(|name| lab.disk.peek(&format!("segments/{name}")).unwrap()[8])
+                .collect()
+        };
+        let plain = Lab::new();
+        put_all(&plain, &plain.open().await, &[tiny(0), large(1)]).await;
+        assert_eq!(versions(&plain), [1]);
+
+        let (mut lab, samples) = with_long_records().await;
+        lab.config.packed_bytes = plain.config.packed_bytes;
+        let store = lab.open().await;
+        delete_all(&lab, &store, &samples[..2]).await;
+        while store.stats()[0].1.compactions == 0 {
+            quiet(&lab).await;
+        }
+        assert_eq!(versions(&lab), [2; 4]);
+        drop(store);
+        assert_all_whole(&lab, &lab.open().await, &samples[2..]).await;
     });
 }

@@ -29,7 +29,7 @@ from botocore.credentials import Credentials
 
 KEY, SECRET = "RELEASEDSTORE0000001", "releasedsecretreleasedsecretreleased0001"
 CUSTOMER_KEY = b"0123456789abcdef0123456789abcdef"
-SIZES = [0, 1, 100, 4096, 65536, 65537, 131072, 524288, 524289, 1_300_000]
+SIZES = [0, 1, 100, 4096, 65536, 65537, 131072, 524288, 524289, 1_300_000, 1_600_000]
 ODD_KEYS = ["a b+c", "näh/ö", "//two", "dot/../dot", "emoji-🎬", "tab\tkey", "trailing/", "%2F",
             "a" * 1000]
 
@@ -37,7 +37,7 @@ ODD_KEYS = ["a b+c", "näh/ö", "//two", "dot/../dot", "emoji-🎬", "tab\tkey",
 class Served:
     """A store that is being served, and clients for it."""
 
-    def __init__(self, binary, data, environment=None):
+    def __init__(self, binary, data, environment=None, arguments=()):
         self.binary, self.data = binary, data
         self.admin_port = free_port()
         s3_port = free_port()
@@ -46,7 +46,7 @@ class Served:
         self.log = pathlib.Path(f"{data}.log")
         self.process = subprocess.Popen(
             [binary, "serve", "--data", data, "--listen", f"127.0.0.1:{s3_port}",
-             "--admin-listen", f"127.0.0.1:{self.admin_port}"],
+             "--admin-listen", f"127.0.0.1:{self.admin_port}", *arguments],
             env=self.environment, stdout=self.log.open("ab"), stderr=subprocess.STDOUT)
         for _ in range(600):
             if self.process.poll() is not None:
@@ -212,7 +212,11 @@ def get(store, expected):
 def main():
     binary, folder = sys.argv[1], pathlib.Path(sys.argv[2])
     folder.mkdir(parents=True)
-    store = Served(binary, folder / "data")
+    # So that some segments are full.
+    config = folder / "config.toml"
+    config.write_text("[storage_node]\nsegment_bytes = 524288\n")
+    store = Served(binary, folder / "data", arguments=["--config", config])
+    config.unlink()
     expected = fill(store)
     store.stop()
     (folder / "expected.json").write_text(json.dumps(expected, ensure_ascii=False, indent=1))

@@ -10,7 +10,8 @@ use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId, FragmentStore};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Debt, Others, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, Stray, WRITE_DEADLINE,
+    Debt, Others, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, STRIPES_IN_MEMORY, Stray,
+    WRITE_DEADLINE,
 };
 use crate::blobs::Shared;
 use crate::health::Use;
@@ -154,7 +155,9 @@ impl<'a> Writing<'a> {
             stripes.push(blocks);
             self.replace_lost(stripes);
         }
-        self.replay = sent.filter(|stripes| stripes.len() <= REPLAY_STRIPES);
+        // A drive packs such a fragment, and may fail no sooner than at its commit.
+        let fits_in_memory = self.spec.layout.stripes(self.spec.len) <= STRIPES_IN_MEMORY;
+        self.replay = sent.filter(|stripes| fits_in_memory || stripes.len() <= REPLAY_STRIPES);
         self.check_open()
     }
 

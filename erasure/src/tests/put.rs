@@ -167,7 +167,7 @@ async fn a_drive_that_fails_early_is_replaced_by_a_spare() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_fails_is_done_elsewhere_while_the_bytes_are_at_hand() {
-    let (_lab, receipt, bad) = put_with(Fault::Commit, 7, 2).await;
+    let (_lab, receipt, bad) = put_with(Fault::Commit, 7, 3).await;
     assert_eq!(receipt.debts, []);
     assert!(!receipt.placement.drives.contains(&Some(bad)));
     let strays: Vec<_> = receipt

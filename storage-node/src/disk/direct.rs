@@ -4,12 +4,12 @@
 //! and say how far they came; the caller does the rest through the cache.
 
 use std::fs::File;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 
 use bytes::Bytes;
 use holdfast_types::Buffer;
 use rustix::fs::{OFlags, fcntl_setfl};
-use rustix::io::{Errno, pread, pwritev};
+use rustix::io::{Errno, preadv, pwritev};
 
 use super::PAGE;
 
@@ -21,10 +21,17 @@ pub(super) fn write(file: &File, pieces: &[Bytes], offset: u64) -> io::Result<us
     directly(file, || pwritev(file, &slices, offset))
 }
 
-/// Reads the whole pages of `buffer`; how many bytes were read.
-pub(super) fn read(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-    let len = buffer.len() / PAGE * PAGE;
-    directly(file, || pread(file, &mut buffer[..len], offset))
+/// Reads into `pieces` as far as they are whole pages; how many bytes were read.
+pub(super) fn read(file: &File, pieces: &mut [Buffer], offset: u64) -> io::Result<usize> {
+    let mut slices = Vec::with_capacity(pieces.len());
+    for piece in pieces.iter_mut().take_while(|it| Buffer::is_aligned(it)) {
+        let (pages, rest) = piece.as_chunks_mut::<PAGE>();
+        slices.push(IoSliceMut::new(pages.as_flattened_mut()));
+        if !rest.is_empty() {
+            break;
+        }
+    }
+    directly(file, || preadv(file, &mut slices, offset))
 }
 
 fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Result<usize> {
@@ -41,7 +48,7 @@ fn directly(file: &File, call: impl FnOnce() -> Result<usize, Errno>) -> io::Res
 
 /// The whole pages of `pieces` in aligned memory. Pieces are copied only where they must be.
 fn pages(pieces: &[Bytes]) -> Vec<Bytes> {
-    let is_aligned = |piece: &Bytes| piece.as_ptr().addr().is_multiple_of(PAGE);
+    let is_aligned = |piece: &Bytes| Buffer::is_aligned(piece);
     let mut pages = Vec::with_capacity(pieces.len());
     for run in pieces.chunk_by(|one, next| !is_aligned(one) && !is_aligned(next)) {
         let aligned = match run {
@@ -93,9 +100,13 @@ mod tests {
                 .unwrap();
             let written = std::fs::read(folder.path().join(case.to_string())).unwrap();
             assert!(written[offset..] == expected, "case {case}");
-            let mut buffer = Buffer::aligned(expected.len() + case % 3 * PAGE);
-            let len = file.read_uncached(&mut buffer, offset as u64).unwrap();
-            assert!(buffer[..len] == expected, "case {case}");
+            for cache in [Cache::Use, Cache::Bypass] {
+                let lens = [PAGE, expected.len(), case % 3 * PAGE];
+                let mut read = lens.map(Buffer::aligned);
+                let len = file.read_pieces(&mut read, offset as u64, cache).unwrap();
+                let read = read.map(Buffer::freeze).concat();
+                assert!(read[..len] == expected, "case {case}");
+            }
         }
     }
 

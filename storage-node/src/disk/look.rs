@@ -56,6 +56,8 @@ impl Volume for LookVolume {
         Err(refused())
     }
 
+    fn punch_hole(&self, _path: &str, _range: std::ops::Range<u64>) {}
+
     fn make_folder(&self, _path: &str) -> io::Result<()> {
         Err(refused())
     }

@@ -5,7 +5,7 @@
 
 use std::any::Any;
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_types::Buffer;
 use rustix::fs::{
     Advice, AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, RenameFlags, fadvise,
     fallocate, flock, fstatvfs, linkat, mkdirat, openat, renameat_with, unlinkat,
 };
-use rustix::io::Errno;
+use rustix::io::{Errno, preadv, retry_on_intr};
 
 use super::{Cache, Disk, DiskFile, Space, Stamp, Volume, direct};
 
@@ -96,6 +97,13 @@ impl Volume for RealVolume {
 
     fn unlink(&self, path: &str) -> io::Result<()> {
         Ok(unlinkat(&self.root, path, AtFlags::empty())?)
+    }
+
+    fn punch_hole(&self, path: &str, range: Range<u64>) {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        if let Ok(file) = self.open_with(path, OFlags::WRONLY | OFlags::NOFOLLOW) {
+            let _left_to_compaction = fallocate(file, flags, range.start, range.end - range.start);
+        }
     }
 
     fn make_folder(&self, path: &str) -> io::Result<()> {
@@ -196,9 +204,23 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let done = direct::read(&self.0, buffer, offset)?;
-        Ok(done + self.read_at(&mut buffer[done..], offset + done as u64)?)
+    fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, cache: Cache) -> io::Result<usize> {
+        let mut done = match cache {
+            Cache::Use => {
+                let mut slices: Vec<_> = pieces.iter_mut().map(|it| IoSliceMut::new(it)).collect();
+                retry_on_intr(|| preadv(&self.0, &mut slices, offset))?
+            }
+            Cache::Bypass => direct::read(&self.0, pieces, offset)?,
+        };
+        let mut start = 0;
+        for piece in pieces {
+            // Unless the file has ended before it.
+            if let Some(rest) = done.checked_sub(start).and_then(|at| piece.get_mut(at..)) {
+                done += self.read_at(rest, offset + done as u64)?;
+            }
+            start += piece.len();
+        }
+        Ok(done)
     }
 
     fn preallocate(&self, range: Range<u64>) {

@@ -362,6 +362,16 @@ impl Volume for SimVolume {
         self.change(|medium| medium.change(SimOp::Unlink, |medium| medium.unlink(path)))
     }
 
+    fn punch_hole(&self, path: &str, range: std::ops::Range<u64>) {
+        let zeros = vec![0; (range.end - range.start) as usize];
+        let _only_a_hint = self.change(|medium| {
+            let inode = medium.find_file(path)?;
+            medium.change(SimOp::Write, |medium| {
+                medium.write(inode, &zeros, range.start)
+            })
+        });
+    }
+
     fn make_folder(&self, path: &str) -> io::Result<()> {
         self.change(|medium| medium.change(SimOp::MakeFolder, |medium| medium.add_folder(path)))
     }

@@ -1,7 +1,7 @@
 //! Reading blocks and comparing them with their checksums, the same for files and records.
 
 use bytes::Bytes;
-use holdfast_types::{Buffer, FragmentHeader, StoreError};
+use holdfast_types::{Buffer, FragmentHeader, Layout, StoreError};
 
 use super::{Core, MAX_READ_BYTES};
 use crate::checksum::BlockChecksum;
@@ -82,9 +82,21 @@ impl Source<'_> {
         first: u64,
         table: &[u64],
     ) -> Result<Vec<Option<Bytes>>, Failure> {
+        let mut found = self.read_unverified(core, first, table.len())?;
+        self.verify(core, first, table, &mut found);
+        Ok(found)
+    }
+
+    /// The first half of [`Source::read`]. Nothing of it may be passed on before [`Source::verify`].
+    pub(super) fn read_unverified(
+        &self,
+        core: &Core,
+        first: u64,
+        count: usize,
+    ) -> Result<Vec<Option<Bytes>>, Failure> {
         let at_once = (READ_AT_ONCE_BYTES / u64::from(self.header.layout.block_len())).max(1);
-        let end = first + table.len() as u64;
-        let mut found = Vec::with_capacity(table.len());
+        let end = first + count as u64;
+        let mut found = Vec::with_capacity(count);
         let mut failed = None;
         let mut number = first;
         while number < end {
@@ -108,7 +120,6 @@ impl Source<'_> {
         if let Some(failure) = failed.filter(|_| found.iter().all(Option::is_none)) {
             return Err(failure);
         }
-        self.verify(core, first, table, &mut found);
         Ok(found)
     }
 
@@ -126,25 +137,36 @@ impl Source<'_> {
     }
 
     fn read_run(&self, first: u64, count: u64) -> Result<Vec<Option<Bytes>>, Failure> {
-        let mut buffer = Buffer::new(self.len_of(first, count) as usize);
-        let got = match self.cache {
-            Cache::Use => self.file.read_at(&mut buffer, self.block_at(first)),
-            Cache::Bypass => self.file.read_uncached(&mut buffer, self.block_at(first)),
-        };
+        // In pieces of the default block length, which the pool has on huge pages.
+        let block_len = self.header.layout.block_len();
+        let per_piece = u64::from((Layout::DEFAULT_BLOCK_LEN / block_len).max(1));
+        let end = first + count;
+        let firsts = (first..end).step_by(per_piece as usize);
+        let piece_from = |from| Buffer::new(self.len_of(from, per_piece.min(end - from)) as usize);
+        let mut pieces: Vec<Buffer> = firsts.map(piece_from).collect();
+        let got = self
+            .file
+            .read_pieces(&mut pieces, self.block_at(first), self.cache);
         let got = got.during(Op::Read, self.path)?;
-        let buffer = buffer.freeze();
-        let mut start = 0;
-        Ok((first..first + count)
-            .map(|number| {
-                let end = start + self.header.block_len(number) as usize;
-                let block = (end <= got).then(|| buffer.slice(start..end));
-                start = end;
-                block
-            })
-            .collect())
+        let mut blocks = Vec::with_capacity(count as usize);
+        let mut len = 0;
+        for mut piece in pieces.into_iter().map(Buffer::freeze) {
+            while !piece.is_empty() {
+                let block = piece.split_to(piece.len().min(block_len as usize));
+                len += block.len();
+                blocks.push((len <= got).then_some(block));
+            }
+        }
+        Ok(blocks)
     }
 
-    fn verify(&self, core: &Core, first: u64, table: &[u64], found: &mut [Option<Bytes>]) {
+    pub(super) fn verify(
+        &self,
+        core: &Core,
+        first: u64,
+        table: &[u64],
+        found: &mut [Option<Bytes>],
+    ) {
         let checksum = BlockChecksum::new(&self.header.id);
         for (place, (block, expected)) in found.iter_mut().zip(table).enumerate() {
             let number = first + place as u64;

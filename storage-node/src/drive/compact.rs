@@ -90,14 +90,14 @@ impl Appender {
         };
         let undersized = |segment: &Segment| segment.len < size / UNDERSIZED;
         let crowd = sealed().filter(|(_, segment)| undersized(segment)).count() > UNDERSIZED_LEFT;
-        let (victim, generation) = sealed()
+        let (victim, version, generation) = sealed()
             .find(|(_, segment)| {
                 let kept = segment.kept_bytes();
                 kept == 0
                     || (undersized(segment) && crowd)
                     || (!undersized(segment) && kept * 2 < segment.len)
             })
-            .map(|(number, segment)| (*number, segment.generation))?;
+            .map(|(number, segment)| (*number, segment.version, segment.generation))?;
         let path = format!("{SEGMENTS}/{}", segment::file_name(victim));
         let opened = self
             .core
@@ -105,7 +105,7 @@ impl Appender {
             .volume
             .open(&path)
             .during(Op::Open, &path)
-            .and_then(|file| Scanner::new(file, path, victim, generation));
+            .and_then(|file| Scanner::new(file, path, victim, version, generation));
         match opened {
             Ok(scanner) => Some(Compaction {
                 victim,
@@ -185,9 +185,7 @@ impl Appender {
                 }
                 self.ensure_active()?;
                 let place = self.next_place();
-                let start = self.buffer.len();
-                segment::encode_put(&mut self.buffer, place, header, table, [&payload[..]]);
-                let len = (self.buffer.len() - start) as u32;
+                let len = self.buffer.add_put(place, header, table, &[payload.into()]);
                 let now = Packed {
                     at: place.at,
                     len,

@@ -9,6 +9,7 @@ use holdfast_types::{DriveState, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::health::Health;
+use super::short_reads::ShortReads;
 
 /// Reads, and as many writes, that one drive works on at once. The threads that wait for disks are
 /// shared by all drives (512 of them): one that hangs must not take them all.
@@ -92,6 +93,22 @@ pub(super) async fn on_thread<T: Send + 'static>(
     });
     let done = health.unless_silent(job).await?;
     done.unwrap_or_else(|_| Err(health.stopped()))
+}
+
+/// [`on_thread`] for one of the `short_reads`.
+pub(super) async fn on_shared_thread<T: Send + 'static>(
+    health: &Health,
+    lane: &Arc<Semaphore>,
+    short_reads: &Arc<ShortReads>,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let permit = enter(health, lane).await?;
+    let job = short_reads.run(move || {
+        let _permit = permit;
+        work()
+    });
+    let done = health.unless_silent(job).await?;
+    done.unwrap_or_else(|| Err(health.stopped()))
 }
 
 /// Drops what can only be dropped by asking the disk for something, when the lane has room.

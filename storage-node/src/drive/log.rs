@@ -5,6 +5,8 @@
 //! a batch is padded. The thread is the only one that changes segments, so that puts, tombstones
 //! and compaction are always in one order.
 
+mod batch;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -16,15 +18,16 @@ use holdfast_types::{Deleted, FragmentHeader, FragmentId, StoreError};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use self::batch::Batch;
 use super::compact::Compaction;
 use super::index::{Packed, Reservation, Slot};
 use super::lanes::Held;
 use super::scan::{Grave, Segment};
 use super::{Core, SEGMENTS};
-use crate::checksum::BlockChecksum;
-use crate::disk::{DiskFile, PAGE};
+use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
-use crate::format::segment::{self, Place, Position, SegmentHead, Tombstone};
+use crate::format::segment::{self, Place, Position, SegmentHead, Tombstone, Version};
+use crate::format::summary;
 use crate::staged::{PublishError, Staged};
 
 /// How many writers can wait before the next one waits for a place in the queue.
@@ -42,6 +45,8 @@ const ENOUGH_WAITING: usize = 8;
 pub(super) struct PutJob {
     pub(super) header: FragmentHeader,
     pub(super) blocks: Vec<Bytes>,
+    /// The checksum of each block.
+    pub(super) table: Vec<u64>,
     pub(super) reservation: Reservation,
     pub(super) _held: Held,
 }
@@ -130,6 +135,8 @@ pub(super) struct Active {
     path: String,
     /// Where the next batch begins: all before is durable.
     pub(super) tail: u64,
+    /// The heads of its records; `None` if it gets no summary.
+    heads: Option<Vec<u8>>,
 }
 
 /// The thread's own state.
@@ -142,9 +149,11 @@ pub(super) struct Appender {
     /// Something died or was sealed since a victim was looked for.
     pub(super) look_for_victims: bool,
     next_segment: u64,
+    /// Of new segments.
+    version: Version,
     /// See [`MAX_COMMIT_DELAY`].
     commit_delay: Duration,
-    pub(super) buffer: Vec<u8>,
+    pub(super) buffer: Batch,
 }
 
 /// What becomes visible when the batch is durable.
@@ -170,7 +179,13 @@ impl Appender {
     fn new(core: Arc<Core>, segments: BTreeMap<u64, Segment>) -> Self {
         // Never append to a segment of an earlier life: its last page may be torn.
         let next_segment = segments.keys().next_back().map_or(1, |last| last + 1);
+        // Compaction moves long records whatever the setting is by now.
+        let has_long = segment::is_long(core.config.packed_bytes)
+            || segments
+                .values()
+                .any(|segment| segment.version == Some(Version::V2));
         Self {
+            version: if has_long { Version::V2 } else { Version::V1 },
             core,
             segments,
             active: None,
@@ -178,7 +193,7 @@ impl Appender {
             look_for_victims: true,
             next_segment,
             commit_delay: Duration::ZERO,
-            buffer: Vec::new(),
+            buffer: Batch::default(),
         }
     }
 
@@ -273,16 +288,10 @@ impl Appender {
     fn encode(&mut self, job: Job, buried: &mut HashSet<FragmentId>) -> Effect {
         match job {
             Job::Put(put, done) => {
-                let checksum = BlockChecksum::new(&put.header.id);
-                let table: Vec<u64> = (0..)
-                    .zip(&put.blocks)
-                    .map(|(number, block)| checksum.of(number, block))
-                    .collect();
                 let place = self.next_place();
-                let pieces = put.blocks.iter().map(|block| &block[..]);
-                let start = self.buffer.len();
-                segment::encode_put(&mut self.buffer, place, &put.header, &table, pieces);
-                let len = (self.buffer.len() - start) as u32;
+                let len = self
+                    .buffer
+                    .add_put(place, &put.header, &put.table, &put.blocks);
                 let packed = Packed {
                     at: place.at,
                     len,
@@ -325,9 +334,7 @@ impl Appender {
 
     /// Puts a tombstone into the buffer.
     pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> Grave {
-        let start = self.buffer.len();
-        segment::encode_tombstone(&mut self.buffer, place, tombstone);
-        let len = (self.buffer.len() - start) as u32;
+        let len = self.buffer.add_tombstone(place, tombstone);
         Grave {
             oldest: tombstone.oldest,
             newest: tombstone.newest,
@@ -364,16 +371,15 @@ impl Appender {
 
     /// Appends the buffer to the active segment, durably. After an error nothing of it counts.
     pub(super) fn append(&mut self, before_sync: impl FnOnce()) -> Result<(), StoreError> {
-        if self.buffer.is_empty() {
+        if self.buffer.len() == 0 {
             return Ok(());
         }
-        self.buffer
-            .resize(self.buffer.len().next_multiple_of(PAGE), 0);
         let active = self
             .active
             .as_mut()
             .expect("a batch is made only for an active segment");
-        if let Err(error) = active.file.write_at(&self.buffer, active.tail) {
+        let cache = self.core.allowed(Cache::Bypass);
+        if let Err(error) = self.buffer.write(&*active.file, active.tail, cache) {
             let failure = Failure {
                 op: Op::Write,
                 path: active.path.clone(),
@@ -389,6 +395,12 @@ impl Appender {
             return Err(self.core.fail(failure));
         }
         active.tail += self.buffer.len() as u64;
+        if let Some(heads) = &mut active.heads {
+            heads.extend_from_slice(self.buffer.heads());
+        }
+        active
+            .heads
+            .take_if(|heads| heads.len() > summary::MAX_HEADS_BYTES);
         self.core
             .counters
             .written_bytes
@@ -434,6 +446,7 @@ impl Appender {
                 done,
             } => {
                 self.core.index.remove(&buried.id);
+                self.free_pages(buried.was);
                 self.look_for_victims = true;
                 if let Some(segment) = self.segments.get_mut(&buried.was.at.segment) {
                     segment.remove_live(buried.was.len);
@@ -449,13 +462,40 @@ impl Appender {
         }
     }
 
+    /// Gives the file system back the pages of a long payload whose tombstone is durable, without waiting for a compaction.
+    fn free_pages(&self, dead: Packed) {
+        let page = PAGE as u64;
+        if segment::is_long(u64::from(dead.len).saturating_sub(segment::MAX_RECORD_HEAD as u64)) {
+            // The head stays, so that a scan finds the next record.
+            let start = (dead.at.offset + segment::MAX_RECORD_HEAD as u64).next_multiple_of(page);
+            let end = (dead.at.offset + u64::from(dead.len)) / page * page;
+            let path = format!("{SEGMENTS}/{}", segment::file_name(dead.at.segment));
+            self.core.tree.volume.punch_hole(&path, start..end);
+        }
+    }
+
+    /// Ends the active segment with its summary, if it is to have one. The buffer is empty before and after.
+    fn seal(&mut self) {
+        if let Some(active) = &mut self.active
+            && let Some(heads) = active.heads.take()
+        {
+            self.buffer
+                .add_bytes(&summary::encode(heads, active.generation, active.tail));
+            // The drive's health has noted a failure, and a segment without a summary is scanned.
+            let _optional = self.append(|| {});
+            self.buffer.clear();
+        }
+        self.active = None;
+    }
+
     /// Makes sure that there is a segment with room to append to.
     pub(super) fn ensure_active(&mut self) -> Result<(), StoreError> {
         let full = |active: &Active| active.tail >= self.core.config.segment_bytes;
         if self.active.as_ref().is_some_and(|active| !full(active)) {
             return Ok(());
         }
-        self.active = None;
+        self.seal();
+        self.core.health.check_deletable()?;
         self.look_for_victims = true;
         let number = self.next_segment;
         let generation = Uuid::new_v4().as_u64_pair().0;
@@ -476,8 +516,10 @@ impl Appender {
         // A number is never used twice, not even one whose segment did not come to be.
         self.next_segment += 1;
         let active = active?;
-        self.segments
-            .insert(number, Segment::new(active.tail, Some(generation)));
+        self.segments.insert(
+            number,
+            Segment::new(active.tail, Some(self.version), Some(generation)),
+        );
         self.active = Some(active);
         Ok(())
     }
@@ -485,6 +527,7 @@ impl Appender {
     fn make_segment(&self, number: u64, generation: u64) -> Result<Active, PublishError> {
         let name = segment::file_name(number);
         let head = segment::encode_head(SegmentHead {
+            version: self.version,
             drive: self.core.id,
             segment: number,
             generation,
@@ -499,6 +542,7 @@ impl Appender {
             file,
             path,
             tail: head.len() as u64,
+            heads: (self.version == Version::V2).then(Vec::new),
         })
     }
 }

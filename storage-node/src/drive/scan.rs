@@ -3,7 +3,7 @@
 //! A scan trusts nothing: a record counts only if its head verifies for the very place it is in. A
 //! damaged stretch is skipped by looking for the next record that verifies, and reported. Records
 //! after the last proven sync may be torn, so their payload is verified too; what does not verify
-//! there was never acknowledged.
+//! there was never acknowledged. Of a segment that ends with a summary only that is read.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,18 +20,22 @@ use crate::checksum::BlockChecksum;
 use crate::disk::{DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{
-    self, ALIGN, BadHead, Body, HEAD_LEN, MAX_RECORD_HEAD, Position, Record, Tombstone,
+    self, ALIGN, BadHead, Body, HEAD_LEN, MAX_RECORD_HEAD, Position, Record, SegmentHead,
+    Tombstone, Version,
 };
+use crate::format::summary;
 use crate::staged::Tree;
 
-/// Bytes that a scan reads at once: more than the longest record.
+/// Bytes that a scan reads at once: more than the longest head.
 const WINDOW: usize = 512 << 10;
-const _: () = assert!(WINDOW > segment::MAX_RECORD + PAGE);
+const _: () = assert!(WINDOW > MAX_RECORD_HEAD + PAGE);
 
 /// A segment as the log's thread knows it.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) len: u64,
+    /// `None` where nothing tells.
+    pub(super) version: Option<Version>,
     pub(super) generation: Option<u64>,
     pub(super) live_bytes: u64,
     pub(super) live_records: u64,
@@ -50,9 +54,10 @@ pub(super) struct Grave {
 }
 
 impl Segment {
-    pub(super) const fn new(len: u64, generation: Option<u64>) -> Self {
+    pub(super) const fn new(len: u64, version: Option<Version>, generation: Option<u64>) -> Self {
         Self {
             len,
+            version,
             generation,
             live_bytes: 0,
             live_records: 0,
@@ -144,19 +149,20 @@ pub(super) fn scan(tree: &Tree, health: &Health, drive: DriveId) -> Result<Scann
             note(tree, health, tree.sync_file(&*file, &path));
             file.forget_cache();
         }
-        let generation = match check_head(&*file, &path, number, drive) {
-            Ok(generation) => generation,
+        let (version, generation) = match check_head(&*file, &path, number, drive) {
+            Ok(head) => head.map(|head| (head.version, head.generation)).unzip(),
             Err(Refusal::Newer(version)) => return Err(Unusable::Newer { name, version }),
             Err(Refusal::Foreign) => {
                 tracing::error!(%drive, segment = name, "segment of another drive is ignored");
-                let mut ignored = Segment::new(file.len_bytes().unwrap_or(0), None);
+                let mut ignored = Segment::new(file.len_bytes().unwrap_or(0), None, None);
                 ignored.pinned = true;
                 scanned.segments.insert(number, ignored);
                 scanned.damaged += 1;
                 continue;
             }
         };
-        let scanner = Scanner::new(file, path, number, generation).map_err(Unusable::Failed)?;
+        let scanner =
+            Scanner::new(file, path, number, version, generation).map_err(Unusable::Failed)?;
         scan_one(tree, health, &mut scanned, scanner)?;
     }
     drop_idle_graves(&mut scanned.segments);
@@ -174,13 +180,13 @@ enum Refusal {
     Foreign,
 }
 
-/// The segment's generation; `None` where its head is damaged (then its records tell).
+/// `None` where the head is damaged: then the records tell the generation.
 fn check_head(
     file: &dyn DiskFile,
     path: &str,
     number: u64,
     drive: DriveId,
-) -> Result<Option<u64>, Refusal> {
+) -> Result<Option<SegmentHead>, Refusal> {
     let mut page = vec![0; HEAD_LEN];
     let Ok(count) = file.read_at(&mut page, 0) else {
         return Ok(None);
@@ -191,8 +197,8 @@ fn check_head(
             tracing::warn!(%drive, segment = path, "segment has a damaged head");
             Ok(None)
         }
-        Ok(head) if head.drive == drive && head.segment == number => Ok(Some(head.generation)),
-        Ok(head) if mutant::active(Mutant::SkipIdentity) => Ok(Some(head.generation)),
+        Ok(head) if head.drive == drive && head.segment == number => Ok(Some(head)),
+        Ok(head) if mutant::active(Mutant::SkipIdentity) => Ok(Some(head)),
         Ok(_) => Err(Refusal::Foreign),
     }
 }
@@ -210,11 +216,12 @@ fn scan_one(
     for failure in scanner.failures.drain(..) {
         health.note(&failure, &tree.counters);
     }
-    let proven = records
-        .iter()
-        .map(|record| record.place.synced_to)
-        .max()
-        .unwrap_or(HEAD_LEN as u64);
+    let proven = match scanner.summary {
+        Some(_) => scanner.end,
+        None => {
+            (records.iter().map(|record| record.place.synced_to).max()).unwrap_or(HEAD_LEN as u64)
+        }
+    };
     if records
         .iter()
         .any(|record| record.place.at.offset >= proven)
@@ -237,7 +244,11 @@ fn scan_one(
     }
     scanned.damaged += damaged as u64;
     let number = scanner.segment;
-    let info = Segment::new(scanner.end, scanner.generation);
+    let is_long = |record: &Record| segment::is_long(record.payload_len as u64);
+    let version = scanner
+        .version
+        .or_else(|| records.iter().any(is_long).then_some(Version::V2));
+    let info = Segment::new(scanner.end, version, scanner.generation);
     scanned.segments.insert(number, info);
     for record in records {
         let may_be_torn = record.place.at.offset >= proven;
@@ -304,14 +315,30 @@ fn apply_tombstone(scanned: &mut Scanned, segment: u64, tombstone: &Tombstone, l
     }
 }
 
+/// The records that a segment's summary lists. If it can't be read, the scan that follows says why.
+fn read_summary(file: &dyn DiskFile, generation: u64, file_len: u64) -> Option<Vec<Record>> {
+    let read_last = |bytes: &mut [u8]| {
+        let count = file.read_at(bytes, file_len.checked_sub(bytes.len() as u64)?);
+        (count.ok()? == bytes.len()).then_some(())
+    };
+    let mut trailer = [0; summary::TRAILER_LEN];
+    read_last(&mut trailer)?;
+    let mut bytes = vec![0; summary::len(&trailer, generation, file_len)?];
+    read_last(&mut bytes)?;
+    summary::decode(&bytes)
+}
+
 /// Walks the records of one segment.
 pub(super) struct Scanner {
     file: Arc<dyn DiskFile>,
     path: String,
     segment: u64,
+    version: Option<Version>,
     generation: Option<u64>,
     at: u64,
     end: u64,
+    /// The records that are left, if the segment has a summary.
+    summary: Option<std::vec::IntoIter<Record>>,
     window: Vec<u8>,
     window_at: u64,
     /// Stretches that hold no record that verifies, and are not empty.
@@ -324,13 +351,19 @@ impl Scanner {
         file: Arc<dyn DiskFile>,
         path: String,
         segment: u64,
+        version: Option<Version>,
         generation: Option<u64>,
     ) -> Result<Self, Failure> {
         let end = file.len_bytes().during(Op::Read, &path)?;
+        let summary = generation
+            .filter(|_| version == Some(Version::V2))
+            .and_then(|generation| read_summary(&*file, generation, end));
         Ok(Self {
+            summary: summary.map(Vec::into_iter),
             file,
             path,
             segment,
+            version,
             generation,
             at: HEAD_LEN as u64,
             end,
@@ -343,6 +376,9 @@ impl Scanner {
 
     /// The next record whose head verifies.
     pub(super) fn next(&mut self) -> Result<Option<Record>, Failure> {
+        if let Some(summary) = &mut self.summary {
+            return Ok(summary.next());
+        }
         while self.at + (ALIGN as u64) <= self.end {
             let at = Position {
                 segment: self.segment,
@@ -422,10 +458,9 @@ impl Scanner {
     /// A record's payload; shorter where the file was cut.
     pub(super) fn payload(&self, record: &Record) -> Result<Vec<u8>, Failure> {
         let mut payload = vec![0; record.payload_len];
-        let at = record.place.at.offset + record.head_len as u64;
         let count = self
             .file
-            .read_at(&mut payload, at)
+            .read_at(&mut payload, record.payload_at())
             .during(Op::Read, &self.path)?;
         payload.truncate(count);
         Ok(payload)

@@ -14,7 +14,7 @@ use super::index::{Packed, Reservation};
 use super::lanes::Held;
 use super::log::{Job, PutJob};
 use super::{Core, SEGMENTS};
-use crate::checksum;
+use crate::checksum::{self, BlockChecksum};
 use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, MAX_RECORD_HEAD, Record, put_head_len};
@@ -26,6 +26,7 @@ const LOOKS: usize = 8;
 pub(super) struct SmallWriter {
     core: Arc<Core>,
     log: mpsc::Sender<Job>,
+    checksum: BlockChecksum,
     put: PutJob,
 }
 
@@ -41,7 +42,9 @@ impl SmallWriter {
         Self {
             core,
             log,
+            checksum: BlockChecksum::new(&header.id),
             put: PutJob {
+                table: Vec::with_capacity(header.blocks() as usize),
                 header,
                 blocks,
                 reservation,
@@ -54,13 +57,16 @@ impl SmallWriter {
 #[async_trait]
 impl FragmentWriter for SmallWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
-        check_block(&self.put.header, self.put.blocks.len() as u64, &block)?;
+        let number = self.put.blocks.len() as u64;
+        check_block(&self.put.header, number, &block)?;
+        // Here, while the block is still in the processor's cache.
+        self.put.table.push(self.checksum.of(number, &block));
         self.put.blocks.push(block);
         Ok(())
     }
 
     async fn commit(self: Box<Self>) -> Result<(), StoreError> {
-        let Self { core, log, put } = *self;
+        let Self { core, log, put, .. } = *self;
         if put.blocks.len() as u64 != put.header.blocks() {
             return Err(StoreError::Contract(
                 "commit before all blocks were written",
@@ -150,6 +156,7 @@ pub(super) fn read(
     header: &FragmentHeader,
     first: u64,
     count: u64,
+    cache: Cache,
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
     let (opened, record) = read_record(core, &header.id, put_head_len(header.blocks()))?;
     let Body::Put {
@@ -167,17 +174,27 @@ pub(super) fn read(
             "blocks that the fragment does not have",
         ));
     };
-    let data_at = opened.packed.at.offset + record.head_len as u64;
     let source = Source {
         file: &*opened.file,
         path: &opened.path,
-        data_at,
+        data_at: record.payload_at(),
         header: found,
-        cache: Cache::Use,
+        cache: if segment::is_long(found.len()) {
+            cache
+        } else {
+            Cache::Use
+        },
     };
-    source
-        .read(core, first, table)
-        .map_err(|failure| failure.into_store_error(core.id))
+    let is_still_there =
+        || core.index.packed(&header.id).map(|now| now.at) == Some(opened.packed.at);
+    let blocks = source.read_unverified(core, first, table.len());
+    let mut blocks = blocks.map_err(|failure| failure.into_store_error(core.id))?;
+    // The pages of a long record are freed when it is deleted, and then read as zeros: that is no damage.
+    if segment::is_long(found.len()) && !is_still_there() {
+        return read(core, header, first, count, cache);
+    }
+    source.verify(core, first, table, &mut blocks);
+    Ok(blocks)
 }
 
 pub(super) fn stat(core: &Core, id: &FragmentId) -> Result<FragmentHeader, StoreError> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use holdfast_types::Buffer;
 
 use super::outstanding::Outstanding;
 use crate::disk::{Cache, Disk, DiskFile, Space, Stamp, Volume};
@@ -81,6 +82,11 @@ impl Volume for WatchedVolume {
         self.volume.unlink(path)
     }
 
+    fn punch_hole(&self, path: &str, range: Range<u64>) {
+        let _call = self.calls.begin("freeing pages");
+        self.volume.punch_hole(path, range);
+    }
+
     fn make_folder(&self, path: &str) -> io::Result<()> {
         let _call = self.calls.begin("making a folder");
         self.volume.make_folder(path)
@@ -142,9 +148,9 @@ impl DiskFile for WatchedFile {
         self.file().write_pieces(pieces, offset, cache)
     }
 
-    fn read_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    fn read_pieces(&self, pieces: &mut [Buffer], offset: u64, cache: Cache) -> io::Result<usize> {
         let _call = self.calls.begin("reading");
-        self.file().read_uncached(buffer, offset)
+        self.file().read_pieces(pieces, offset, cache)
     }
 
     fn preallocate(&self, range: Range<u64>) {

@@ -18,6 +18,9 @@
 //!                                          8 CRC-64 of the record so far
 //!                                             the payload: the blocks; zeros to the next 8 bytes
 //! ```
+//! Version 2 adds *long* records, whose payload is above [`SHORT_UP_TO`] and begins on a page boundary,
+//! and may end with a summary (`summary.rs`).
+//!
 //! "Synced up to" is how far the segment was durable when the record was written: a record before
 //! the highest of these was acknowledged, one after it may be a torn leftover that never was.
 
@@ -29,28 +32,34 @@ use crate::disk::PAGE;
 
 /// Bytes of the header page: records begin after it.
 pub(crate) const HEAD_LEN: usize = PAGE;
-/// Fragments of at most this many bytes are packed: a file of its own would cost a large one's
-/// three syncs and, in ext4, an inode and a page or more of slack.
-pub(crate) const SMALL_UP_TO: u64 = 128 << 10;
+/// The longest payload in version 1.
+pub(crate) const SHORT_UP_TO: u64 = 128 << 10;
+/// The longest payload in version 2: three blocks of the default length, which an upload has in memory anyway.
+pub(crate) const LONG_UP_TO: u64 = 384 << 10;
 /// Records begin at multiples of this.
 pub(crate) const ALIGN: usize = 8;
 /// The longest head of a record: blocks of 4096 bytes, and one that is shorter.
-pub(crate) const MAX_RECORD_HEAD: usize = TABLE_AT + (SMALL_UP_TO as usize / PAGE + 1) * 8 + 8;
-/// The longest record.
-pub(crate) const MAX_RECORD: usize = MAX_RECORD_HEAD + SMALL_UP_TO as usize;
+pub(crate) const MAX_RECORD_HEAD: usize = TABLE_AT + (LONG_UP_TO as usize / PAGE + 1) * 8 + 8;
 /// What a record begins with.
 pub(crate) const MAGIC: &[u8; 4] = b"HFRC";
 const SEGMENT_MAGIC: &[u8; 8] = b"HFSEGMNT";
-const VERSION: u16 = 1;
 const CHECKSUM_AT: usize = PAGE - 8;
 const TABLE_AT: usize = 48 + header::LEN;
 const TOMBSTONE_LEN: usize = 32;
 const PUT: u8 = 1;
 const TOMBSTONE: u8 = 2;
 
+/// See the module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Version {
+    V1 = 1,
+    V2 = 2,
+}
+
 /// What a segment says of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHead {
+    pub(crate) version: Version,
     pub(crate) drive: DriveId,
     pub(crate) segment: u64,
     pub(crate) generation: u64,
@@ -109,7 +118,28 @@ pub(crate) struct Record {
 impl Record {
     /// Bytes from this record to the next of its batch.
     pub(crate) const fn len(&self) -> usize {
-        (self.head_len + self.payload_len).next_multiple_of(ALIGN)
+        let end = (self.payload_at() - self.place.at.offset) as usize + self.payload_len;
+        end.next_multiple_of(ALIGN)
+    }
+
+    /// Where its payload is in the segment.
+    pub(crate) const fn payload_at(&self) -> u64 {
+        let head_end = self.place.at.offset + self.head_len as u64;
+        payload_at(head_end, self.payload_len as u64)
+    }
+}
+
+/// Whether a record with such a payload needs version 2.
+pub(crate) const fn is_long(payload_len: u64) -> bool {
+    payload_len > SHORT_UP_TO
+}
+
+/// Where a payload begins, behind a head that ends at `head_end`.
+pub(crate) const fn payload_at(head_end: u64, payload_len: u64) -> u64 {
+    if is_long(payload_len) {
+        head_end.next_multiple_of(PAGE as u64)
+    } else {
+        head_end
     }
 }
 
@@ -121,7 +151,7 @@ pub(crate) const fn put_head_len(blocks: u64) -> usize {
 pub(crate) fn encode_head(head: SegmentHead) -> Vec<u8> {
     let mut bytes = vec![0; HEAD_LEN];
     put(&mut bytes, 0, SEGMENT_MAGIC);
-    put(&mut bytes, 8, &VERSION.to_le_bytes());
+    put(&mut bytes, 8, &(head.version as u16).to_le_bytes());
     put(&mut bytes, 16, head.drive.as_bytes());
     put(&mut bytes, 32, &head.segment.to_le_bytes());
     put(&mut bytes, 40, &head.generation.to_le_bytes());
@@ -135,24 +165,26 @@ pub(crate) fn decode_head(page: &[u8]) -> Result<SegmentHead, BadHead> {
     if !whole || u64_at(page, CHECKSUM_AT) != checksum::of(&page[..CHECKSUM_AT]) {
         return Err(BadHead::Damaged);
     }
-    match u16_at(page, 8) {
-        1 => Ok(SegmentHead {
-            drive: DriveId::from_bytes(array_at(page, 16)),
-            segment: u64_at(page, 32),
-            generation: u64_at(page, 40),
-        }),
-        version if version > VERSION => Err(BadHead::Newer(version)),
-        _ => Err(BadHead::Damaged),
-    }
+    let version = match u16_at(page, 8) {
+        0 => return Err(BadHead::Damaged),
+        1 => Version::V1,
+        2 => Version::V2,
+        newer => return Err(BadHead::Newer(newer)),
+    };
+    Ok(SegmentHead {
+        version,
+        drive: DriveId::from_bytes(array_at(page, 16)),
+        segment: u64_at(page, 32),
+        generation: u64_at(page, 40),
+    })
 }
 
-/// Appends a put record to `out`; its payload is `payload`, in pieces.
-pub(crate) fn encode_put<'b>(
+/// Appends the head of a put record to `out`. Zeros up to [`payload_at`] and the payload are the caller's to add.
+pub(crate) fn encode_put_head(
     out: &mut Vec<u8>,
     place: Place,
     header: &FragmentHeader,
     table: &[u64],
-    payload: impl IntoIterator<Item = &'b [u8]>,
 ) {
     let entries: Vec<u8> = table.iter().flat_map(|entry| entry.to_le_bytes()).collect();
     encode_record_head(
@@ -163,10 +195,6 @@ pub(crate) fn encode_put<'b>(
         (header.len() as u32, table.len()),
         &entries,
     );
-    for piece in payload {
-        out.extend_from_slice(piece);
-    }
-    out.resize(out.len().next_multiple_of(ALIGN), 0);
 }
 
 /// Appends a tombstone to `out`.
@@ -220,6 +248,13 @@ fn encode_record_head(
 /// Reads the head of the record that begins at `bytes[0]`, which is at `at` in the segment.
 /// `None` if there is none, or it is damaged, or it was written somewhere else.
 pub(crate) fn decode_record(bytes: &[u8], at: Position, generation: Option<u64>) -> Option<Record> {
+    decode_record_head(bytes).filter(|Record { place, .. }| {
+        place.at == at && generation.is_none_or(|generation| generation == place.generation)
+    })
+}
+
+/// Reads the head at `bytes[0]`, wherever it says that its record is.
+pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
     if bytes.len() < TABLE_AT || !bytes.starts_with(MAGIC) {
         return None;
     }
@@ -245,15 +280,12 @@ pub(crate) fn decode_record(bytes: &[u8], at: Position, generation: Option<u64>)
         generation: u64_at(bytes, 16),
         synced_to: u64_at(bytes, 32),
     };
-    if place.at != at || generation.is_some_and(|generation| generation != place.generation) {
-        return None;
-    }
     let header = header::decode(&bytes[48..TABLE_AT])?;
     let payload_len = u32_at(bytes, 40) as usize;
     let body = match kind {
         PUT => {
             let fits = header.len() == payload_len as u64 && header.blocks() == blocks as u64;
-            if !fits || payload_len as u64 > SMALL_UP_TO {
+            if !fits || payload_len as u64 > LONG_UP_TO {
                 return None;
             }
             let table = (0..blocks)
@@ -308,6 +340,17 @@ mod tests {
             layout: "1+0/4096".parse().unwrap(),
             blob_len: 5000,
         }
+    }
+
+    fn encode_put<const N: usize>(
+        out: &mut Vec<u8>,
+        place: Place,
+        header: &FragmentHeader,
+        table: &[u64],
+        payload: [&[u8]; N],
+    ) {
+        encode_put_head(out, place, header, table);
+        out.extend(payload.concat());
     }
 
     fn place() -> Place {
@@ -387,6 +430,7 @@ mod tests {
     #[test]
     fn a_segment_head_reads_back() {
         let head = SegmentHead {
+            version: Version::V2,
             drive: DriveId::generate(),
             segment: 5,
             generation: 6,
@@ -409,6 +453,7 @@ mod tests {
     fn version_1_is_frozen() {
         let drive = DriveId::from_bytes([8; 16]);
         let mut bytes = encode_head(SegmentHead {
+            version: Version::V1,
             drive,
             segment: 3,
             generation: 77,

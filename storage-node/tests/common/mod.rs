@@ -36,6 +36,14 @@ impl Lab {
         lab
     }
 
+    /// The same, which packs what is [`large`] too, two or three to a segment.
+    pub(crate) fn packing_long() -> Self {
+        let mut lab = Self::new();
+        lab.config.packed_bytes = StoreConfig::PACKED_BYTES.1;
+        lab.config.segment_bytes = 420 << 10;
+        lab
+    }
+
     pub(crate) fn identity(&self) -> DriveIdentity {
         DriveIdentity {
             cluster: self.cluster,

@@ -53,7 +53,7 @@ impl Story {
     /// Objects whose fragments are packed, and such whose fragments are files.
     fn put(&mut self, name: &str, rounds: usize) {
         for round in 0..rounds {
-            for len in [1, 5000, 65_536, 300_000, 900_000, 2_000_000] {
+            for len in [1, 5000, 65_536, 300_000, 900_000, 1_600_000, 2_000_000] {
                 let key = format!("{name}/{round}/{len}");
                 let body = self.random.bytes(len);
                 self.client.put(BUCKET, &key, &body);
@@ -260,7 +260,7 @@ fn a_drive_that_comes_back_stale_is_brought_to_what_the_metadata_says() {
         let expected: usize = story
             .objects
             .iter()
-            .filter(|(_, body)| body.len() > 524_288)
+            .filter(|(_, body)| body.len() > 3 << 19)
             .count();
         let found: usize = (1..=7)
             .map(|drive| {

@@ -237,7 +237,7 @@ fn f15_a_process_without_file_handles_refuses_and_condemns_no_drive() {
     objects.put(&client, "before");
     let pid = server.pid();
     let allowed = handles_allowed(pid);
-    let body = Random::new(15).bytes(900_000);
+    let body = Random::new(15).bytes(2_000_000);
     let mut refused = 0;
     for round in 0..6 {
         // A connection and three files: a write of this size needs five.

@@ -27,7 +27,8 @@ const WRITERS: u64 = 3;
 
 /// All that destroys does so after a second: only pins and rules hold it back.
 const SHORT_PERIODS: &str = "[worker]\ngarbage_grace_seconds = 1\ninventory_period_seconds = 1\n\
-    unknown_age_seconds = 1\nquarantine_seconds = 1\n";
+    unknown_age_seconds = 1\nquarantine_seconds = 1\n\
+    # Fragments are watched as files.\n[storage_node]\npacked_bytes = 131072\n";
 
 /// Where a round's backup is restored from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

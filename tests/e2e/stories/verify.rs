@@ -20,13 +20,13 @@ fn put_objects(client: &Client) -> Vec<(String, Vec<u8>)> {
     client.create_bucket(BUCKET);
     let mut random = Random::new(11);
     let mut objects = Vec::new();
-    for len in [0, 1, 5000, 65_536, 1_200_000, 3_000_000] {
+    for len in [0, 1, 5000, 65_536, 1_700_000, 3_000_000] {
         let key = format!("object/{len}");
         let body = random.bytes(len);
         client.put(BUCKET, &key, &body);
         objects.push((key, body));
     }
-    let source = format!("/{BUCKET}/object/1200000");
+    let source = format!("/{BUCKET}/object/1700000");
     let copy = Call::object("PUT", BUCKET, "copy").header("x-amz-copy-source", &source);
     client.expect(200, &copy);
     client.put(BUCKET, "gone", &random.bytes(400_000));

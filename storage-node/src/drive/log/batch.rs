@@ -1,0 +1,123 @@
+//! The records that are appended to a segment in one write.
+//!
+//! Short payloads are copied behind their heads and go through the page cache. The whole pages of long ones are written
+//! directly from the blocks that they came in.
+
+use std::io;
+
+use bytes::Bytes;
+use holdfast_types::FragmentHeader;
+
+use crate::disk::{Cache, DiskFile, PAGE};
+use crate::format::segment::{self, ALIGN, Place, Tombstone};
+
+/// See the module. It begins on a page boundary.
+#[derive(Default)]
+pub(in crate::drive) struct Batch {
+    /// Each of whole pages.
+    pieces: Vec<Bytes>,
+    pieces_len: usize,
+    /// What follows the pieces.
+    tail: Vec<u8>,
+    /// A copy of each record's head, for the segment's summary.
+    heads: Vec<u8>,
+}
+
+impl Batch {
+    pub(in crate::drive) const fn len(&self) -> usize {
+        self.pieces_len + self.tail.len()
+    }
+
+    pub(super) fn heads(&self) -> &[u8] {
+        &self.heads
+    }
+
+    pub(in crate::drive) fn clear(&mut self) {
+        self.pieces.clear();
+        self.pieces_len = 0;
+        self.tail.clear();
+        self.heads.clear();
+    }
+
+    /// Adds a put record, and returns its length. All of `payload` but the last piece are whole pages.
+    pub(in crate::drive) fn add_put(
+        &mut self,
+        place: Place,
+        header: &FragmentHeader,
+        table: &[u64],
+        payload: &[Bytes],
+    ) -> u32 {
+        let start = self.len();
+        self.add_head(|out| segment::encode_put_head(out, place, header, table));
+        let is_long = segment::is_long(header.len());
+        if is_long {
+            self.close_page();
+        }
+        for piece in payload {
+            let shared_len = if is_long {
+                piece.len() / PAGE * PAGE
+            } else {
+                0
+            };
+            if shared_len > 0 {
+                assert!(self.tail.is_empty(), "only a last block ends within a page");
+                self.add_piece(piece.slice(..shared_len));
+            }
+            self.tail.extend_from_slice(&piece[shared_len..]);
+        }
+        self.pad_to(ALIGN);
+        (self.len() - start) as u32
+    }
+
+    /// Adds a tombstone, and returns its length.
+    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> u32 {
+        self.add_head(|out| segment::encode_tombstone(out, place, tombstone)) as u32
+    }
+
+    /// Adds what is no record.
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        self.tail.extend_from_slice(bytes);
+    }
+
+    /// Pads the last page, and writes all at `offset`; with `cache` if there are long records.
+    pub(super) fn write(
+        &mut self,
+        file: &dyn DiskFile,
+        offset: u64,
+        cache: Cache,
+    ) -> io::Result<()> {
+        if self.pieces.is_empty() {
+            self.pad_to(PAGE);
+            return file.write_at(&self.tail, offset);
+        }
+        self.close_page();
+        // Taken, so that the blocks go back to their pool.
+        file.write_pieces(&std::mem::take(&mut self.pieces), offset, cache)
+    }
+
+    fn add_head(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> usize {
+        let start = self.tail.len();
+        encode(&mut self.tail);
+        self.heads.extend_from_slice(&self.tail[start..]);
+        self.tail.len() - start
+    }
+
+    fn pad_to(&mut self, boundary: usize) {
+        self.tail
+            .resize(self.tail.len().next_multiple_of(boundary), 0);
+    }
+
+    /// Pads the tail to a page boundary, and makes a piece of it.
+    fn close_page(&mut self) {
+        if !self.tail.is_empty() {
+            self.pad_to(PAGE);
+            self.add_piece(Bytes::copy_from_slice(&self.tail));
+            self.tail.clear();
+        }
+    }
+
+    fn add_piece(&mut self, piece: Bytes) {
+        self.pieces_len += piece.len();
+        self.pieces.push(piece);
+    }
+}

@@ -1,0 +1,156 @@
+//! Short reads that come together share one blocking thread.
+//!
+//! Waking a thread costs three times as much as reading a cached record. So a read lets the other tasks of its thread run
+//! first, and all that have gathered go to one thread, whatever their drives. No read depends on another drive for that:
+//! one that has not begun after [`PATIENCE`] gets a thread of its own, and so does each while reads wait for disks.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::timeout;
+
+/// A read of more bytes is worth a thread.
+pub(super) const SHORT_READ_BYTES: u64 = 64 << 10;
+/// How long a read waits behind others.
+const PATIENCE: Duration = Duration::from_millis(1);
+/// A read that takes longer has waited for a disk, or for the processor.
+const QUICK: Duration = Duration::from_micros(100);
+/// What a slow read adds to [`ShortReads::slowness`], and a quick one takes off a unit: one in eight is tolerated.
+const SLOW_WEIGHT: u32 = 7;
+const SLOWNESS_LIMIT: u32 = 4 * SLOW_WEIGHT;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct ShortReads {
+    /// A read whose caller has gone is not done.
+    gathered: Mutex<Vec<Weak<Job>>>,
+    /// A leaky bucket of slow reads.
+    slowness: AtomicU32,
+}
+
+/// Done by whoever takes it first.
+struct Job(Mutex<Option<Box<dyn FnOnce() + Send>>>);
+
+impl Job {
+    fn run(&self) {
+        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(work) = work {
+            work();
+        }
+    }
+
+    fn has_begun(&self) -> bool {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_none()
+    }
+}
+
+impl ShortReads {
+    /// Runs `work` on a thread that may block. `None` if it panicked.
+    pub(super) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let this = Arc::clone(self);
+        let timed = move || {
+            let began = Instant::now();
+            let done = work();
+            this.record(began.elapsed());
+            done
+        };
+        if self.slowness.load(Ordering::Relaxed) > SLOWNESS_LIMIT {
+            return spawn_blocking(timed).await.ok();
+        }
+        let (done, mut answer) = oneshot::channel();
+        let job = Arc::new(Job(Mutex::new(Some(Box::new(move || {
+            drop(done.send(timed()))
+        })))));
+        self.gathered().push(Arc::downgrade(&job));
+        yield_now().await;
+        let batch = std::mem::take(&mut *self.gathered());
+        let is_first = batch
+            .first()
+            .is_some_and(|first| first.as_ptr() == Arc::as_ptr(&job));
+        if !batch.is_empty() {
+            spawn_blocking(move || {
+                batch
+                    .iter()
+                    .filter_map(Weak::upgrade)
+                    .for_each(|job| job.run())
+            });
+        }
+        if !is_first {
+            if let Ok(answer) = timeout(PATIENCE, &mut answer).await {
+                return answer.ok();
+            }
+            if !job.has_begun() {
+                let job = Arc::clone(&job);
+                spawn_blocking(move || job.run());
+            }
+        }
+        answer.await.ok()
+    }
+
+    fn gathered(&self) -> std::sync::MutexGuard<'_, Vec<Weak<Job>>> {
+        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, took: Duration) {
+        let next = |level: u32| match took > QUICK {
+            true => Some((level + SLOW_WEIGHT).min(2 * SLOWNESS_LIMIT)),
+            false => level.checked_sub(1),
+        };
+        let _at_zero = self
+            .slowness
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures::future::join_all;
+
+    use super::{Arc, Duration, Ordering, QUICK, SLOWNESS_LIMIT, ShortReads};
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_that_come_together_share_a_thread() {
+        let reads = Arc::<ShortReads>::default();
+        let threads = join_all((0..8).map(|_| reads.run(|| std::thread::current().id()))).await;
+        assert!(threads[0].is_some() && threads.iter().all(|it| *it == threads[0]));
+    }
+
+    #[tokio::test]
+    async fn a_read_that_hangs_or_panics_holds_up_no_other() {
+        let reads = Arc::<ShortReads>::default();
+        let (release, released) = mpsc::channel();
+        let hanging = reads.run(move || released.recv().unwrap());
+        let behind = reads.run(move || release.send(7).unwrap());
+        assert_eq!(futures::join!(hanging, behind), (Some(7), Some(())));
+
+        let reads = Arc::<ShortReads>::default();
+        let panicking = reads.run(|| panic!("on purpose"));
+        assert_eq!(
+            futures::join!(panicking, reads.run(|| 8)),
+            (None::<()>, Some(8))
+        );
+    }
+
+    #[test]
+    fn slow_reads_are_noticed_and_forgotten() {
+        let reads = ShortReads::default();
+        let repeat = |count, took| {
+            (0..count).for_each(|_| reads.record(took));
+            reads.slowness.load(Ordering::Relaxed) > SLOWNESS_LIMIT
+        };
+        assert!(!repeat(1, Duration::from_secs(1)), "one pause");
+        assert!(repeat(1000, 2 * QUICK));
+        assert!(!repeat(SLOWNESS_LIMIT, QUICK));
+    }
+}

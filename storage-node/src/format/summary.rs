@@ -1,0 +1,118 @@
+//! The summary at the end of a full segment of version 2: a copy of each record's head.
+//!
+//! With it a drive is opened without reading its payloads. It is written when all records are durable, and is never
+//! needed: a segment without one that verifies is scanned.
+//!
+//! ```text
+//! from a page boundary   the heads, end to end, in the order of the records; zeros
+//! the file's last bytes  0  8 magic "HFSUMMRY"
+//!                        8  8 generation of the segment
+//!                       16  8 offset of the summary
+//!                       24  8 length of the heads
+//!                       32  8 CRC-64 of the summary so far
+//! ```
+
+use super::segment::{Record, decode_record_head};
+use super::u64_at;
+use crate::checksum;
+use crate::disk::PAGE;
+
+/// Bytes of what ends a summary.
+pub(crate) const TRAILER_LEN: usize = 40;
+/// The most bytes of heads. A segment of tiny records would be half summary, and gets none.
+pub(crate) const MAX_HEADS_BYTES: usize = 4 << 20;
+const MAGIC: &[u8; 8] = b"HFSUMMRY";
+
+/// The pages that are appended at `offset`.
+pub(crate) fn encode(heads: Vec<u8>, generation: u64, offset: u64) -> Vec<u8> {
+    let (heads_len, mut bytes) = (heads.len(), heads);
+    bytes.resize(padded_len(heads_len) - TRAILER_LEN, 0);
+    bytes.extend_from_slice(MAGIC);
+    for field in [generation, offset, heads_len as u64] {
+        bytes.extend_from_slice(&field.to_le_bytes());
+    }
+    let checksum = checksum::of(&bytes);
+    bytes.extend_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+const fn padded_len(heads_len: usize) -> usize {
+    (heads_len + TRAILER_LEN).next_multiple_of(PAGE)
+}
+
+/// How long the summary is, if `trailer` ends one of this segment at `file_len`. No client knows the generation, so no
+/// payload passes for a trailer.
+pub(crate) fn len(trailer: &[u8; TRAILER_LEN], generation: u64, file_len: u64) -> Option<usize> {
+    let heads_len = usize::try_from(u64_at(trailer, 24)).ok();
+    let len = padded_len(heads_len.filter(|len| *len <= MAX_HEADS_BYTES)?);
+    let is_own = trailer.starts_with(MAGIC) && u64_at(trailer, 8) == generation;
+    (is_own && file_len.checked_sub(len as u64)? == u64_at(trailer, 16)).then_some(len)
+}
+
+/// The records of a whole summary, if it verifies.
+pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Record>> {
+    let trailer: &[u8; TRAILER_LEN] = bytes.last_chunk()?;
+    if u64_at(trailer, 32) != checksum::of(&bytes[..bytes.len() - 8]) {
+        return None;
+    }
+    let mut heads = bytes.get(..usize::try_from(u64_at(trailer, 24)).ok()?)?;
+    let mut records = Vec::new();
+    while !heads.is_empty() {
+        let record = decode_record_head(heads)?;
+        heads = &heads[record.head_len..];
+        records.push(record);
+    }
+    Some(records)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PAGE, checksum, decode, encode, len};
+    use crate::conformance::Sample;
+    use crate::format::segment::{Place, Position, encode_put_head};
+
+    /// Of one long record at the segment's second page.
+    fn summary() -> Vec<u8> {
+        let at = Position {
+            segment: 3,
+            offset: 4096,
+        };
+        let place = Place {
+            at,
+            generation: 77,
+            synced_to: 4096,
+        };
+        let mut header = Sample::new("copies:2", 200_000, 1).header;
+        header.id.blob = holdfast_types::BlobId::from_bytes([9; 16]);
+        let mut heads = Vec::new();
+        encode_put_head(&mut heads, place, &header, &[11, 22]);
+        encode(heads, 77, 51 * 4096)
+    }
+
+    #[test]
+    fn a_summary_reads_back_only_whole_and_in_its_place() {
+        let bytes = summary();
+        let [record] = &decode(&bytes).unwrap()[..] else {
+            panic!("one record was summed up");
+        };
+        assert_eq!((record.payload_at(), record.len()), (8192, 204_096));
+        let trailer = bytes.last_chunk().unwrap();
+        assert_eq!(len(trailer, 77, 52 * 4096), Some(PAGE));
+        assert_eq!(len(trailer, 78, 52 * 4096), None);
+        assert_eq!(len(trailer, 77, 53 * 4096), None);
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 4;
+            assert_eq!(decode(&damaged), None, "byte {at}");
+        }
+    }
+
+    /// What version 2 writes must stay what it is.
+    #[test]
+    fn version_2_is_frozen() {
+        assert_eq!(
+            checksum::of(&summary()[..PAGE - 8]),
+            251_725_416_172_020_866
+        );
+    }
+}
