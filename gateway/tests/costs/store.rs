@@ -26,9 +26,10 @@ use holdfast_metadata::model::{AccessKey, Policy};
 use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
 use holdfast_net::server::BodyError;
 use holdfast_sealing::{Keyring, MasterKey};
+use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::{DriveConfig, LocalStore, ShelfFolder, StoreConfig, format_drive};
 use holdfast_types::{
-    ClusterId, DriveId, FailureDomain, FragmentStore, Region, SizeRule, SystemClock,
+    BlobId, ClusterId, DriveId, FailureDomain, FragmentStore, Region, SizeRule, SystemClock,
 };
 use http::Request;
 use http_body::Frame;
@@ -73,6 +74,7 @@ impl Store {
         .unwrap();
         let statements = Arc::<Statements>::default();
         let drives = open_drives(folder.path()).await;
+        make_fragment_folders(&drives).await;
         let metadata = open_metadata(folder.path(), drives.clone(), statements.clone()).await;
         Self {
             pipeline: pipeline(&metadata, drives.clone()),
@@ -93,11 +95,14 @@ impl Store {
         }
     }
 
-    /// After a stall, up to 200 lookups are handed to other threads.
+    /// After a stall, up to 200 lookups are handed to other threads. And the settings cache is emptied every second.
     pub(crate) async fn warm_up(&self) {
         for _ in 0..200 {
-            self.metadata.key(ACCESS_KEY).await.unwrap();
+            self.metadata.key("UNKNOWN").await.unwrap();
         }
+        self.metadata.key(ACCESS_KEY).await.unwrap();
+        self.metadata.bucket("costs").await.unwrap();
+        self.metadata.policy("standard").await.unwrap();
     }
 
     pub(crate) fn statements(&self) -> u64 {
@@ -136,6 +141,7 @@ async fn open_drives(folder: &Path) -> Arc<LocalStore> {
     });
     let config = StoreConfig {
         reserve_bytes: 0,
+        packed_bytes: StoreConfig::PACKED_BYTES.1,
         ..StoreConfig::default()
     };
     Arc::new(
@@ -143,6 +149,19 @@ async fn open_drives(folder: &Path) -> Arc<LocalStore> {
             .await
             .unwrap(),
     )
+}
+
+/// A drive makes each of its 256 folders for the first fragment in it, and a blob's folder is random.
+async fn make_fragment_folders(drives: &LocalStore) {
+    let mut sample = Sample::new("copies:2", StoreConfig::PACKED_BYTES.1 + 1, 0);
+    for last_byte in 0..=u8::MAX {
+        sample.header.id.blob = BlobId::from_bytes([last_byte; 16]);
+        let each = drives.drives().into_iter().map(async |drive| {
+            sample.put(drives, drive.id).await.unwrap();
+            drives.delete(drive.id, &sample.header.id).await.unwrap();
+        });
+        futures::future::join_all(each).await;
+    }
 }
 
 async fn open_metadata(folder: &Path, drives: Arc<LocalStore>, hook: Arc<Statements>) -> Metadata {
