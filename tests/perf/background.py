@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
 """What the repair of a lost drive costs: CPU time, and the p99 latency of clients that read beside it.
 
-    cargo build --release && tests/perf/background.py [BINARY]
+    cargo build --release && tests/perf/background.py [BINARY [FOLDER]]
+
+Where the machine uses BBR it runs in a network namespace of its own, and needs `unshare` and `ip`.
 """
 
+import json
 import os
 import pathlib
 import statistics
@@ -14,6 +17,7 @@ import urllib.request
 
 from figures import KEYS, ROOT, Server
 
+CONGESTION_CONTROL = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control")
 OBJECTS = 96
 FRAGMENT_BYTES = OBJECTS * (32 << 20) // 4
 READS = "get --objects 100 --size 1MiB --concurrency 16 --prefix read"
@@ -87,8 +91,7 @@ def latency_beside_repair(server):
     return statistics.median(ratios), statistics.mean(speeds)
 
 
-def measure(binary, folder=None):
-    """Yields the name, figure and target of each row."""
+def measure_here(binary, folder):
     server = Server(binary, folder)
     try:
         server.bench("objects", f"put --prepare --count {OBJECTS} --size 32MiB --prefix lost")
@@ -100,6 +103,17 @@ def measure(binary, folder=None):
         server.stop()
 
 
+def measure(binary, folder=None):
+    """The name, figure and target of each row."""
+    if CONGESTION_CONTROL.read_text().strip() != "bbr":
+        return measure_here(binary, folder)
+    # BBR's pacing holds some answers on loopback back for 50 ms, which would hide what a repair adds to the p99.
+    script = f'ip link set lo up && echo reno >{CONGESTION_CONTROL} && exec "$@"'
+    command = ["unshare", "--map-root-user", "--net", "sh", "-c", script, "sh", sys.executable, __file__, binary]
+    lines = subprocess.check_output(command + ([folder] if folder else []), text=True).splitlines()
+    return map(json.loads, lines)
+
+
 if __name__ == "__main__":
-    for name, figure, _ in measure(sys.argv[1] if sys.argv[1:] else str(ROOT / "target/release/holdfast")):
-        print(f"{name}: {figure:.2f}", flush=True)
+    for row in measure(*(sys.argv[1:] or [str(ROOT / "target/release/holdfast")])):
+        print(json.dumps(row), flush=True)
