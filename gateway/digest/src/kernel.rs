@@ -67,8 +67,9 @@ type Kernel = fn(&mut [State], &[&[Block]]);
 #[cfg(target_arch = "x86_64")]
 #[expect(unsafe_code, reason = "the compiler does not know the CPU")]
 fn vector_kernels() -> impl Iterator<Item = Kernel> {
-    // SAFETY: each is returned only if the CPU has the features that it is compiled for.
+    // SAFETY: it is returned only if the CPU has AVX2 and AVX-512VL.
     let ternary: Kernel = |states, blocks| unsafe { avx2::compress_ternary(states, blocks) };
+    // SAFETY: it is returned only if the CPU has AVX2.
     let plain: Kernel = |states, blocks| unsafe { avx2::compress(states, blocks) };
     let has_avx2 = is_x86_feature_detected!("avx2");
     let has_avx512 = has_avx2 && is_x86_feature_detected!("avx512vl");
