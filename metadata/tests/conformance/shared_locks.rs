@@ -561,7 +561,8 @@ fn requests_at_once_leave_no_shared_lock_on_a_row() {
             let all = gate.reached.acquire_many(12).await.unwrap();
             let locks: i64 = sqlx::query_scalar(
                 "SELECT MAX(held) FROM (SELECT COUNT(*) AS held FROM pg_locks \
-                 WHERE NOT fastpath GROUP BY pid) AS each",
+                 JOIN pg_stat_activity USING (pid) \
+                 WHERE NOT fastpath AND datname = current_database() GROUP BY pid) AS each",
             )
             .fetch_one(&mut monitor)
             .await

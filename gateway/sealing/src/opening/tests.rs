@@ -64,7 +64,8 @@ fn every_length_and_every_boundary_comes_back() {
         let bytes = content(len);
         let sealed = seal(&bytes, &key, 10_000);
         assert_eq!(sealed.len() as u64, sealed_len(len as u64));
-        assert_ne!(sealed[..len.min(64)], bytes[..len.min(64)]);
+        // One encrypted byte equals its plaintext once in 256 keys.
+        assert!(len < 64 || sealed[..64] != bytes[..64]);
         let near: Vec<usize> = (0..=len / CHUNK + 1)
             .flat_map(|i| [(i * CHUNK).saturating_sub(1), i * CHUNK, i * CHUNK + 1])
             .filter(|at| *at <= len)

@@ -6,6 +6,8 @@
 //! A fault is not done before the server knows how the one before it ended.
 
 use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -361,15 +363,18 @@ pub(crate) fn damage(folder: &Path, random: &mut Random) -> usize {
     let mut damaged = 0;
     for _ in 0..8.min(files.len()) {
         let path = random.pick(&files);
-        let Ok(mut bytes) = fs::read(path) else {
+        // Opened once: the server may delete it at any moment.
+        let Ok(mut file) = fs::OpenOptions::new().read(true).write(true).open(path) else {
             continue;
         };
-        if bytes.is_empty() {
+        let mut bytes = Vec::new();
+        if file.read_to_end(&mut bytes).is_err() || bytes.is_empty() {
             continue;
         }
-        let at = random.below(bytes.len() as u64) as usize;
-        bytes[at] ^= 1 << random.below(8);
-        write_in_place(path, &bytes[at..=at], at as u64);
+        let at = random.below(bytes.len() as u64);
+        let flipped = bytes[at as usize] ^ (1 << random.below(8));
+        file.write_all_at(&[flipped], at)
+            .expect("a file can be written");
         damaged += 1;
     }
     damaged
@@ -377,7 +382,6 @@ pub(crate) fn damage(folder: &Path, random: &mut Random) -> usize {
 
 /// Overwrites bytes of a file without replacing it: who has it open sees them.
 pub(crate) fn write_in_place(path: &Path, bytes: &[u8], offset: u64) {
-    use std::os::unix::fs::FileExt as _;
     let file = fs::OpenOptions::new().write(true).open(path);
     file.and_then(|file| file.write_all_at(bytes, offset))
         .expect("a file can be written");
