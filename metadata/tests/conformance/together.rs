@@ -53,7 +53,8 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
         while !waits.is_finished() {
             let cut = "SELECT pg_terminate_backend(h.pid) FROM pg_locks h JOIN pg_locks w \
                  USING (locktype, database, classid, objid, objsubid) \
-                 WHERE h.locktype = 'advisory' AND h.granted AND NOT w.granted";
+                 WHERE h.locktype = 'advisory' AND h.granted AND NOT w.granted \
+                 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
             sqlx::raw_sql(cut).execute(&mut cutter).await.unwrap();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
