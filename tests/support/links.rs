@@ -46,10 +46,12 @@ impl Link {
             listen: listener.local_addr().expect("it has an address"),
             cuts: Arc::default(),
         };
-        let (listen, cuts) = (link.listen, link.cuts.clone());
+        let (listen, cuts, end) = (link.listen, link.cuts.clone(), Arc::new(end));
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
-                let _unless_it_is_gone = pass(from, &end, listen, &cuts);
+                // Finding its opener takes long on a busy machine, and must not delay the next connection.
+                let (end, cuts) = (end.clone(), cuts.clone());
+                thread::spawn(move || pass(from, &end, listen, &cuts));
             }
         });
         link
