@@ -20,6 +20,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use holdfast_types::CommitDelay;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::Connection as _;
 use tokio::sync::mpsc;
@@ -44,12 +45,6 @@ const GROUP_LEN: usize = 128;
 /// How long a group is filled before it is committed, so that a heavy command does not keep a full
 /// group of light ones waiting behind it.
 const GROUP_TIME: Duration = Duration::from_millis(100);
-
-/// While commands come concurrently, a group waits for more of them: as long as the last one took, and at most this.
-/// A command that is alone does not wait.
-const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
-/// With so many waiting, the syncs are shared well enough.
-const ENOUGH_WAITING: usize = 8;
 
 /// How often an unknown group is looked into before its callers are told `OutcomeUnknown`.
 const RESOLVE_TRIES: u32 = 5;
@@ -141,7 +136,7 @@ impl Writer {
         self.files.set_trouble(self.room.short.clone());
         let mut tend = tokio::time::interval(TEND);
         tend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut commit_delay = Duration::ZERO;
+        let mut commit_delay = CommitDelay::default();
         loop {
             // After a stop a group may still be done again.
             match self.stopped {
@@ -153,15 +148,10 @@ impl Writer {
                     if taken == 0 {
                         break;
                     }
-                    if jobs.len() < ENOUGH_WAITING {
-                        std::thread::sleep(commit_delay);
-                    }
+                    std::thread::sleep(commit_delay.before(jobs.len()));
                     let began = Instant::now();
                     self.commit_group(&mut group, &mut jobs).await;
-                    commit_delay = match group.len() {
-                        1 => Duration::ZERO,
-                        _ => began.elapsed().min(MAX_COMMIT_DELAY),
-                    };
+                    commit_delay.record(group.len(), began.elapsed());
                     group.clear();
                 }
                 Some(JournalOrder { config, done }) = orders.recv() => {

@@ -5,6 +5,7 @@
 
 pub mod buffer;
 pub mod clock;
+mod commit_delay;
 pub mod fragment_store;
 pub mod id;
 pub mod layout;
@@ -15,6 +16,7 @@ pub mod topology;
 
 pub use buffer::Buffer;
 pub use clock::{Clock, JumpingClock, ManualClock, SystemClock};
+pub use commit_delay::CommitDelay;
 pub use fragment_store::{
     Deleted, FragmentHeader, FragmentStore, FragmentWriter, ReadBlocks, StoreError,
 };

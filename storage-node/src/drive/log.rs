@@ -10,11 +10,11 @@ mod batch;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{Deleted, FragmentHeader, FragmentId, StoreError};
+use holdfast_types::{CommitDelay, Deleted, FragmentHeader, FragmentId, StoreError};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
@@ -34,12 +34,6 @@ use crate::staged::{PublishError, Staged};
 const QUEUE: usize = 256;
 /// A batch takes no more after this many bytes: it bounds the buffer and the wait of the first.
 const BATCH_BYTES: usize = 2 << 20;
-
-/// While writers come concurrently, a batch waits for more of them: as long as the last one took, and at most this.
-/// With 16 clients that saves a tenth of the CPU time. A writer that is alone does not wait.
-const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
-/// With so many waiting, a sync is shared well enough.
-const ENOUGH_WAITING: usize = 8;
 
 /// A fragment to be put into the log.
 pub(super) struct PutJob {
@@ -151,8 +145,7 @@ pub(super) struct Appender {
     next_segment: u64,
     /// Of new segments.
     version: Version,
-    /// See [`MAX_COMMIT_DELAY`].
-    commit_delay: Duration,
+    commit_delay: CommitDelay,
     pub(super) buffer: Batch,
 }
 
@@ -192,7 +185,7 @@ impl Appender {
             compaction: None,
             look_for_victims: true,
             next_segment,
-            commit_delay: Duration::ZERO,
+            commit_delay: CommitDelay::default(),
             buffer: Batch::default(),
         }
     }
@@ -220,9 +213,7 @@ impl Appender {
 
     /// Serves `first` and all who wait with it.
     fn serve(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) {
-        if jobs.len() < ENOUGH_WAITING {
-            std::thread::sleep(self.commit_delay);
-        }
+        std::thread::sleep(self.commit_delay.before(jobs.len()));
         let began = Instant::now();
         let mut len = first.len();
         let mut batch = vec![first];
@@ -237,14 +228,11 @@ impl Appender {
             Ok(gate) => gate,
             Err(error) => return batch.into_iter().for_each(|job| job.refuse(error.clone())),
         };
-        let is_shared = batch.len() > 1;
+        let writers = batch.len();
         if let Some(effects) = self.prepare(batch) {
             self.append_batch(effects);
         }
-        self.commit_delay = match is_shared {
-            true => began.elapsed().min(MAX_COMMIT_DELAY),
-            false => Duration::ZERO,
-        };
+        self.commit_delay.record(writers, began.elapsed());
     }
 
     /// Refuses what can't be, and puts the rest into the buffer.
