@@ -277,6 +277,16 @@ impl StatementHook for Gate {
     }
 }
 
+/// A gate that holds the replies of COMMITs.
+pub(crate) struct AfterCommit(pub(crate) Gate);
+
+#[async_trait]
+impl StatementHook for AfterCommit {
+    async fn after(&self, sql: &str, _rows: u64) -> Result<(), sqlx::Error> {
+        self.0.before(sql).await
+    }
+}
+
 /// A mistake in the program that only the writer meets.
 pub(crate) struct Panic;
 

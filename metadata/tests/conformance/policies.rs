@@ -1,13 +1,17 @@
 //! Policies: made once, changed one after another, kept while something follows them.
 
+use std::sync::Arc;
+
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateUpload;
 use holdfast_metadata::model::{Attributes, PolicyRule, PolicyUse};
 
+use super::hooks::{AfterCommit, Gate};
 use super::world::{World, policy};
 
 super::on_both! {
     a_policy_is_made_once_and_changed_in_order,
+    a_change_is_seen_from_its_commit_on,
     a_policy_that_a_bucket_follows_is_kept,
     a_policy_that_an_open_upload_names_is_kept,
     a_bucket_is_given_only_a_policy_that_is_there,
@@ -41,6 +45,26 @@ async fn a_policy_is_made_once_and_changed_in_order(world: World) {
     assert_eq!(world.metadata.policy("video").await.unwrap(), Some(changed));
     let unknown = world.metadata.update_policy(policy("no")).await;
     assert!(matches!(unknown, Err(MetadataError::NotFound("policy"))));
+}
+
+async fn a_change_is_seen_from_its_commit_on(world: World) {
+    let hook = Arc::new(AfterCommit(Gate::closed()));
+    let gate = &hook.0;
+    gate.set(true);
+    let world = world.reopened(hook.clone()).await;
+    let metadata = &world.metadata;
+    let mut changed = metadata.policy("standard").await.unwrap().unwrap();
+    changed.generation += 1;
+    gate.reached.forget_permits(usize::MAX);
+    gate.set(false);
+    let (updated, seen) = tokio::join!(metadata.update_policy(changed.clone()), async {
+        gate.reached.acquire().await.unwrap().forget();
+        let seen = metadata.policy("standard").await;
+        gate.set(true);
+        seen
+    });
+    updated.unwrap();
+    assert_eq!(seen.unwrap(), Some(changed));
 }
 
 async fn a_policy_that_a_bucket_follows_is_kept(world: World) {
