@@ -7,7 +7,8 @@
 //!
 //! Hashing each piece at once would leave nothing to share: while one of two streams hashes, only the
 //! other one can bring more. So pieces wait until every lane has one, or every stream there is, or
-//! until one stream has [`MAX_WAITING`]. A stream that is alone never waits. As sixteen waiting streams
+//! until one stream has [`MAX_WAITING`]. A stream that is alone is hashed at once, and may be
+//! [`MAX_WAITING_ALONE`] ahead of a thread that does so. As sixteen waiting streams
 //! are always hashed, the bytes that wait in total do not grow with the number of streams.
 //!
 //! A run is synchronous, so no cancelled task can leave one half done, and a panic returns its streams
@@ -28,6 +29,10 @@ const RUN_LEN: usize = 384 << 10;
 /// A stream with this much waiting has to hash, or to wait for a run, before it takes more. A body of 1 MiB can wait
 /// whole, until its fragments are durable and other bodies have come.
 const MAX_WAITING: usize = (1 << 20) + (64 << 10);
+
+/// The same for the only stream, while another thread hashes it. With this lead that thread never runs dry, and the
+/// fragments are synced before it ends.
+const MAX_WAITING_ALONE: usize = 16 << 20;
 
 /// The streams that may be hashed together.
 #[derive(Debug)]
@@ -137,11 +142,15 @@ impl Combiner {
         let is_ready = shared.ready.contains(&id);
         let is_worth_it = shared.ready.len() >= shared.streams.len().min(kernel::lanes());
         let is_nobody_hashing = shared.runs == 0;
+        let max_waiting = match shared.streams.len() == 1 && !is_nobody_hashing {
+            true => MAX_WAITING_ALONE,
+            false => MAX_WAITING,
+        };
         let stream = shared.stream(id);
         let (is_satisfied, has_to_hash) = match until {
             Until::Empty => (stream.waiting_len == 0, true),
             Until::Room => {
-                let is_full = stream.waiting_len >= MAX_WAITING;
+                let is_full = stream.waiting_len >= max_waiting;
                 (!is_full, is_worth_it || is_full && is_nobody_hashing)
             }
         };
@@ -246,6 +255,10 @@ impl Run<'_> {
     /// Hashes what the stream that started the run needs, and goes on while no lane is idle. `false` if
     /// that is more than one run may hash.
     pub(crate) fn hash(mut self) -> bool {
+        self.advance_up_to_limit()
+    }
+
+    fn advance_up_to_limit(&mut self) -> bool {
         while self.lanes[0].hashed_len < self.needed_len
             || self.lanes.iter().all(|lane| !lane.pieces.is_empty())
         {
@@ -259,14 +272,20 @@ impl Run<'_> {
 
     /// Hashes run after run, until the stream has nothing waiting or another one has joined.
     pub(crate) fn hash_while_alone(mut self) {
-        let (combiner, id) = (self.combiner, self.lanes[0].id);
+        let id = self.lanes[0].id;
+        self.needed_len = 0;
         loop {
-            self.hash();
-            let mut shared = combiner.lock();
-            if shared.streams.len() > 1 || !shared.ready.contains(&id) {
+            self.advance_up_to_limit();
+            let mut shared = self.combiner.lock();
+            let has_more = |stream: &Stream| stream.waiting_len > self.lanes[0].hashed_len;
+            if shared.streams.len() > 1 || !shared.streams.get(&id).is_some_and(has_more) {
                 return;
             }
-            self = combiner.start_run(&mut shared, id, Until::Empty);
+            // Under one lock: a task that found its stream in no run would start a second thread.
+            let tasks = shared.put_back(&mut self.lanes);
+            self.lanes = shared.take_lanes(id);
+            drop(shared);
+            tasks.into_iter().for_each(Waker::wake);
         }
     }
 

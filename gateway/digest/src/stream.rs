@@ -66,7 +66,7 @@ impl Md5Stream {
     ///
     /// They are taken when this is called, so cancelling the future neither loses nor repeats them.
     /// The future may hash up to about 1 ms at a time, for other streams too. It may also leave the
-    /// bytes for later: about 1 MiB and the last piece wait, and keep their buffers alive.
+    /// bytes for later: about 1 MiB and the last piece wait, and keep their buffers alive; 16 MiB of a stream that is alone.
     pub fn update(&mut self, piece: Bytes) -> impl Future<Output = ()> + Send + use<'_> {
         self.take(piece);
         self.hash(Until::Room)

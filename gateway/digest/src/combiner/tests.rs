@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
-use super::{Combiner, MAX_WAITING, RUN_LEN, Run, StreamId, Until};
+use super::{Combiner, MAX_WAITING, MAX_WAITING_ALONE, RUN_LEN, Run, StreamId, Until};
 use crate::kernel::MAX_LANES;
 use crate::stream::Md5Stream;
 
@@ -180,9 +180,9 @@ fn a_stream_waits_for_a_run_only_when_it_has_too_much() {
     drop(stream.update(pieces[0].clone()));
     let run = start_run(combiner, StreamId(0));
 
-    pieces.push(piece(1, PIECE_LEN));
+    pieces.push(piece(1, MAX_WAITING_ALONE - 2 * PIECE_LEN));
     assert!(poll_once(stream.update(pieces[1].clone())).is_ready());
-    pieces.push(piece(2, MAX_WAITING));
+    pieces.push(piece(2, 2 * PIECE_LEN));
     let wakes = Arc::new(Wakes::default());
     let waker = Waker::from(wakes.clone());
     {
@@ -195,6 +195,26 @@ fn a_stream_waits_for_a_run_only_when_it_has_too_much() {
         while update.as_mut().poll(&mut context).is_pending() {}
     }
     assert_md5_of(stream, &pieces);
+    combiner.assert_unused();
+}
+
+#[test]
+fn only_a_stream_that_is_alone_gets_far_ahead() {
+    let combiner = combiner();
+    let [mut first, mut second] = [0; 2].map(|_| Md5Stream::on(combiner));
+    let pieces = [piece(0, PIECE_LEN), piece(1, 2 * MAX_WAITING)];
+    drop(first.update(pieces[0].clone()));
+    let run = start_run(combiner, StreamId(0));
+    assert!(poll_once(first.update(pieces[1].clone())).is_ready());
+
+    drop(second.update(pieces[0].clone()));
+    assert!(poll_once(first.update(Bytes::new())).is_pending());
+    run.hash_while_alone();
+    assert!(combiner.waiting_lens()[0] > MAX_WAITING);
+    poll_until_ready(first.update(Bytes::new()));
+    assert!(combiner.waiting_lens()[0] < MAX_WAITING);
+    assert_md5_of(first, &pieces);
+    assert_md5_of(second, &pieces[..1]);
     combiner.assert_unused();
 }
 
@@ -304,14 +324,18 @@ async fn a_long_stream_that_is_alone_uses_a_thread_if_it_gets_one() {
         SPAWNED.fetch_add(1, Ordering::Relaxed);
         std::thread::spawn(work);
     };
-    let pieces: Vec<Bytes> = (0..60).map(|i| piece(i, PIECE_LEN)).collect();
+    let count = 2 * MAX_WAITING_ALONE / PIECE_LEN;
+    let pieces: Vec<Bytes> = (0..count).map(|i| piece(i, PIECE_LEN)).collect();
     // A runtime that is shutting down drops the work.
-    for spawn in [on_thread as crate::Spawn, drop] {
+    for (spawn, limit) in [
+        (on_thread as crate::Spawn, MAX_WAITING_ALONE),
+        (drop, MAX_WAITING),
+    ] {
         let combiner = combiner();
         let mut stream = Md5Stream::on(combiner).with_threads(spawn);
         for piece in &pieces {
             stream.update(piece.clone()).await;
-            assert!(combiner.waiting_lens()[0] < MAX_WAITING);
+            assert!(combiner.waiting_lens()[0] < limit);
         }
         assert_eq!(stream.finish().await, *Md5::digest(pieces.concat()));
         combiner.assert_unused();
