@@ -21,7 +21,7 @@ use std::path::Path;
 const MAY_IMPORT: [(&str, &[&str]); 13] = [
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
-    ("holdfast-digest", &[]),
+    ("holdfast-digest", &["holdfast-types"]),
     ("holdfast-sealing", &[]),
     ("holdfast-net", &[]),
     ("holdfast-metadata", &["holdfast-types"]),

@@ -3,6 +3,7 @@
 //! A block's checksum is seeded with its fragment's identity and its number, so that a block that
 //! landed in the wrong place, or in the wrong fragment, never verifies.
 
+use bytes::Bytes;
 use holdfast_digest::Crc64;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{FragmentHeader, FragmentId};
@@ -31,15 +32,15 @@ impl BlockChecksum {
         Self { seeded }
     }
 
-    pub(crate) fn of(&self, number: u64, block: &[u8]) -> u64 {
+    pub(crate) fn of(&self, number: u64, block: &Bytes) -> u64 {
         let mut digest = self.seeded;
         digest.update(&number.to_le_bytes());
-        digest.update(block);
+        digest.update_shared(block);
         digest.finalize()
     }
 
     /// Whether `block` is what was written as block `number`.
-    pub(crate) fn holds(&self, number: u64, block: &[u8], expected: u64) -> bool {
+    pub(crate) fn holds(&self, number: u64, block: &Bytes, expected: u64) -> bool {
         mutant::active(Mutant::SkipChecksum) || self.of(number, block) == expected
     }
 }

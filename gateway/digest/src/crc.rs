@@ -6,7 +6,12 @@
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 
+use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
+use holdfast_types::Buffer;
+
+/// Bit-reflected, as this CRC is.
+const POLYNOMIAL: u64 = 0x9A6C_9329_AC4B_C9B5;
 
 /// A CRC-64/NVME under way.
 #[derive(Debug, Clone, Copy)]
@@ -33,6 +38,21 @@ impl Crc64 {
         self.state = advance(self.state, bytes);
     }
 
+    /// The same, but a pooled block is read only once, however many checksums it is a part of: its object's, and its own on
+    /// a drive. A CRC is linear, so the block's share is added to the state, moved on by the block's length.
+    pub fn update_shared(&mut self, bytes: &Bytes) {
+        let share = Buffer::cached_crc(bytes, || {
+            let mut alone = Self { state: 0 };
+            alone.update(bytes);
+            alone.state
+        });
+        const PAST_BLOCK: u64 = power_of_x(8 * Buffer::CACHED_CRC_LEN);
+        match share {
+            Some(share) => self.state = multiply(self.state, PAST_BLOCK) ^ share,
+            None => self.update(bytes),
+        }
+    }
+
     /// The checksum of the bytes so far.
     #[must_use]
     pub const fn finalize(self) -> u64 {
@@ -46,9 +66,55 @@ fn advance(state: u64, bytes: &[u8]) -> u64 {
     digest.get_state()
 }
 
+/// Modulo the polynomial. The highest bit is the coefficient of x^0.
+const fn multiply(mut one: u64, mut other: u64) -> u64 {
+    let mut product = 0;
+    while one != 0 {
+        product ^= (one >> 63) * other;
+        other = (other >> 1) ^ ((other & 1) * POLYNOMIAL);
+        one <<= 1;
+    }
+    product
+}
+
+/// Modulo the polynomial.
+const fn power_of_x(mut exponent: usize) -> u64 {
+    let (mut power, mut square) = (1 << 63, 1 << 62);
+    while exponent > 0 {
+        if exponent & 1 == 1 {
+            power = multiply(power, square);
+        }
+        square = multiply(square, square);
+        exponent >>= 1;
+    }
+    power
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Crc64, CrcAlgorithm};
+    use super::{Buffer, Crc64, CrcAlgorithm};
+
+    #[test]
+    fn shared_blocks_give_the_reference_also_in_reused_memory() {
+        const LEN: usize = Buffer::CACHED_CRC_LEN;
+        for round in 0..4_u8 {
+            let mut buffer = Buffer::new(LEN);
+            buffer.fill(7);
+            buffer[LEN / 2] = round;
+            let block = buffer.freeze();
+            let pieces = [&block, &block.slice(1..), &block, &block.slice(..LEN - 1)];
+            let (mut crc, mut all) = (Crc64::default(), Vec::new());
+            for piece in pieces {
+                crc.update_shared(piece);
+                all.extend_from_slice(piece);
+                assert_eq!(
+                    crc.finalize(),
+                    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &all)
+                );
+            }
+            assert!(Buffer::cached_crc(&block, || panic!("it is read again")).is_some());
+        }
+    }
 
     #[test]
     fn every_length_and_split_gives_the_reference() {

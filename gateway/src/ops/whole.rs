@@ -96,7 +96,7 @@ impl Whole {
         };
         self.left = left;
         if let Some((hasher, _)) = &mut self.sum {
-            hasher.update(&bytes);
+            hasher.update_shared(&bytes);
         }
         if left == 0
             && let Some((hasher, kept)) = self.sum.take()

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 
-use self::huge::{SLOT_BYTES, free_slots};
+use self::huge::{SLOT_BYTES, crc_of_slot, free_slots};
 
 /// Bytes that return to the pool when dropped.
 ///
@@ -35,6 +35,9 @@ const IDLE_BYTES: usize = 24 << 20;
 static POOL: Mutex<Pool> = Mutex::new(Pool::new());
 
 impl Buffer {
+    /// See [`Buffer::cached_crc`].
+    pub const CACHED_CRC_LEN: usize = SLOT_BYTES;
+
     /// `len` bytes. From 32 KiB on they are pooled and page-aligned.
     #[must_use]
     pub fn new(len: usize) -> Self {
@@ -83,7 +86,16 @@ impl Buffer {
     /// The same memory, shared and read-only.
     #[must_use]
     pub fn freeze(self) -> Bytes {
+        if let Some(mut crc) = crc_of_slot(&self) {
+            *crc = None;
+        }
         Bytes::from_owner(self)
+    }
+
+    /// What `compute` gave for these bytes, the first time since they were frozen. `None` unless they are a whole pooled
+    /// buffer of [`Buffer::CACHED_CRC_LEN`]. Every caller must compute the same function.
+    pub fn cached_crc(bytes: &Bytes, compute: impl FnOnce() -> u64) -> Option<u64> {
+        Some(*crc_of_slot(bytes)?.get_or_insert_with(compute))
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, FragmentHeader, FragmentId};
 
@@ -478,11 +479,10 @@ impl Scanner {
             return false;
         }
         let checksum = BlockChecksum::new(&header.id);
-        let mut rest = &payload[..];
+        let mut rest = Bytes::from(payload);
         (0..).zip(table).all(|(number, expected)| {
-            let (block, after) = rest.split_at(header.block_len(number) as usize);
-            rest = after;
-            checksum.holds(number, block, *expected)
+            let block = rest.split_to(header.block_len(number) as usize);
+            checksum.holds(number, &block, *expected)
         })
     }
 }

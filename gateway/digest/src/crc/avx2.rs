@@ -10,14 +10,14 @@ use std::arch::x86_64::{
 };
 use std::mem::transmute;
 
+use super::power_of_x;
+
 /// Eight registers hide the latency of a multiplication.
 type Vectors = [__m256i; 8];
 type Chunk = [u8; size_of::<Vectors>()];
 
 /// Below so many chunks, finishing costs more than folding saves.
 const MIN_CHUNKS: usize = 8;
-/// Bit-reflected, as this CRC is.
-const POLYNOMIAL: u64 = 0x9A6C_9329_AC4B_C9B5;
 
 /// A chunk and a rest whose CRC from state 0 is that of `bytes` from `state`. `None` if the processor can't fold, or
 /// the bytes are few.
@@ -35,7 +35,12 @@ pub(super) fn fold(state: u64, bytes: &[u8]) -> Option<(Chunk, &[u8])> {
 fn fold_chunks(state: u64, chunks: &[Chunk]) -> Chunk {
     const BITS: usize = 8 * size_of::<Chunk>();
     // A product of reflected numbers comes out times x, hence the exponents less one.
-    let (earlier, later) = const { (power_of_x(BITS + 63), power_of_x(BITS - 1)) };
+    let (earlier, later) = const {
+        (
+            power_of_x(BITS + 63).cast_signed(),
+            power_of_x(BITS - 1).cast_signed(),
+        )
+    };
     let factors = _mm256_setr_epi64x(earlier, later, earlier, later);
     // SAFETY: vectors are plain bytes.
     let load = |chunk: &Chunk| unsafe { transmute::<Chunk, Vectors>(*chunk) };
@@ -54,14 +59,4 @@ fn fold_chunks(state: u64, chunks: &[Chunk]) -> Chunk {
     }
     // SAFETY: vectors are plain bytes.
     unsafe { transmute::<Vectors, Chunk>(sums) }
-}
-
-/// Modulo the polynomial.
-const fn power_of_x(mut exponent: usize) -> i64 {
-    let mut power: u64 = 1 << 63;
-    while exponent > 0 {
-        power = (power >> 1) ^ ((power & 1) * POLYNOMIAL);
-        exponent -= 1;
-    }
-    power.cast_signed()
 }

@@ -45,7 +45,7 @@ impl BodyHasher {
     /// Takes the next bytes. Other bodies' MD5 may be computed meanwhile, and this one's later.
     pub(crate) async fn update(&mut self, piece: &Bytes) {
         self.len += piece.len() as u64;
-        self.checksum.update(piece);
+        self.checksum.update_shared(piece);
         if let Some((sha256, _)) = &mut self.sha256 {
             sha256.update(piece);
         }

@@ -48,6 +48,14 @@ impl ChecksumHasher {
         }
     }
 
+    /// The same for bytes that are also a block on a drive: see [`Crc64::update_shared`].
+    pub fn update_shared(&mut self, bytes: &Bytes) {
+        match &mut self.state {
+            State::Crc64(digest) => digest.update_shared(bytes),
+            State::Crc(_) | State::Sha1(_) | State::Sha256(_) => self.update(bytes),
+        }
+    }
+
     /// The checksum of all bytes.
     #[must_use]
     pub fn finish(self) -> Checksum {

@@ -11,15 +11,40 @@ pub(super) const SLOT_BYTES: usize = 128 << 10;
 /// What the drives' write batches hold at most, and the stripes of some uploads.
 const ARENA_BYTES: usize = 80 << 20;
 
-/// Reused slots come last, and are taken first.
-static FREE: LazyLock<Mutex<Vec<&'static mut [u8]>>> = LazyLock::new(|| {
-    let Ok(arena) = MmapMut::map_anon(ARENA_BYTES) else {
-        return Mutex::default();
+#[derive(Default)]
+struct Arena {
+    address: usize,
+    /// Reused slots come last, and are taken first.
+    free: Mutex<Vec<&'static mut [u8]>>,
+    /// One for each slot: see [`super::Buffer::cached_crc`].
+    crcs: Vec<Mutex<Option<u64>>>,
+}
+
+static ARENA: LazyLock<Arena> = LazyLock::new(|| {
+    let Ok(memory) = MmapMut::map_anon(ARENA_BYTES) else {
+        return Arena::default();
     };
-    let _ordinary_pages_will_do = arena.advise(Advice::HugePage);
-    Mutex::new(Box::leak(Box::new(arena)).chunks_mut(SLOT_BYTES).collect())
+    let _ordinary_pages_will_do = memory.advise(Advice::HugePage);
+    let address = memory.as_ptr().addr();
+    let slots: Vec<_> = Box::leak(Box::new(memory)).chunks_mut(SLOT_BYTES).collect();
+    Arena {
+        address,
+        crcs: slots.iter().map(|_| Mutex::default()).collect(),
+        free: Mutex::new(slots),
+    }
 });
 
 pub(super) fn free_slots() -> MutexGuard<'static, Vec<&'static mut [u8]>> {
-    FREE.lock().unwrap_or_else(PoisonError::into_inner)
+    ARENA.free.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The place for the CRC of `bytes`, if they are a whole slot.
+pub(super) fn crc_of_slot(bytes: &[u8]) -> Option<MutexGuard<'static, Option<u64>>> {
+    if bytes.len() != SLOT_BYTES {
+        return None;
+    }
+    // A slice of that length which begins in a slot is the slot.
+    let offset = bytes.as_ptr().addr().checked_sub(ARENA.address)?;
+    let crc = ARENA.crcs.get(offset / SLOT_BYTES)?;
+    Some(crc.lock().unwrap_or_else(PoisonError::into_inner))
 }
