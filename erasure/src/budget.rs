@@ -1,6 +1,7 @@
 //! How much memory requests may hold at once: the bound that the store's RSS rests on.
 //!
 //! A request takes its whole share once, before it moves a byte, and gives it back when it ends.
+//! Only a rebuild takes more for each run, of what is spare.
 //! Nobody waits for a share while holding one of the same budget. What is free goes to the sharer
 //! (a client, or the store's own work) that holds least, and of two that hold the same to who asked
 //! first; it is kept for that one until it is enough, so that no big request starves. So a client
@@ -134,6 +135,22 @@ impl Budget {
     /// Whether most of it is free even after someone has taken `bytes`, who may then take more than is needed.
     pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
         self.used_bytes() + bytes <= self.shared.units * UNIT_BYTES / 4
+    }
+
+    /// Takes `bytes` at once, if half of the budget stays free and nobody waits. Who holds a share may ask for this too.
+    pub(crate) fn take_spare(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
+        let units = bytes.div_ceil(UNIT_BYTES);
+        let mut queue = self.shared.queue();
+        if queue.waiting > 0 || queue.used + units > self.shared.units / 2 {
+            return None;
+        }
+        queue.used += units;
+        queue.sharers.entry(sharer).or_default().held += units;
+        Some(Share {
+            shared: Arc::clone(&self.shared),
+            sharer,
+            units,
+        })
     }
 
     /// Whether someone waits for a share.
@@ -298,6 +315,20 @@ mod tests {
 
     const ONE: Sharer = Sharer(1);
     const OTHER: Sharer = Sharer(2);
+
+    #[tokio::test]
+    async fn what_is_spare_leaves_half_free_and_is_not_taken_from_who_waits() {
+        let budget = Budget::new(8 * UNIT_BYTES);
+        let _held = budget.acquire(UNIT_BYTES, ONE).await.unwrap();
+        assert!(budget.take_spare(4 * UNIT_BYTES, ONE).is_none());
+        let spare = budget.take_spare(3 * UNIT_BYTES, ONE).unwrap();
+        assert_eq!(budget.used_bytes(), 4 * UNIT_BYTES);
+        drop(spare);
+        let mut waiting = Box::pin(budget.acquire(8 * UNIT_BYTES, OTHER));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        assert!(budget.take_spare(UNIT_BYTES, ONE).is_none());
+        assert_eq!(budget.used_bytes(), UNIT_BYTES);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn who_waits_too_long_is_told() {

@@ -328,17 +328,10 @@ pub(crate) fn run_stripes(layout: Layout) -> u64 {
 }
 
 impl Blobs {
-    /// For work that goes through a whole blob one run at a time: the stripes of a run, and the memory for them.
+    /// For work that goes through a whole fragment one run at a time: the stripes of a run, and the memory for them.
     pub(crate) async fn reserve_run(&self, location: &BlobLocation) -> Result<(u64, Share), Busy> {
         let (layout, reads) = (location.placement.layout, &self.shared.reads);
-        let stripes = 0..layout.stripes(location.len);
-        let needed = |run_stripes| {
-            ReadAhead {
-                run_stripes,
-                runs: 1,
-            }
-            .memory_needed(layout, location.len, &stripes)
-        };
+        let needed = |stripes| memory_of_run(location, stripes);
         let long = stripes_of(LONG_RUN_DATA_BYTES * LONG_RUNS_AHEAD as u64, layout);
         let run = match reads.has_plenty_for(needed(long)) {
             true => long,
@@ -348,7 +341,17 @@ impl Blobs {
     }
 }
 
-fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
+/// Bytes that one run of so many stripes holds at most.
+pub(crate) fn memory_of_run(location: &BlobLocation, run_stripes: u64) -> u64 {
+    let (layout, len) = (location.placement.layout, location.len);
+    ReadAhead {
+        run_stripes,
+        runs: 1,
+    }
+    .memory_needed(layout, len, &(0..layout.stripes(len)))
+}
+
+pub(crate) fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
     (data_bytes / layout.stripe_data_len()).clamp(1, RUN_STRIPES_MAX)
 }
 

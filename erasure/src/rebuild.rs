@@ -1,7 +1,7 @@
 //! Fragments made anew on other drives, from any `k` of the blob's others.
 //!
 //! The same reading, verifying and hedging as a get (`run.rs`), stripe by stripe, so that a blob
-//! of any length takes the memory of a few stripes. What is to be rebuilt is never read itself.
+//! of any length takes the memory of one run. What is to be rebuilt is never read itself.
 
 mod copy;
 mod encode;
@@ -14,9 +14,9 @@ use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, Store
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::blobs::Blobs;
-use crate::budget::Busy;
+use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
-use crate::get::run_stripes;
+use crate::get::{memory_of_run, run_stripes, stripes_of};
 use crate::location::{Located as _, MalformedPlacement};
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
@@ -25,6 +25,11 @@ pub use self::copy::CopyError;
 
 /// How long a drive may take for one block or the commit.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Data bytes of the longest run: each call to a drive wakes threads. Twice as many saved nothing more.
+const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
+/// The same over a network, where a longer one could be taken for late.
+const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
 /// Clients count as busy for so long after one began a read. A few requests a second slow no repair.
 const BUSY_WINDOW: Duration = Duration::from_millis(20);
@@ -107,7 +112,9 @@ impl Blobs {
         check_targets(&location, targets)?;
         let layout = location.placement.layout;
         let stripes = layout.stripes(location.len);
-        let (longest_run, _share) = self.reserve_run(&location).await?;
+        let short_run = run_stripes(layout);
+        let memory = memory_of_run(&location, short_run);
+        let _share = self.shared.reads.acquire(memory, self.sharer).await?;
         let indices: Vec<usize> = targets
             .iter()
             .map(|target| usize::from(target.0.0))
@@ -117,11 +124,10 @@ impl Blobs {
         let mut next = 0;
         while next < stripes && open.iter().any(Target::is_open) {
             let yields = self.rest_factor > 0 && self.readers().began_within(BUSY_WINDOW);
-            let count = if yields {
-                run_stripes(layout)
-            } else {
-                longest_run
-            };
+            let long_run = (!yields)
+                .then(|| self.long_run(&reading.location))
+                .flatten();
+            let count = long_run.as_ref().map_or(short_run, |(stripes, _)| *stripes);
             let began = Instant::now();
             let run = next..(next + count).min(stripes);
             next = run.end;
@@ -144,6 +150,22 @@ impl Blobs {
             }
         }
         Ok(self.commit_all(&reading.location, open).await)
+    }
+
+    /// The stripes of the longest run that there is spare memory for, if that is more than a short one's.
+    fn long_run(&self, location: &BlobLocation) -> Option<(u64, Share)> {
+        let layout = location.placement.layout;
+        let data_bytes = match self.shared.store.is_remote() {
+            true => REMOTE_RUN_DATA_BYTES,
+            false => LOCAL_RUN_DATA_BYTES,
+        };
+        let longest = stripes_of(data_bytes, layout).min(layout.stripes(location.len));
+        std::iter::successors(Some(longest), |stripes| Some(stripes / 2))
+            .take_while(|&stripes| stripes > run_stripes(layout))
+            .find_map(|stripes| {
+                let memory = memory_of_run(location, stripes);
+                Some((stripes, self.shared.reads.take_spare(memory, self.sharer)?))
+            })
     }
 
     async fn open_all(

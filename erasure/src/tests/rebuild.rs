@@ -208,3 +208,27 @@ async fn a_rebuild_yields_only_if_asked_to_and_only_to_clients() {
         assert!(blocks(&lab.store, drive, &id, 128) == before);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_takes_the_longest_runs_that_memory_is_spare_for_and_none_while_it_yields() {
+    const SHORT_RUN_BYTES: u64 = 32 * 6 * 4096;
+    for (budget_mib, runs) in [(16, 1), (10, 2), (4, 4)] {
+        let lab = Lab::over(super::store_with(6), budget_mib << 20);
+        let receipt = lab.put(LAYOUT, &bytes(128 * STRIPE, 1)).await;
+        let (drive, id) = location(&receipt).fragments().next().unwrap();
+        let (targets, blobs) = ([(id.index, drive)], lab.blobs.yielding(1));
+        let reads = blobs.counters().reads;
+        assert!(lab.store.lose(drive, &id));
+        blobs.rebuild(location(&receipt), &targets).await.unwrap();
+        assert_eq!(blobs.counters().reads - reads, 4 * runs);
+
+        assert!(lab.store.lose(drive, &id));
+        let _client = blobs.readers().begin();
+        for (source, _) in location(&receipt).fragments() {
+            lab.store.fault(source, Fault::HangRead);
+        }
+        let mut yielding = Box::pin(blobs.rebuild(location(&receipt), &targets));
+        assert!(futures::poll!(&mut yielding).is_pending());
+        assert_eq!(blobs.memory_use().reads_bytes, SHORT_RUN_BYTES);
+    }
+}

@@ -9,7 +9,7 @@ use crate::disk::{Cache, DiskFile};
 use crate::failure::{Context, Failure, Op};
 
 /// Blocks that follow each other are read together, up to this many bytes.
-const READ_AT_ONCE_BYTES: u64 = 1 << 20;
+const READ_AT_ONCE_BYTES: u64 = 2 << 20;
 
 /// Refuses blocks that the fragment does not have, and more than may be in memory at once.
 pub(crate) fn check_range(
