@@ -416,13 +416,27 @@ impl LocalDrive {
         }
     }
 
-    pub(crate) fn describe(&self) -> Drive {
-        let (mut state, mut reason) = self.health.state();
-        if state == DriveState::Online && self.is_draining() {
-            state = DriveState::Draining;
-            reason = DRAINING.to_owned();
-        }
+    fn condition(&self) -> (DriveState, String, Space) {
         let space = *self.space.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.health.state() {
+            (DriveState::Online, _) if self.is_draining() => {
+                (DriveState::Draining, DRAINING.to_owned(), space)
+            }
+            (state, reason) => (state, reason, space),
+        }
+    }
+
+    /// Whether [`LocalDrive::describe`] would still give `known`.
+    pub(crate) fn is_as(&self, known: &Drive) -> bool {
+        let (state, reason, space) = self.condition();
+        let place = self.place.read().unwrap_or_else(PoisonError::into_inner);
+        place.path.to_string_lossy() == known.path
+            && (self.config.id, state, &reason) == (known.id, known.state, &known.reason)
+            && (space.capacity_bytes, space.free_bytes) == (known.capacity_bytes, known.free_bytes)
+    }
+
+    pub(crate) fn describe(&self) -> Drive {
+        let (state, reason, space) = self.condition();
         Drive {
             id: self.config.id,
             region: self.config.region.clone(),
@@ -528,7 +542,10 @@ impl LocalDrive {
     ) -> Result<ReadBlocks, StoreError> {
         blocks::check_range(header, first, count)?;
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
-        let is_short = header.len() <= SHORT_READ_BYTES;
+        let len = header
+            .len()
+            .min(count * u64::from(header.layout.block_len()));
+        let is_short = len <= SHORT_READ_BYTES && cache == Cache::Use;
         let header = header.clone();
         let work = move || {
             let blocks = match core.index.get(&header.id) {
@@ -543,7 +560,7 @@ impl LocalDrive {
         };
         let (health, lane) = (&self.health, &self.lanes.reads);
         match is_short {
-            true => on_shared_thread(health, lane, &self.short_reads, work).await,
+            true => on_shared_thread(health, lane, &self.short_reads, len, work).await,
             false => on_thread(health, lane, work).await,
         }
     }

@@ -4,7 +4,7 @@ mod first_look;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -153,6 +153,8 @@ pub struct LocalStore {
     config: StoreConfig,
     drives: RwLock<BTreeMap<DriveId, Arc<LocalDrive>>>,
     short_reads: Arc<ShortReads>,
+    /// See [`FragmentStore::known_drives`].
+    known: Mutex<Arc<Vec<Drive>>>,
 }
 
 impl LocalStore {
@@ -234,6 +236,7 @@ impl LocalStore {
             config,
             drives: RwLock::new(drives),
             short_reads,
+            known: Mutex::default(),
         })
     }
 
@@ -488,6 +491,20 @@ impl FragmentStore for LocalStore {
 
     fn drives(&self) -> Vec<Drive> {
         self.all().iter().map(|drive| drive.describe()).collect()
+    }
+
+    fn known_drives(&self) -> Arc<Vec<Drive>> {
+        let all = self.all();
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current = known.len() == all.len()
+            && all
+                .iter()
+                .zip(known.iter())
+                .all(|(drive, known)| drive.is_as(known));
+        if !is_current {
+            *known = Arc::new(self.drives());
+        }
+        Arc::clone(&known)
     }
 }
 

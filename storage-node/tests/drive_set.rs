@@ -62,6 +62,8 @@ impl Folders {
 
 fn state(store: &LocalStore, id: DriveId) -> (DriveState, String) {
     let drives = store.drives();
+    assert_eq!(*store.known_drives(), drives);
+    assert!(Arc::ptr_eq(&store.known_drives(), &store.known_drives()));
     let drive = drives.iter().find(|drive| drive.id == id).unwrap();
     (drive.state, drive.path.clone())
 }

@@ -95,15 +95,16 @@ pub(super) async fn on_thread<T: Send + 'static>(
     done.unwrap_or_else(|_| Err(health.stopped()))
 }
 
-/// [`on_thread`] for one of the `short_reads`.
+/// [`on_thread`] for one of the `short_reads`, of `len` bytes.
 pub(super) async fn on_shared_thread<T: Send + 'static>(
     health: &Health,
     lane: &Arc<Semaphore>,
     short_reads: &Arc<ShortReads>,
+    len: u64,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let permit = enter(health, lane).await?;
-    let job = short_reads.run(move || {
+    let job = short_reads.run(len, move || {
         let _permit = permit;
         work()
     });

@@ -13,10 +13,10 @@ use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout;
 
 /// A read of more bytes is worth a thread.
-pub(super) const SHORT_READ_BYTES: u64 = 64 << 10;
+pub(super) const SHORT_READ_BYTES: u64 = 384 << 10;
 /// How long a read waits behind others.
 const PATIENCE: Duration = Duration::from_millis(1);
-/// A read that takes longer has waited for a disk, or for the processor.
+/// A read that takes longer, and 1 ns for each byte, has waited for a disk or for the processor.
 const QUICK: Duration = Duration::from_micros(100);
 /// What a slow read adds to [`ShortReads::slowness`], and a quick one takes off a unit: one in eight is tolerated.
 const SLOW_WEIGHT: u32 = 7;
@@ -51,16 +51,17 @@ impl Job {
 }
 
 impl ShortReads {
-    /// Runs `work` on a thread that may block. `None` if it panicked.
+    /// Runs `work`, which reads `len` bytes, on a thread that may block. `None` if it panicked.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
+        len: u64,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let this = Arc::clone(self);
         let timed = move || {
             let began = Instant::now();
             let done = work();
-            this.record(began.elapsed());
+            this.record(began.elapsed().saturating_sub(Duration::from_nanos(len)));
             done
         };
         if self.slowness.load(Ordering::Relaxed) > SLOWNESS_LIMIT {
@@ -122,7 +123,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_that_come_together_share_a_thread() {
         let reads = Arc::<ShortReads>::default();
-        let threads = join_all((0..8).map(|_| reads.run(|| std::thread::current().id()))).await;
+        let threads = join_all((0..8).map(|_| reads.run(0, || std::thread::current().id()))).await;
         assert!(threads[0].is_some() && threads.iter().all(|it| *it == threads[0]));
     }
 
@@ -130,14 +131,14 @@ mod tests {
     async fn a_read_that_hangs_or_panics_holds_up_no_other() {
         let reads = Arc::<ShortReads>::default();
         let (release, released) = mpsc::channel();
-        let hanging = reads.run(move || released.recv().unwrap());
-        let behind = reads.run(move || release.send(7).unwrap());
+        let hanging = reads.run(0, move || released.recv().unwrap());
+        let behind = reads.run(0, move || release.send(7).unwrap());
         assert_eq!(futures::join!(hanging, behind), (Some(7), Some(())));
 
         let reads = Arc::<ShortReads>::default();
-        let panicking = reads.run(|| panic!("on purpose"));
+        let panicking = reads.run(0, || panic!("on purpose"));
         assert_eq!(
-            futures::join!(panicking, reads.run(|| 8)),
+            futures::join!(panicking, reads.run(0, || 8)),
             (None::<()>, Some(8))
         );
     }
