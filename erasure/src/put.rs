@@ -1,6 +1,6 @@
 //! A put: a body becomes fragments on `k + m` drives, all written at once.
 //!
-//! The body is cut into stripes, each is encoded and handed to the fragments' tasks, each of which
+//! The body is cut into stripes, each is encoded and handed to the fragments' writers, each of which
 //! has a queue of one block: three stripes are in memory at most, whatever the blob's length.
 //! Nothing is asked to commit before the body has ended as it should, so a wrong, short or broken
 //! body, or a client that leaves, leaves nothing visible.

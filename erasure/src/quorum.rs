@@ -24,6 +24,10 @@ impl FragmentSet {
         self.0 |= 1 << index;
     }
 
+    pub(crate) fn remove(&mut self, index: usize) {
+        self.0 &= !(1 << index);
+    }
+
     pub(crate) const fn contains(self, index: usize) -> bool {
         self.0 & (1 << index) != 0
     }

@@ -1,21 +1,24 @@
-//! One fragment being written: a task of its own, fed through a queue of one block.
+//! One fragment being written, step by step: it is created, takes its blocks, and commits.
 //!
-//! The task ends with the fragment durable or with what the drive said. A put that is dropped
-//! while it streams stops the task, and the writer's drop leaves nothing visible. Once the commit
+//! A step runs where it is asked for, while its block is in the processor's cache. Only one that has to wait goes on in a
+//! task, and one more may queue behind it: enough to keep the drive busy, and the least memory. The commit is run by whoever
+//! waits for its outcome.
+//!
+//! A put that is dropped while it streams stops the steps, and the writer's drop leaves nothing visible. Once the commit
 //! was asked for, nobody's leaving stops it: a half-done commit would be a lie to whoever asked.
+
+mod step;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{DriveId, FragmentHeader, FragmentStore, StoreError};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use holdfast_types::{DriveId, FragmentHeader, FragmentStore, FragmentWriter, StoreError};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// One block waits while one is written: enough to keep the drive busy, and the least memory.
-const QUEUE_BLOCKS: usize = 1;
+use self::step::{Step, Unstoppable};
 
 /// The pauses before a drive that had failed is asked again to take the fragment: 3.75 s together,
 /// since one that is back is opened when it is next looked at, about once a second.
@@ -29,23 +32,37 @@ pub(crate) enum Attempt {
     Last,
 }
 
-/// What a fragment's task is told.
+/// What a fragment is to do next.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     Block(Bytes),
     Commit,
 }
 
-/// The task that writes one fragment.
-#[derive(Debug)]
-pub(crate) struct FragmentTask {
-    sender: mpsc::Sender<Message>,
-    work: Option<JoinHandle<Result<(), StoreError>>>,
+/// See the module.
+pub(crate) struct FragmentWrite {
+    stage: Stage,
+    /// Told when the step that is queued has begun; closed if the one before has failed.
+    queued: Option<oneshot::Receiver<()>>,
     busy_us: Arc<AtomicU64>,
-    stop_on_drop: bool,
 }
 
-impl FragmentTask {
+enum Stage {
+    /// The last step, which gives the fragment to the next one.
+    Open(Step<Box<Open>>),
+    Committing(Unstoppable),
+}
+
+/// A fragment that takes blocks.
+struct Open {
+    writer: Box<dyn FragmentWriter>,
+    store: Arc<dyn FragmentStore>,
+    drive: DriveId,
+    header: FragmentHeader,
+    busy_us: Arc<AtomicU64>,
+}
+
+impl FragmentWrite {
     /// Begins to write a fragment; `backlog` are the blocks that it has missed.
     pub(crate) fn start(
         store: Arc<dyn FragmentStore>,
@@ -54,25 +71,68 @@ impl FragmentTask {
         backlog: Vec<Bytes>,
         attempt: Attempt,
     ) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE_BLOCKS);
-        let busy_us = Arc::new(AtomicU64::new(0));
-        let feed = Feed {
-            backlog,
-            messages: receiver,
-            busy_us: Arc::clone(&busy_us),
-        };
-        let work = tokio::spawn(write(store, drive, header, feed, attempt));
+        let busy_us = Arc::<AtomicU64>::default();
+        let counted = Arc::clone(&busy_us);
+        let first = Step::start(async move {
+            let writer = create(&*store, drive, &header, backlog, attempt).await;
+            Ok(Box::new(Open {
+                writer: writer.map_err(|error| error.to_string())?,
+                store,
+                drive,
+                header,
+                busy_us: counted,
+            }))
+        });
         Self {
-            sender,
-            work: Some(work),
+            stage: Stage::Open(first),
+            queued: None,
             busy_us,
-            stop_on_drop: true,
         }
     }
 
-    /// The way to the task. It refuses when the task has ended, which is then an error of its.
-    pub(crate) fn sender(&self) -> mpsc::Sender<Message> {
-        self.sender.clone()
+    /// What must have been told before the next [`FragmentWrite::send`]; `None` if there is room now. If it is closed
+    /// instead, the write has failed.
+    pub(crate) fn wait_for_room(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.queued.take().filter(oneshot::Receiver::is_empty)
+    }
+
+    /// Takes the next step. `false` if an earlier one has failed, as [`FragmentWrite::outcome`] says.
+    pub(crate) fn send(&mut self, message: Message) -> bool {
+        let Stage::Open(last) = &mut self.stage else {
+            unreachable!("nothing is sent after the commit");
+        };
+        if last.has_failed() {
+            return false;
+        }
+        let last = last.take();
+        self.stage = match message {
+            Message::Block(block) => {
+                let (queued, begun) = last.is_running().then(oneshot::channel).unzip();
+                self.queued = begun;
+                Stage::Open(Step::start(async move {
+                    let open = last.outcome().await?;
+                    let _nobody_waits = queued.map(|queued| queued.send(()));
+                    open.write(block).await.map_err(|error| error.to_string())
+                }))
+            }
+            Message::Commit => Stage::Committing(Unstoppable::new(async move {
+                let open = last.outcome().await?;
+                open.commit().await.map_err(|error| error.to_string())
+            })),
+        };
+        true
+    }
+
+    /// Whether the commit was asked for: it is done even if this is dropped.
+    pub(crate) const fn is_committing(&self) -> bool {
+        matches!(self.stage, Stage::Committing(_))
+    }
+
+    /// Begins a commit that was asked for, because the caller has to wait for something else first.
+    pub(crate) fn commit_meanwhile(&mut self) {
+        if let Stage::Committing(commit) = &mut self.stage {
+            commit.spawn();
+        }
     }
 
     /// How long the drive has taken for the blocks that it took.
@@ -80,59 +140,25 @@ impl FragmentTask {
         Duration::from_micros(self.busy_us.load(Ordering::Relaxed))
     }
 
-    /// From now on the task runs to its end, whoever leaves. Before the commit is asked for.
-    pub(crate) fn keep_on_drop(&mut self) {
-        self.stop_on_drop = false;
-    }
-
-    /// Stops the task at its next pause; the writer's drop leaves nothing visible.
-    pub(crate) fn stop(&mut self) {
-        if let Some(work) = &self.work {
-            work.abort();
-        }
-    }
-
-    /// Asks a task that was just started to commit after its backlog.
-    pub(crate) fn commit_after_backlog(&mut self) {
-        self.keep_on_drop();
-        // A new task's queue is empty: it refuses only if the task has failed, as its outcome says.
-        let _failed = self.sender.try_send(Message::Commit);
-    }
-
-    /// Waits for the end of the task. Nothing may be sent any more.
-    pub(crate) async fn outcome(mut self) -> Result<(), String> {
-        let work = self.work.take().expect("taken once, here");
-        drop(self); // Closes the queue: without a commit in it the task gives up.
-        match work.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(error) => Err(format!("the fragment's writer died: {error}")),
+    /// Waits until the fragment is durable, or says why it is not.
+    pub(crate) async fn outcome(self) -> Result<(), String> {
+        match self.stage {
+            Stage::Open(last) => last
+                .outcome()
+                .await
+                .and(Err("given up before its commit".to_owned())),
+            Stage::Committing(commit) => commit.outcome().await,
         }
     }
 }
 
-impl Drop for FragmentTask {
-    fn drop(&mut self) {
-        if let (true, Some(work)) = (self.stop_on_drop, &self.work) {
-            work.abort();
-        }
-    }
-}
-
-/// What a task gets to write.
-struct Feed {
-    backlog: Vec<Bytes>,
-    messages: mpsc::Receiver<Message>,
-    busy_us: Arc<AtomicU64>,
-}
-
-async fn write(
-    store: Arc<dyn FragmentStore>,
+async fn create(
+    store: &dyn FragmentStore,
     drive: DriveId,
-    header: FragmentHeader,
-    mut feed: Feed,
+    header: &FragmentHeader,
+    backlog: Vec<Bytes>,
     attempt: Attempt,
-) -> Result<(), StoreError> {
+) -> Result<Box<dyn FragmentWriter>, StoreError> {
     let pauses_ms: &[u64] = match attempt {
         Attempt::First => &[],
         Attempt::Last => &RETURN_PAUSES_MS,
@@ -152,32 +178,31 @@ async fn write(
             (created, _) => break created?,
         }
     };
-    for block in feed.backlog {
+    for block in backlog {
         writer.write_block(block).await?;
     }
-    while let Some(message) = feed.messages.recv().await {
-        match message {
-            Message::Block(block) => {
-                let start = Instant::now();
-                writer.write_block(block).await?;
-                let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-                feed.busy_us.fetch_add(took, Ordering::Relaxed);
+    Ok(writer)
+}
+
+impl Open {
+    async fn write(mut self: Box<Self>, block: Bytes) -> Result<Box<Self>, StoreError> {
+        let start = Instant::now();
+        self.writer.write_block(block).await?;
+        let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.busy_us.fetch_add(took, Ordering::Relaxed);
+        Ok(self)
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), StoreError> {
+        match self.writer.commit().await {
+            Err(exists @ StoreError::Exists { .. }) => {
+                // Nobody else writes it: the request came twice, or an earlier one has landed.
+                match self.store.stat(self.drive, &self.header.id).await {
+                    Ok(found) if found == self.header => Ok(()),
+                    _ => Err(exists),
+                }
             }
-            Message::Commit => {
-                return match writer.commit().await {
-                    Err(exists @ StoreError::Exists { .. }) => {
-                        // Nobody else writes it: the request came twice, or an earlier one has landed.
-                        let found = store.stat(drive, &header.id).await;
-                        found
-                            .ok()
-                            .filter(|it| *it == header)
-                            .map(drop)
-                            .ok_or(exists)
-                    }
-                    committed => committed,
-                };
-            }
+            committed => committed,
         }
     }
-    Err(StoreError::Contract("given up before its commit"))
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use holdfast_types::{Drive, DriveId, FragmentHeader, FragmentId, FragmentStore};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     Debt, Others, PutSpec, QuorumLost, Receipt, STALL, STALL_SUSPECT, STRIPES_IN_MEMORY, Stray,
@@ -18,7 +18,7 @@ use crate::health::Use;
 use crate::location::fragment_index;
 use crate::placement::Plan;
 use crate::quorum::{FragmentSet, WriteRule};
-use crate::writer::{Attempt, FragmentTask, Message};
+use crate::writer::{Attempt, FragmentWrite, Message};
 
 mod outcome;
 mod rebuild;
@@ -47,7 +47,7 @@ const GRACE_MAX: Duration = Duration::from_secs(5);
 /// One fragment of the put.
 enum Fragment {
     /// Takes blocks.
-    Open(FragmentTask, DriveId),
+    Open(FragmentWrite, DriveId),
     /// Was asked to commit.
     Committing(DriveId),
     Durable(DriveId),
@@ -84,7 +84,7 @@ impl Fragment {
     /// How long its drive has taken for blocks so far.
     fn busy(&self) -> Option<Duration> {
         match self {
-            Self::Open(task, _) => Some(task.busy()),
+            Self::Open(write, _) => Some(write.busy()),
             Self::Committing(_) | Self::Durable(_) | Self::Lost { .. } => None,
         }
     }
@@ -132,8 +132,8 @@ impl<'a> Writing<'a> {
         for (index, drive) in plan.chosen.iter().enumerate() {
             let fragment = match drive {
                 Some(drive) => {
-                    let task = writing.task(index, drive.id, Vec::new(), Attempt::First);
-                    Fragment::Open(task, drive.id)
+                    let write = writing.begin(index, drive.id, Vec::new(), Attempt::First);
+                    Fragment::Open(write, drive.id)
                 }
                 None => Fragment::Lost {
                     drive: None,
@@ -146,7 +146,7 @@ impl<'a> Writing<'a> {
         writing
     }
 
-    /// Hands the blocks of the next stripe to the fragments' tasks.
+    /// Hands the blocks of the next stripe to the fragments.
     pub(super) async fn send(&mut self, blocks: Vec<Bytes>) -> Result<(), QuorumLost> {
         self.deliver(|index| Message::Block(blocks[index].clone()))
             .await;
@@ -185,11 +185,6 @@ impl<'a> Writing<'a> {
     }
 
     async fn commit_open(&mut self) {
-        for fragment in &mut self.fragments {
-            if let Fragment::Open(task, _) = fragment {
-                task.keep_on_drop();
-            }
-        }
         self.deliver(|_| Message::Commit).await;
         self.wait_for_commits().await;
     }
@@ -207,14 +202,14 @@ impl<'a> Writing<'a> {
         }
     }
 
-    fn task(
+    fn begin(
         &self,
         index: usize,
         drive: DriveId,
         backlog: Vec<Bytes>,
         attempt: Attempt,
-    ) -> FragmentTask {
-        FragmentTask::start(
+    ) -> FragmentWrite {
+        FragmentWrite::start(
             Arc::clone(&self.store),
             drive,
             self.header(index),
@@ -226,58 +221,58 @@ impl<'a> Writing<'a> {
     /// Hands a message to every open fragment. Those that have ended, or take nothing while the
     /// others could do without them, are lost.
     async fn deliver(&mut self, message: impl Fn(usize) -> Message) {
-        let mut waiting = FragmentSet::default();
-        let sends = FuturesUnordered::new();
-        for (index, fragment) in self.fragments.iter().enumerate() {
-            if let Fragment::Open(task, _) = fragment {
-                let (sender, message) = (task.sender(), message(index));
+        let (mut taken, mut waiting) = (FragmentSet::default(), FragmentSet::default());
+        let mut refused = Vec::new();
+        let mut rooms = FuturesUnordered::new();
+        for (index, fragment) in self.fragments.iter_mut().enumerate() {
+            let Fragment::Open(write, _) = fragment else {
+                continue;
+            };
+            if let Some(room) = write.wait_for_room() {
                 waiting.insert(index);
-                sends.push(async move { (index, sender.send(message).await.is_ok()) });
+                rooms.push(room.map(move |room| (index, room.is_ok())));
+            } else if write.send(message(index)) {
+                taken.insert(index);
+            } else {
+                refused.push(index);
             }
         }
-        let (taken, refused) = self.wait_for_sends(sends, waiting).await;
-        for index in 0..self.fragments.len() {
-            if refused.contains(index) {
-                self.reap(index).await;
-            } else if waiting.contains(index) && !taken.contains(index) {
-                self.give_up(index, "the drive took nothing for too long");
+        let mut deadline = Instant::now() + WRITE_DEADLINE;
+        let mut enough = false;
+        while !rooms.is_empty() {
+            for fragment in &mut self.fragments {
+                if let Fragment::Open(write, _) = fragment {
+                    write.commit_meanwhile();
+                }
             }
-        }
-    }
-
-    async fn wait_for_sends(
-        &self,
-        mut sends: FuturesUnordered<impl Future<Output = (usize, bool)>>,
-        waiting: FragmentSet,
-    ) -> (FragmentSet, FragmentSet) {
-        let (mut taken, mut refused) = (FragmentSet::default(), FragmentSet::default());
-        let mut patience = std::pin::pin!(sleep(WRITE_DEADLINE));
-        let (durable, mut enough) = (self.durable(), false);
-        loop {
-            tokio::select! {
-                biased;
-                sent = sends.next() => match sent {
-                    Some((index, true)) => taken.insert(index),
-                    Some((index, false)) => refused.insert(index),
-                    None => return (taken, refused),
-                },
-                () = &mut patience => return (taken, refused),
-            }
-            if !enough && self.rule.met_by(taken.union(durable)) {
+            if !enough && self.rule.met_by(taken.union(self.durable())) {
                 enough = true;
-                let rest = (0..self.fragments.len()).filter(|&index| {
-                    waiting.contains(index) && !taken.contains(index) && !refused.contains(index)
-                });
-                patience
-                    .as_mut()
-                    .reset(Instant::now() + self.patience(rest));
+                deadline = Instant::now() + self.patience(waiting);
             }
+            let Ok(Some((index, has_room))) = timeout_at(deadline, rooms.next()).await else {
+                break;
+            };
+            waiting.remove(index);
+            if let Fragment::Open(write, _) = &mut self.fragments[index]
+                && has_room
+                && write.send(message(index))
+            {
+                taken.insert(index);
+            } else {
+                refused.push(index);
+            }
+        }
+        for index in refused {
+            self.reap(index).await;
+        }
+        for index in waiting.iter() {
+            self.give_up(index, "the drive took nothing for too long");
         }
     }
 
     /// How long to wait for these fragments while the others could do without them: not at all
     /// where their drives are many times slower than most.
-    fn patience(&self, fragments: impl Iterator<Item = usize> + Clone) -> Duration {
+    fn patience(&self, fragments: FragmentSet) -> Duration {
         let mut busy: Vec<Duration> = self.fragments.iter().filter_map(Fragment::busy).collect();
         busy.sort_unstable();
         let median = busy.get(busy.len() / 2).copied().unwrap_or_default();
@@ -286,19 +281,19 @@ impl<'a> Writing<'a> {
                 .busy()
                 .is_some_and(|busy| busy > STALL + median * SLOW_FACTOR)
         };
-        if fragments.clone().all(too_slow) {
+        if fragments.iter().all(too_slow) {
             Duration::ZERO
-        } else if self.all_suspect(fragments) {
+        } else if self.all_suspect(fragments.iter()) {
             STALL_SUSPECT
         } else {
             STALL
         }
     }
 
-    /// Takes note of why a fragment's task has ended before it was asked to commit.
+    /// Takes note of why a fragment has ended before it was asked to commit.
     async fn reap(&mut self, index: usize) {
-        if let Fragment::Open(task, drive) = self.take(index) {
-            let reason = match task.outcome().await {
+        if let Fragment::Open(write, drive) = self.take(index) {
+            let reason = match write.outcome().await {
                 Ok(()) => "its writer ended early".to_owned(),
                 Err(reason) => reason,
             };
@@ -307,10 +302,9 @@ impl<'a> Writing<'a> {
     }
 
     fn give_up(&mut self, index: usize, reason: &str) {
-        if let Fragment::Open(mut task, drive) = self.take(index) {
-            task.stop();
+        if let Fragment::Open(write, drive) = self.take(index) {
             self.given_up.insert(index);
-            self.lose(index, drive, reason.to_owned(), false);
+            self.lose(index, drive, reason.to_owned(), write.is_committing());
         }
     }
 
@@ -343,17 +337,18 @@ impl<'a> Writing<'a> {
         loop {
             if let Some(sent) = &replay {
                 for index in self.replace_lost(sent) {
-                    if let Fragment::Open(task, _) = &mut self.fragments[index] {
-                        task.commit_after_backlog();
+                    if let Fragment::Open(write, _) = &mut self.fragments[index] {
+                        // If it has failed already, its outcome says so.
+                        write.send(Message::Commit);
                     }
                 }
             }
             for index in 0..self.fragments.len() {
                 if let Fragment::Open(_, drive) = self.fragments[index]
-                    && let Fragment::Open(task, _) =
+                    && let Fragment::Open(write, _) =
                         std::mem::replace(&mut self.fragments[index], Fragment::Committing(drive))
                 {
-                    commits.push(async move { (index, drive, task.outcome().await) });
+                    commits.push(async move { (index, drive, write.outcome().await) });
                 }
             }
             if !enough && self.rule.met_by(self.durable()) {

@@ -285,6 +285,19 @@ async fn a_stalled_drive_costs_one_put_a_moment_and_the_next_less() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_others_commit_while_a_stalled_drive_is_waited_for() {
+    let lab = Lab::new(6);
+    for drive in drives(&lab) {
+        lab.store.fault(drive, Fault::SlowCommit(STALL / 2));
+    }
+    // The last block is queued behind this one, so the commit finds no room.
+    lab.store.fault(drives(&lab)[3], Fault::HangWrite(4));
+    let start = Instant::now();
+    assert_eq!(lab.put(LAYOUT, &bytes(6 * STRIPE, 1)).await.debts.len(), 1);
+    assert_eq!(start.elapsed(), STALL);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stragglers_fragment_is_a_debt_that_a_repair_finds_done() {
     let lab = Lab::new(6);
     let slow = drives(&lab)[3];

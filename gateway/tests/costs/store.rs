@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use aws_credential_types::Credentials;
@@ -255,14 +255,17 @@ pub(crate) fn signed(
         .chunks(256 << 10)
         .map(|it| Ok(Frame::data(body.slice_ref(it))))
         .collect();
+    // Slower than the drives: a block that has to wait for its drive gets a task.
+    let frames = futures::StreamExt::then(futures::stream::iter(frames), async |frame| {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        frame
+    });
     let request = Request::builder()
         .method(method)
         .uri(target)
         .header("host", "127.0.0.1")
         .header("content-length", body.len());
-    let mut request = request
-        .body(StreamBody::new(futures::stream::iter(frames)).boxed())
-        .unwrap();
+    let mut request = request.body(StreamBody::new(frames).boxed()).unwrap();
     signature
         .into_parts()
         .0

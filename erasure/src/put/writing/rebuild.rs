@@ -121,9 +121,12 @@ impl Writing<'_> {
             Fragment::Lost { .. } => Some((index, fragment.committed_on()?)),
             _ => None,
         });
-        let asked = lost.map(async |(index, drive)| {
-            let header = self.header(index);
-            let found = timeout(STALL, self.shared.store.stat(drive, &header.id)).await;
+        let lost: Vec<_> = lost
+            .map(|(index, drive)| (index, drive, self.header(index)))
+            .collect();
+        let store = &self.shared.store;
+        let asked = lost.into_iter().map(async |(index, drive, header)| {
+            let found = timeout(STALL, store.stat(drive, &header.id)).await;
             let has_it = found.is_ok_and(|found| found.is_ok_and(|found| found == header));
             has_it.then_some((index, drive))
         });

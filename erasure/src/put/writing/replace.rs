@@ -35,9 +35,9 @@ impl Writing<'_> {
                 drive: old,
             });
         }
-        let task = self.task(index, drive.id, backlog, Attempt::First);
+        let write = self.begin(index, drive.id, backlog, Attempt::First);
         self.rule.moved(index, drive);
-        self.fragments[index] = Fragment::Open(task, drive.id);
+        self.fragments[index] = Fragment::Open(write, drive.id);
         self.shared.counting.fragments_replaced.add(1);
     }
 
@@ -55,8 +55,8 @@ impl Writing<'_> {
                 && !self.given_up.contains(index)
             {
                 self.given_up.insert(index);
-                let task = self.task(index, drive, backlog(sent, index), Attempt::Last);
-                self.fragments[index] = Fragment::Open(task, drive);
+                let write = self.begin(index, drive, backlog(sent, index), Attempt::Last);
+                self.fragments[index] = Fragment::Open(write, drive);
                 tried.push(index);
             }
         }

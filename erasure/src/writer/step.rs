@@ -1,0 +1,166 @@
+//! Work that gets a task only when it needs one. An error is a reason in words, and so is a panic.
+
+use std::panic::AssertUnwindSafe;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinHandle};
+
+const DIED: &str = "the fragment's writer died";
+
+/// Work that is begun at once, and goes on in a task if it has to wait. Dropped, it stops.
+pub(super) enum Step<T> {
+    Ended(Result<T, String>),
+    Running(Task<T>),
+}
+
+pub(super) struct Task<T>(JoinHandle<Result<T, String>>);
+
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl<T: Send + 'static> Step<T> {
+    pub(super) fn start(work: impl Future<Output = Result<T, String>> + Send + 'static) -> Self {
+        let mut work = guarded(work);
+        match work.as_mut().now_or_never() {
+            Some(outcome) => Self::Ended(outcome),
+            None => Self::Running(Task(tokio::spawn(work))),
+        }
+    }
+
+    pub(super) fn has_failed(&mut self) -> bool {
+        if let Self::Running(Task(task)) = self
+            && let Some(joined) = task.now_or_never()
+        {
+            *self = Self::Ended(outcome_of(joined));
+        }
+        matches!(self, Self::Ended(Err(_)))
+    }
+
+    /// As of the last [`Step::has_failed`].
+    pub(super) const fn is_running(&self) -> bool {
+        matches!(self, Self::Running(_))
+    }
+
+    /// Leaves one that has failed in its place.
+    pub(super) const fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::Ended(Err(String::new())))
+    }
+
+    pub(super) async fn outcome(self) -> Result<T, String> {
+        match self {
+            Self::Ended(outcome) => outcome,
+            Self::Running(mut task) => outcome_of((&mut task.0).await),
+        }
+    }
+}
+
+/// Work that is done by whoever waits for it. Dropped, it goes on in a task.
+pub(super) struct Unstoppable {
+    /// `None` once it has ended, or is in the task.
+    work: Option<BoxFuture<'static, Result<(), String>>>,
+    task: Option<JoinHandle<Result<(), String>>>,
+}
+
+impl Unstoppable {
+    pub(super) fn new(work: impl Future<Output = Result<(), String>> + Send + 'static) -> Self {
+        Self {
+            work: Some(guarded(work)),
+            task: None,
+        }
+    }
+
+    /// Lets it go on without being waited for.
+    pub(super) fn spawn(&mut self) {
+        if let Ok(runtime) = Handle::try_current()
+            && let Some(work) = self.work.take()
+        {
+            self.task = Some(runtime.spawn(work));
+        }
+    }
+
+    pub(super) async fn outcome(mut self) -> Result<(), String> {
+        if let Some(task) = self.task.take() {
+            return outcome_of(task.await);
+        }
+        let outcome = self.work.as_mut().expect("it is in no task").await;
+        self.work = None;
+        outcome
+    }
+}
+
+impl Drop for Unstoppable {
+    fn drop(&mut self) {
+        self.spawn();
+    }
+}
+
+fn guarded<T>(
+    work: impl Future<Output = Result<T, String>> + Send + 'static,
+) -> BoxFuture<'static, Result<T, String>> {
+    let caught = AssertUnwindSafe(work).catch_unwind();
+    Box::pin(caught.map(|outcome| outcome.unwrap_or_else(|_panic| Err(DIED.to_owned()))))
+}
+
+fn outcome_of<T>(joined: Result<Result<T, String>, JoinError>) -> Result<T, String> {
+    joined.unwrap_or_else(|error| Err(format!("{DIED}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::{DIED, Step, Unstoppable};
+
+    /// Work that waits for the sender, and then tells the receiver.
+    fn waiting() -> (
+        oneshot::Sender<()>,
+        impl Future<Output = Result<(), String>>,
+        oneshot::Receiver<()>,
+    ) {
+        let ((go, wait), (tell, done)) = (oneshot::channel(), oneshot::channel());
+        let work = async move {
+            wait.await.map_err(|error| error.to_string())?;
+            tell.send(()).map_err(|()| String::new())
+        };
+        (go, work, done)
+    }
+
+    #[test]
+    fn work_that_does_not_wait_needs_no_runtime() {
+        assert!(matches!(Step::start(async { Ok(7) }), Step::Ended(Ok(7))));
+        let panicked = Step::<()>::start(async { panic!("on purpose") });
+        assert!(matches!(panicked, Step::Ended(Err(reason)) if reason == DIED));
+    }
+
+    #[tokio::test]
+    async fn a_step_goes_on_by_itself_until_it_is_dropped() {
+        let (go, work, done) = waiting();
+        let _step = Step::start(work);
+        go.send(()).unwrap();
+        assert!(done.await.is_ok());
+
+        let (go, work, done) = waiting();
+        let first = Step::start(work);
+        drop(Step::start(first.outcome()));
+        assert!(done.await.is_err() && go.is_closed());
+    }
+
+    #[tokio::test]
+    async fn what_is_unstoppable_ends_whenever_it_is_dropped() {
+        for is_begun in [false, true] {
+            let (go, work, done) = waiting();
+            let mut outcome = Box::pin(Unstoppable::new(work).outcome());
+            if is_begun {
+                assert!(futures::poll!(&mut outcome).is_pending());
+            }
+            drop(outcome);
+            go.send(()).unwrap();
+            assert!(done.await.is_ok());
+        }
+    }
+}
