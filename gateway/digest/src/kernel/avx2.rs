@@ -10,55 +10,78 @@ use std::arch::x86_64::{
 
 use super::{Block, SINES, State, word_of_step};
 
-/// Eight lanes take as long as one, 1.3 times as long as two streams in the scalar units.
+/// Eight lanes take as long as one, and a little longer than two streams in the scalar units.
 pub(super) const MIN_LANES: usize = 3;
 
 /// Lanes of one register.
 const WIDTH: usize = 8;
 
-/// Adds a step's function of `b`, `c` and `d` to `sum`. What does not need `b`, which is known last, goes first.
-macro_rules! mix {
-    (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-        _mm256_add_epi32(
-            ordered($sum),
-            _mm256_xor_si256($d, _mm256_and_si256($b, _mm256_xor_si256($c, $d))),
+/// A step's sum as two terms: `sum` with all of the function that does not need `b`, which is known last, and the rest.
+macro_rules! terms {
+    (F, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
+        let differences = ordered(_mm256_xor_si256($c, $d));
+        (
+            $sum,
+            _mm256_xor_si256($d, _mm256_and_si256($b, differences)),
         )
-    };
+    }};
     (G, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-        _mm256_add_epi32(
-            ordered(_mm256_add_epi32($sum, _mm256_andnot_si256($d, $c))),
+        (
+            _mm256_add_epi32($sum, _mm256_andnot_si256($d, $c)),
             _mm256_and_si256($b, $d),
         )
     };
     (H, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-        _mm256_add_epi32(
-            ordered($sum),
+        (
+            $sum,
             _mm256_xor_si256($b, ordered(_mm256_xor_si256($c, $d))),
         )
     };
     (I, $sum:ident, $b:ident, $c:ident, $d:ident) => {{
-        let not_d = _mm256_xor_si256($d, _mm256_set1_epi32(-1));
-        _mm256_add_epi32(
-            ordered($sum),
-            _mm256_xor_si256($c, _mm256_or_si256($b, not_d)),
-        )
+        let not_d = ordered(_mm256_xor_si256($d, _mm256_set1_epi32(-1)));
+        ($sum, _mm256_xor_si256($c, _mm256_or_si256($b, not_d)))
     }};
 }
 
 /// The same in one instruction of AVX-512, which takes the function's truth table.
-macro_rules! mix_ternary {
-    (F, $($words:ident),*) => { mix_ternary!(0xca, $($words),*) };
-    (G, $($words:ident),*) => { mix_ternary!(0xe4, $($words),*) };
-    (H, $($words:ident),*) => { mix_ternary!(0x96, $($words),*) };
-    (I, $($words:ident),*) => { mix_ternary!(0x39, $($words),*) };
+macro_rules! terms_ternary {
+    (F, $($words:ident),*) => { terms_ternary!(0xca, $($words),*) };
+    (G, $($words:ident),*) => { terms_ternary!(0xe4, $($words),*) };
+    (H, $($words:ident),*) => { terms_ternary!(0x96, $($words),*) };
+    (I, $($words:ident),*) => { terms_ternary!(0x39, $($words),*) };
     ($table:literal, $sum:ident, $b:ident, $c:ident, $d:ident) => {
-        _mm256_add_epi32(ordered($sum), _mm256_ternarylogic_epi32::<$table>($b, $c, $d))
+        ($sum, _mm256_ternarylogic_epi32::<$table>($b, $c, $d))
     };
 }
 
+/// `b + (early + late).rotate_left(shift)`. Without an instruction that rotates, `late` is four away from the result.
+macro_rules! rotate_and_add {
+    ($early:ident, $late:ident, $shift:literal, $b:ident) => {{
+        let sum = _mm256_add_epi32($early, $late);
+        let rotated = _mm256_or_si256(
+            _mm256_slli_epi32::<$shift>(sum),
+            _mm256_srli_epi32::<{ 32 - $shift }>(sum),
+        );
+        _mm256_add_epi32(rotated, $b)
+    }};
+}
+
+/// The same with `late` three instructions away, for two more in all: a left shift distributes over the sum.
+macro_rules! rotate_and_add_sooner {
+    ($early:ident, $late:ident, $shift:literal, $b:ident) => {{
+        let right = _mm256_srli_epi32::<{ 32 - $shift }>(_mm256_add_epi32($early, $late));
+        let left = ordered(_mm256_add_epi32(_mm256_slli_epi32::<$shift>($early), $b));
+        let left = ordered(_mm256_add_epi32(left, _mm256_slli_epi32::<$shift>($late)));
+        _mm256_add_epi32(left, right)
+    }};
+}
+
 /// Defines [`super::compress`] with one stream in each lane; lanes left over repeat the first stream.
+///
+/// One set of lanes waits for each result and ends its steps with `$end_of_one`. Two keep the core busy, and want the
+/// fewest instructions.
 macro_rules! kernel {
-    ($name:ident, $features:literal, $mix:ident) => {
+    ($name:ident, $features:literal, $terms:ident, $end_of_one:ident) => {
         #[target_feature(enable = $features)]
         pub(super) fn $name(states: &mut [State], blocks: &[&[Block]]) {
             /// `N` sets of lanes, one step of each in turn: the second runs while the first waits for its last result.
@@ -84,12 +107,13 @@ macro_rules! kernel {
                                 let [a, b, c, d] = sets[set];
                                 let sum = _mm256_add_epi32(a, _mm256_set1_epi32(SINES[$i].cast_signed()));
                                 let sum = _mm256_add_epi32(sum, words[set][const { word_of_step($i) }]);
-                                let sum = $mix!($function, sum, b, c, d);
-                                let rotated = _mm256_or_si256(
-                                    _mm256_slli_epi32::<$shift>(sum),
-                                    _mm256_srli_epi32::<{ 32 - $shift }>(sum),
-                                );
-                                sets[set] = [d, _mm256_add_epi32(rotated, b), b, c];
+                                let (early, late) = $terms!($function, sum, b, c, d);
+                                let early = ordered(early);
+                                let next = match N {
+                                    1 => $end_of_one!(early, late, $shift, b),
+                                    _ => rotate_and_add!(early, late, $shift, b),
+                                };
+                                sets[set] = [d, next, b, c];
                             }
                         };
                     }
@@ -112,9 +136,14 @@ macro_rules! kernel {
     };
 }
 
-kernel!(compress, "avx2", mix);
+kernel!(compress, "avx2", terms, rotate_and_add_sooner);
 // The compiler also makes one instruction of each rotation. Registers of 512 bits would be slower for up to eight streams.
-kernel!(compress_ternary, "avx2,avx512vl", mix_ternary);
+kernel!(
+    compress_ternary,
+    "avx2,avx512vl",
+    terms_ternary,
+    rotate_and_add
+);
 
 /// See [`super::ordered`].
 #[inline]
