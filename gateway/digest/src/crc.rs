@@ -5,13 +5,13 @@
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
+mod polynomial;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use holdfast_types::Buffer;
 
-/// Bit-reflected, as this CRC is.
-const POLYNOMIAL: u64 = 0x9A6C_9329_AC4B_C9B5;
+pub use self::polynomial::Polynomial;
 
 /// A CRC-64/NVME under way.
 #[derive(Debug, Clone, Copy)]
@@ -46,9 +46,12 @@ impl Crc64 {
             alone.update(bytes);
             alone.state
         });
-        const PAST_BLOCK: u64 = power_of_x(8 * Buffer::CACHED_CRC_LEN);
+        const PAST_BLOCK: u64 =
+            Polynomial::CRC64_NVME.power_of_x(8 * Buffer::CACHED_CRC_LEN as u64);
         match share {
-            Some(share) => self.state = multiply(self.state, PAST_BLOCK) ^ share,
+            Some(share) => {
+                self.state = Polynomial::CRC64_NVME.multiply(self.state, PAST_BLOCK) ^ share
+            }
             None => self.update(bytes),
         }
     }
@@ -64,30 +67,6 @@ fn advance(state: u64, bytes: &[u8]) -> u64 {
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc64Nvme, state);
     digest.update(bytes);
     digest.get_state()
-}
-
-/// Modulo the polynomial. The highest bit is the coefficient of x^0.
-const fn multiply(mut one: u64, mut other: u64) -> u64 {
-    let mut product = 0;
-    while one != 0 {
-        product ^= (one >> 63) * other;
-        other = (other >> 1) ^ ((other & 1) * POLYNOMIAL);
-        one <<= 1;
-    }
-    product
-}
-
-/// Modulo the polynomial.
-const fn power_of_x(mut exponent: usize) -> u64 {
-    let (mut power, mut square) = (1 << 63, 1 << 62);
-    while exponent > 0 {
-        if exponent & 1 == 1 {
-            power = multiply(power, square);
-        }
-        square = multiply(square, square);
-        exponent >>= 1;
-    }
-    power
 }
 
 #[cfg(test)]

@@ -10,5 +10,5 @@ mod crc;
 mod kernel;
 mod stream;
 
-pub use crc::Crc64;
+pub use crc::{Crc64, Polynomial};
 pub use stream::{Md5Stream, Spawn};

@@ -10,7 +10,7 @@ use std::arch::x86_64::{
 };
 use std::mem::transmute;
 
-use super::power_of_x;
+use super::Polynomial;
 
 /// Eight registers hide the latency of a multiplication.
 type Vectors = [__m256i; 8];
@@ -33,12 +33,12 @@ pub(super) fn fold(state: u64, bytes: &[u8]) -> Option<(Chunk, &[u8])> {
 
 #[target_feature(enable = "avx2,vpclmulqdq")]
 fn fold_chunks(state: u64, chunks: &[Chunk]) -> Chunk {
-    const BITS: usize = 8 * size_of::<Chunk>();
+    const BITS: u64 = 8 * size_of::<Chunk>() as u64;
     // A product of reflected numbers comes out times x, hence the exponents less one.
     let (earlier, later) = const {
         (
-            power_of_x(BITS + 63).cast_signed(),
-            power_of_x(BITS - 1).cast_signed(),
+            Polynomial::CRC64_NVME.power_of_x(BITS + 63).cast_signed(),
+            Polynomial::CRC64_NVME.power_of_x(BITS - 1).cast_signed(),
         )
     };
     let factors = _mm256_setr_epi64x(earlier, later, earlier, later);

@@ -1,6 +1,8 @@
 //! The checksum of an object that was uploaded in parts, from the checksums of the parts.
 
-use super::hasher::{ChecksumHasher, crc_algorithm, from_crc};
+use holdfast_digest::Polynomial;
+
+use super::hasher::{ChecksumHasher, from_crc};
 use crate::s3::op::checksum::{Checksum, ChecksumAlgorithm};
 
 /// A part's checksum and length.
@@ -52,11 +54,18 @@ pub fn full_object(
     algorithm: ChecksumAlgorithm,
     parts: &[PartChecksum],
 ) -> Result<Checksum, CombineError> {
-    let crc = crc_algorithm(algorithm).ok_or(CombineError::NotACrc(algorithm))?;
+    let polynomial = match algorithm {
+        ChecksumAlgorithm::Crc32 => Polynomial::CRC32,
+        ChecksumAlgorithm::Crc32c => Polynomial::CRC32C,
+        ChecksumAlgorithm::Crc64Nvme => Polynomial::CRC64_NVME,
+        ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => {
+            return Err(CombineError::NotACrc(algorithm));
+        }
+    };
     check(algorithm, parts)?;
     let (first, rest) = parts.split_first().ok_or(CombineError::NoParts)?;
     let combined = rest.iter().fold(number(&first.checksum), |before, part| {
-        crc_fast::checksum_combine(crc, before, number(&part.checksum), part.len_bytes)
+        polynomial.combine(before, number(&part.checksum), part.len_bytes)
     });
     Ok(from_crc(algorithm, combined))
 }
