@@ -37,6 +37,8 @@ const MAX_WAITING_ALONE: usize = 16 << 20;
 /// The streams that may be hashed together.
 #[derive(Debug)]
 pub(crate) struct Combiner {
+    /// How many streams a run takes at most.
+    lanes: usize,
     shared: Mutex<Shared>,
 }
 
@@ -75,8 +77,9 @@ struct Stream {
 }
 
 impl Combiner {
-    pub(crate) const fn new() -> Self {
+    pub(crate) const fn new(lanes: usize) -> Self {
         Self {
+            lanes,
             shared: Mutex::new(Shared {
                 next_id: 0,
                 streams: BTreeMap::new(),
@@ -140,7 +143,7 @@ impl Combiner {
     ) -> Poll<Option<Run<'_>>> {
         let mut shared = self.lock();
         let is_ready = shared.ready.contains(&id);
-        let is_worth_it = shared.ready.len() >= shared.streams.len().min(kernel::lanes());
+        let is_worth_it = shared.ready.len() >= shared.streams.len().min(self.lanes);
         let is_nobody_hashing = shared.runs == 0;
         let max_waiting = match shared.streams.len() == 1 && !is_nobody_hashing {
             true => MAX_WAITING_ALONE,
@@ -168,7 +171,7 @@ impl Combiner {
         let waiting_len = shared.stream(id).waiting_len;
         Run {
             combiner: self,
-            lanes: shared.take_lanes(id),
+            lanes: shared.take_lanes(id, self.lanes),
             needed_len: match until {
                 Until::Empty => waiting_len,
                 Until::Room => (waiting_len + 1).saturating_sub(MAX_WAITING),
@@ -192,10 +195,10 @@ impl Shared {
 
     /// Starts a run with a stream and those that come along: the next ones by age, so that all have
     /// their turn.
-    fn take_lanes(&mut self, first: StreamId) -> Vec<Lane> {
+    fn take_lanes(&mut self, first: StreamId, count: usize) -> Vec<Lane> {
         self.runs += 1;
         let next = self.ready.range(first..).chain(self.ready.range(..first));
-        let ids: Vec<StreamId> = next.take(kernel::lanes()).copied().collect();
+        let ids: Vec<StreamId> = next.take(count).copied().collect();
         let lanes = ids.into_iter().map(|id| {
             self.ready.remove(&id);
             let stream = self.stream(id);
@@ -283,7 +286,7 @@ impl Run<'_> {
             }
             // Under one lock: a task that found its stream in no run would start a second thread.
             let tasks = shared.put_back(&mut self.lanes);
-            self.lanes = shared.take_lanes(id);
+            self.lanes = shared.take_lanes(id, self.combiner.lanes);
             drop(shared);
             tasks.into_iter().for_each(Waker::wake);
         }

@@ -1,6 +1,7 @@
 //! One body's MD5: cuts pieces into whole blocks, and pads the last one.
 
 use std::future::{Future, poll_fn};
+use std::sync::LazyLock;
 use std::task::Poll;
 
 use bytes::{Buf, Bytes};
@@ -40,7 +41,7 @@ const GATHERED_LEN: usize = 64 << 10;
 impl Md5Stream {
     /// The MD5 of nothing so far.
     pub fn new() -> Self {
-        static OF_PROCESS: Combiner = Combiner::new();
+        static OF_PROCESS: LazyLock<Combiner> = LazyLock::new(|| Combiner::new(kernel::lanes()));
         Self::on(&OF_PROCESS)
     }
 

@@ -17,8 +17,9 @@ const PIECE_LEN: usize = 100_000;
 /// The shortest piece that is handed over as it is.
 const SHORTEST: usize = 16 << 10;
 
+/// With the most lanes, whatever this machine has.
 fn combiner() -> &'static Combiner {
-    Box::leak(Box::new(Combiner::new()))
+    Box::leak(Box::new(Combiner::new(MAX_LANES)))
 }
 
 /// Bytes that differ from stream to stream and from place to place.
