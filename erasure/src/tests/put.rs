@@ -298,6 +298,30 @@ async fn the_others_commit_while_a_stalled_drive_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rebuild_that_runs_out_of_time_names_what_it_has_committed() {
+    let data = bytes(8 * STRIPE, 1);
+    // The seed is fixed: a first put shows which drives are spare.
+    let dry = Lab::new(8);
+    let chosen = dry.put(LAYOUT, &data).await.placement.drives;
+    let lab = Lab::over(store_of(dry.store.drives()), 64 << 20);
+    let mut spares = drives(&lab);
+    spares.retain(|drive| !chosen.contains(&Some(*drive)));
+    for drive in chosen.iter().flatten().take(2) {
+        lab.store.fault(*drive, Fault::Write(5));
+    }
+    // At the deadline this spare has no room for its commit yet, and the other one has committed.
+    let per_block = WRITE_DEADLINE * 2 / 13;
+    lab.store.fault(spares[0], Fault::SlowWrite(per_block));
+    let Err(PutError::Quorum(lost)) = lab.try_put(LAYOUT, &data).await else {
+        panic!("only four fragments are known to be durable");
+    };
+    assert_eq!((lab.store.fragment_count(), lost.left.len()), (5, 5));
+    for (drive, id) in &lost.left {
+        assert!(lab.store.has(*drive, id));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stragglers_fragment_is_a_debt_that_a_repair_finds_done() {
     let lab = Lab::new(6);
     let slow = drives(&lab)[3];
