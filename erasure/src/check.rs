@@ -1,12 +1,14 @@
 //! One fragment read through, block by block, to know whether a drive really has it; and drives for
 //! fragments that are to be made anew.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_types::{BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, StoreError};
 use tokio::time::timeout;
 
+use crate::background::Runs;
 use crate::blobs::Blobs;
 use crate::location::Located as _;
 use crate::placement::{Order, pick, room_for, weighted};
@@ -40,18 +42,14 @@ impl Blobs {
             return FragmentCheck::Unreadable(malformed.to_string());
         }
         let header = location.header(usize::from(index.0));
-        let blocks = header.blocks();
-        let (run, _share) = match self.reserve_run(location).await {
-            Ok(reserved) => reserved,
+        let mut runs = match Runs::reserve(self, location).await {
+            Ok(runs) => runs,
             Err(busy) => return FragmentCheck::Unreadable(busy.to_string()),
         };
-        let mut first = 0;
-        while first < blocks {
-            let count = run.min(blocks - first);
-            if let Err(check) = self.read_run(drive, &header, first, count).await {
+        while let Some(run) = runs.next_long() {
+            if let Err(check) = self.read_run(drive, &header, run).await {
                 return check;
             }
-            first += count;
         }
         FragmentCheck::Good
     }
@@ -61,9 +59,9 @@ impl Blobs {
         &self,
         drive: DriveId,
         header: &FragmentHeader,
-        first: u64,
-        count: u64,
+        run: Range<u64>,
     ) -> Result<Vec<Bytes>, FragmentCheck> {
+        let (first, count) = (run.start, run.end - run.start);
         let read = self.shared.store.read_once(drive, header, first, count);
         let read = match timeout(DEADLINE, read).await {
             Ok(Ok(read)) => read,

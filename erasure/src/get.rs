@@ -327,20 +327,6 @@ pub(crate) fn run_stripes(layout: Layout) -> u64 {
     stripes_of(RUN_DATA_BYTES, layout)
 }
 
-impl Blobs {
-    /// For work that goes through a whole fragment one run at a time: the stripes of a run, and the memory for them.
-    pub(crate) async fn reserve_run(&self, location: &BlobLocation) -> Result<(u64, Share), Busy> {
-        let (layout, reads) = (location.placement.layout, &self.shared.reads);
-        let needed = |stripes| memory_of_run(location, stripes);
-        let long = stripes_of(LONG_RUN_DATA_BYTES * LONG_RUNS_AHEAD as u64, layout);
-        let run = match reads.has_plenty_for(needed(long)) {
-            true => long,
-            false => run_stripes(layout),
-        };
-        Ok((run, reads.acquire(needed(run), self.sharer).await?))
-    }
-}
-
 /// Bytes that one run of so many stripes holds at most.
 pub(crate) fn memory_of_run(location: &BlobLocation, run_stripes: u64) -> u64 {
     let (layout, len) = (location.placement.layout, location.len);

@@ -80,7 +80,7 @@ impl Blobs {
             async |(index, drive)| -> Result<Vec<Bytes>, String> {
                 let drive = drive.ok_or_else(|| format!("fragment {index} was not written"))?;
                 let header = location.header(index);
-                match self.read_run(drive, &header, first, count).await {
+                match self.read_run(drive, &header, first..first + count).await {
                     Ok(blocks) => Ok(blocks),
                     Err(FragmentCheck::Good | FragmentCheck::Missing) => {
                         Err(format!("fragment {index} is not on drive {drive}"))

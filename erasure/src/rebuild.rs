@@ -13,10 +13,10 @@ use bytes::Bytes;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::background::Runs;
 use crate::blobs::Blobs;
-use crate::budget::{Busy, Share};
+use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
-use crate::get::{memory_of_run, run_stripes, stripes_of};
 use crate::location::{Located as _, MalformedPlacement};
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
@@ -25,11 +25,6 @@ pub use self::copy::CopyError;
 
 /// How long a drive may take for one block or the commit.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
-
-/// Data bytes of the longest run: each call to a drive wakes threads. Twice as many saved nothing more.
-const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
-/// The same over a network, where a longer one could be taken for late.
-const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
 /// Clients count as busy for so long after one began a read. A few requests a second slow no repair.
 const BUSY_WINDOW: Duration = Duration::from_millis(20);
@@ -110,27 +105,22 @@ impl Blobs {
     ) -> Result<Vec<Rebuilt>, RebuildError> {
         location.check()?;
         check_targets(&location, targets)?;
-        let layout = location.placement.layout;
-        let stripes = layout.stripes(location.len);
-        let short_run = run_stripes(layout);
-        let memory = memory_of_run(&location, short_run);
-        let _share = self.shared.reads.acquire(memory, self.sharer).await?;
+        let mut runs = Runs::reserve(self, &location).await?;
         let indices: Vec<usize> = targets
             .iter()
             .map(|target| usize::from(target.0.0))
             .collect();
         let mut open = self.open_all(&location, targets).await;
-        let reading = Arc::new(Reading::new(Arc::clone(&self.shared), location, &indices));
-        let mut next = 0;
-        while next < stripes && open.iter().any(Target::is_open) {
+        let reading = Reading::new(Arc::clone(&self.shared), location.clone(), &indices);
+        let reading = Arc::new(reading);
+        while open.iter().any(Target::is_open) {
             let yields = self.rest_factor > 0 && self.readers().began_within(BUSY_WINDOW);
-            let long_run = (!yields)
-                .then(|| self.long_run(&reading.location))
-                .flatten();
-            let count = long_run.as_ref().map_or(short_run, |(stripes, _)| *stripes);
+            let run = match yields {
+                true => runs.next_short(),
+                false => runs.next_long(),
+            };
+            let Some(run) = run else { break };
             let began = Instant::now();
-            let run = next..(next + count).min(stripes);
-            next = run.end;
             let wanted = run.clone().flat_map(|stripe| {
                 indices
                     .iter()
@@ -145,27 +135,11 @@ impl Blobs {
                     .find(|target| target.index == wanted.fragment);
                 target.expect("only targets are wanted").write(block).await;
             }
-            if yields && next < stripes {
+            if yields && !runs.is_at_end() {
                 sleep((began.elapsed() * self.rest_factor).min(LONGEST_REST)).await;
             }
         }
-        Ok(self.commit_all(&reading.location, open).await)
-    }
-
-    /// The stripes of the longest run that there is spare memory for, if that is more than a short one's.
-    fn long_run(&self, location: &BlobLocation) -> Option<(u64, Share)> {
-        let layout = location.placement.layout;
-        let data_bytes = match self.shared.store.is_remote() {
-            true => REMOTE_RUN_DATA_BYTES,
-            false => LOCAL_RUN_DATA_BYTES,
-        };
-        let longest = stripes_of(data_bytes, layout).min(layout.stripes(location.len));
-        std::iter::successors(Some(longest), |stripes| Some(stripes / 2))
-            .take_while(|&stripes| stripes > run_stripes(layout))
-            .find_map(|stripes| {
-                let memory = memory_of_run(location, stripes);
-                Some((stripes, self.shared.reads.take_spare(memory, self.sharer)?))
-            })
+        Ok(self.commit_all(&location, open).await)
     }
 
     async fn open_all(

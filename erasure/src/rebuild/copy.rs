@@ -4,6 +4,7 @@
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};
+use crate::background::Runs;
 use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
 use crate::location::Located as _;
@@ -36,24 +37,20 @@ impl Blobs {
         check_targets(location, &[(index, to)])?;
         let at = usize::from(index.0);
         let header = location.header(at);
-        let blocks = header.blocks();
-        let (run, _share) = self
-            .reserve_run(location)
-            .await
-            .map_err(RebuildError::from)?;
+        let runs = Runs::reserve(self, location).await;
+        let mut runs = runs.map_err(RebuildError::from)?;
         let mut target = Target {
             index: at,
             drive: to,
             state: self.open(location, at, to).await,
         };
-        let mut first = 0;
-        while first < blocks && target.is_open() {
-            let count = run.min(blocks - first);
-            let read = self.read_run(from, &header, first, count).await;
+        while target.is_open()
+            && let Some(run) = runs.next_long()
+        {
+            let read = self.read_run(from, &header, run).await;
             for block in read.map_err(CopyError::Source)? {
                 target.write(block).await;
             }
-            first += count;
         }
         Ok(self.commit(location, target).await)
     }
