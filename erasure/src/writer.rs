@@ -90,9 +90,9 @@ impl FragmentWrite {
         }
     }
 
-    /// What must have been told before the next [`FragmentWrite::send`]; `None` if there is room now. If it is closed
+    /// What to wait for before the next [`FragmentWrite::send`]; `None` if there is room now. If it is closed
     /// instead, the write has failed.
-    pub(crate) fn wait_for_room(&mut self) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn take_room_signal(&mut self) -> Option<oneshot::Receiver<()>> {
         self.queued.take().filter(oneshot::Receiver::is_empty)
     }
 

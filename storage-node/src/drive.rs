@@ -427,7 +427,7 @@ impl LocalDrive {
     }
 
     /// Whether [`LocalDrive::describe`] would still give `known`.
-    pub(crate) fn is_as(&self, known: &Drive) -> bool {
+    pub(crate) fn is_described_by(&self, known: &Drive) -> bool {
         let (state, reason, space) = self.condition();
         let place = self.place.read().unwrap_or_else(PoisonError::into_inner);
         place.path.to_string_lossy() == known.path

@@ -500,7 +500,7 @@ impl FragmentStore for LocalStore {
             && all
                 .iter()
                 .zip(known.iter())
-                .all(|(drive, known)| drive.is_as(known));
+                .all(|(drive, known)| drive.is_described_by(known));
         if !is_current {
             *known = Arc::new(self.drives());
         }

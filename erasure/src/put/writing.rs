@@ -228,7 +228,7 @@ impl<'a> Writing<'a> {
             let Fragment::Open(write, _) = fragment else {
                 continue;
             };
-            if let Some(room) = write.wait_for_room() {
+            if let Some(room) = write.take_room_signal() {
                 waiting.insert(index);
                 rooms.push(room.map(move |room| (index, room.is_ok())));
             } else if write.send(message(index)) {

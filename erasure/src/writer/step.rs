@@ -6,21 +6,14 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
+use tokio_util::task::AbortOnDropHandle;
 
 const DIED: &str = "the fragment's writer died";
 
 /// Work that is begun at once, and goes on in a task if it has to wait. Dropped, it stops.
 pub(super) enum Step<T> {
     Ended(Result<T, String>),
-    Running(Task<T>),
-}
-
-pub(super) struct Task<T>(JoinHandle<Result<T, String>>);
-
-impl<T> Drop for Task<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    Running(AbortOnDropHandle<Result<T, String>>),
 }
 
 impl<T: Send + 'static> Step<T> {
@@ -28,12 +21,12 @@ impl<T: Send + 'static> Step<T> {
         let mut work = guarded(work);
         match work.as_mut().now_or_never() {
             Some(outcome) => Self::Ended(outcome),
-            None => Self::Running(Task(tokio::spawn(work))),
+            None => Self::Running(AbortOnDropHandle::new(tokio::spawn(work))),
         }
     }
 
     pub(super) fn has_failed(&mut self) -> bool {
-        if let Self::Running(Task(task)) = self
+        if let Self::Running(task) = self
             && let Some(joined) = task.now_or_never()
         {
             *self = Self::Ended(outcome_of(joined));
@@ -54,7 +47,7 @@ impl<T: Send + 'static> Step<T> {
     pub(super) async fn outcome(self) -> Result<T, String> {
         match self {
             Self::Ended(outcome) => outcome,
-            Self::Running(mut task) => outcome_of((&mut task.0).await),
+            Self::Running(task) => outcome_of(task.await),
         }
     }
 }

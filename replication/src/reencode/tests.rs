@@ -384,7 +384,7 @@ async fn cut_after(worker: &mut Reencoder, polls: u32) -> bool {
         if ready.is_some() {
             return false;
         }
-        // What was polled has woken others: the metadata's writer, the fragments' tasks.
+        // What was polled has woken others: the metadata's writer, writes that had to wait.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     true
