@@ -32,7 +32,12 @@ const MAY_IMPORT: [(&str, &[&str]); 13] = [
     ("holdfast-erasure", &["holdfast-types", "holdfast-codec"]),
     (
         "holdfast-remote",
-        &["holdfast-types", "holdfast-net", "holdfast-storage-node"],
+        &[
+            "holdfast-types",
+            "holdfast-digest",
+            "holdfast-net",
+            "holdfast-storage-node",
+        ],
     ),
     (
         "holdfast-gateway",

@@ -4,9 +4,9 @@
 //! A write ends with [`COMMIT`]: a fragment becomes visible only when its writer says so, and not
 //! because the last block has come.
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use crc_fast::{CrcAlgorithm, Digest};
-use holdfast_types::FragmentHeader;
+use bytes::{Buf as _, Bytes};
+use holdfast_digest::Crc64;
+use holdfast_types::{Buffer, FragmentHeader};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 
@@ -17,10 +17,10 @@ pub(crate) const COMMIT: &[u8; 8] = b"HFCOMMIT";
 
 /// The checksum of block `number`: CRC-64/NVME over its number and its bytes, so that neither a
 /// changed block nor one in another's place is taken.
-pub(crate) fn checksum(number: u64, block: &[u8]) -> Bytes {
-    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+pub(crate) fn checksum(number: u64, block: &Bytes) -> Bytes {
+    let mut digest = Crc64::default();
     digest.update(&number.to_le_bytes());
-    digest.update(block);
+    digest.update_shared(block);
     Bytes::copy_from_slice(&digest.finalize().to_le_bytes())
 }
 
@@ -69,21 +69,20 @@ where
         Ok(block)
     }
 
-    /// The next `len` bytes.
+    /// The next `len` bytes, copied: a drive can write a pooled block directly, and the connection can reuse its buffer.
     pub(crate) async fn take(&mut self, len: usize) -> Result<Bytes, FrameError> {
-        if self.held.len() >= len {
-            return Ok(self.held.split_to(len));
-        }
-        let mut taken = BytesMut::with_capacity(len);
-        loop {
-            let part = self.held.len().min(len - taken.len());
-            taken.extend_from_slice(&self.held[..part]);
-            self.held.advance(part);
-            if taken.len() == len {
-                return Ok(taken.freeze());
+        let (mut taken, mut filled) = (Buffer::new(len), 0);
+        while filled < len {
+            if self.held.is_empty() {
+                // Even an empty rest would keep the connection's buffer.
+                self.held = Bytes::new();
+                self.held = self.more().await?;
             }
-            self.held = self.more().await?;
+            let part = self.held.len().min(len - filled);
+            self.held.copy_to_slice(&mut taken[filled..][..part]);
+            filled += part;
         }
+        Ok(taken.freeze())
     }
 
     async fn more(&mut self) -> Result<Bytes, FrameError> {
@@ -127,15 +126,15 @@ mod tests {
 
     #[tokio::test]
     async fn blocks_come_out_whole_however_they_are_cut() {
-        let blocks: [&[u8]; 3] = [b"first", b"", b"the third"];
+        let blocks = ["first", "", "the third"].map(Bytes::from);
         let mut sent = Vec::new();
-        for (number, block) in (0..).zip(blocks) {
+        for (number, block) in (0..).zip(&blocks) {
             sent.extend_from_slice(&checksum(number, block));
             sent.extend_from_slice(block);
         }
         for piece in 1..=sent.len() {
             let mut frames = Frames::new(in_pieces(&sent, piece));
-            for (number, block) in (0..).zip(blocks) {
+            for (number, block) in (0..).zip(&blocks) {
                 assert_eq!(frames.block(number, block.len()).await.unwrap(), block);
             }
             assert_eq!(frames.take(1).await, Err(FrameError::Short));
@@ -143,8 +142,32 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_pooled_block_has_the_checksum_that_the_protocol_states() {
+        let block: Vec<u8> = (0..Buffer::CACHED_CRC_LEN)
+            .map(|at| (at % 251) as u8)
+            .collect();
+        let numbered = [&7_u64.to_le_bytes(), &block[..]].concat();
+        let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &numbered).to_le_bytes();
+        let mut sent = [&sum, &block[..]].concat();
+        let taken = Frames::new(in_pieces(&sent, 50_000))
+            .block(7, block.len())
+            .await
+            .unwrap();
+        assert!(taken == block && Buffer::is_aligned(&taken));
+        assert_eq!(checksum(7, &taken), sum[..]);
+
+        // Into the same memory.
+        drop(taken);
+        sent[70_000] ^= 1;
+        let changed = Frames::new(in_pieces(&sent, 50_000))
+            .block(7, block.len())
+            .await;
+        assert_eq!(changed, Err(FrameError::Changed(7)));
+    }
+
+    #[tokio::test]
     async fn a_block_that_was_changed_or_moved_is_not_taken() {
-        let mut sent = checksum(4, b"block").to_vec();
+        let mut sent = checksum(4, &"block".into()).to_vec();
         sent.extend_from_slice(b"block");
         let moved = Frames::new(in_pieces(&sent, 64)).block(5, 5).await;
         assert_eq!(moved, Err(FrameError::Changed(5)));
