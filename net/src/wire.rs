@@ -17,6 +17,9 @@ use tokio_rustls::TlsConnector;
 
 use crate::trust::Trust;
 
+/// What TLS may encrypt for one write to a socket. With rustls's 64 KiB a block and its checksum take three.
+pub(crate) const TLS_WRITE_BYTES: usize = 256 << 10;
+
 /// A connection, of either kind.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -98,7 +101,11 @@ impl Wire {
     pub async fn over(&self, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Self::Plain => stream,
-            Self::Tls(connector, name) => Box::new(connector.connect(name.clone(), stream).await?),
+            Self::Tls(connector, name) => {
+                let mut stream = connector.connect(name.clone(), stream).await?;
+                stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES));
+                Box::new(stream)
+            }
         })
     }
 }

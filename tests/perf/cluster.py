@@ -22,7 +22,7 @@ import tempfile
 import time
 import urllib.request
 
-from figures import KEYS, ROOT, Server, free_port
+from figures import KEYS, ROOT, Server, free_port, self_signed
 
 TICKS = os.sysconf("SC_CLK_TCK")
 NODE = """[storage_node]
@@ -197,12 +197,10 @@ def measure(binary, host, line, pids, repeat):
 def plain_tls(folder):
     """CPU seconds of both sides for a GB from openssl to curl."""
     (folder / "gigabyte").write_bytes(bytes(1_000_000_000))
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj",
-               "/CN=localhost", "-keyout", "tls.key", "-out", "tls.crt"]
-    subprocess.run(command, cwd=folder, check=True, stderr=subprocess.DEVNULL)
+    certificate, key = self_signed(folder)
     port = free_port()
-    server = subprocess.Popen(["openssl", "s_server", "-WWW", "-quiet", "-accept", str(port), "-key", "tls.key",
-                               "-cert", "tls.crt"], cwd=folder, stdout=subprocess.DEVNULL)
+    server = subprocess.Popen(["openssl", "s_server", "-WWW", "-quiet", "-accept", str(port), "-key", key,
+                               "-cert", certificate], cwd=folder, stdout=subprocess.DEVNULL)
     time.sleep(1)
     before = cpu_seconds({os.getpid()})
     url = f"https://localhost:{port}/gigabyte"

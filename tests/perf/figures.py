@@ -4,22 +4,23 @@
 Prints a Markdown table of operations a second, latencies, server CPU time for each operation and
 each GB, peak memory and write amplification. The server's CPU time is what to compare: it survives
 most of a machine's noise, and of several runs of each row the one that took the least CPU time is
-printed. Every byte that is read is checked. Needs only Python's standard library.
+printed. Every byte that is read is checked. Needs only Python's standard library, and openssl for --tls.
 
-    cargo build --release && tests/perf/figures.py [--binary PATH] [--data DIR] [--repeat N] [--quick]
+    cargo build --release && tests/perf/figures.py [--binary PATH] [--data DIR] [--repeat N] [--quick] [--tls]
 """
 
 import argparse
-import http.client
 import json
 import os
 import pathlib
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
+import urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KEYS = {"HOLDFAST_ACCESS_KEY": "PERFKEY", "HOLDFAST_SECRET_KEY": "perf-secret-perf-secret"}
@@ -30,22 +31,30 @@ HEAD = ["work", "streams", "op/s", "MB/s", "CPU-ms/op", "CPU-s/GB", "p50 ms", "p
 class Server:
     """A `holdfast serve` of its own, on free ports, in a folder that is removed again."""
 
-    def __init__(self, binary, folder):
+    scheme = "http"
+    environment = KEYS
+
+    def __init__(self, binary, folder, tls=False):
         self.binary = binary
         self.folder = tempfile.mkdtemp(prefix="holdfast-perf-", dir=folder)
+        trust = None
+        if tls:
+            certificate, key = self_signed(self.folder)
+            trust = ssl.create_default_context(cafile=certificate)
+            self.scheme = "https"
+            self.environment = KEYS | {"HOLDFAST_TLS_CERT": certificate, "HOLDFAST_TLS_KEY": key,
+                                       "SSL_CERT_FILE": certificate}
         self.host, admin = f"127.0.0.1:{free_port()}", free_port()
-        self.admin = f"http://127.0.0.1:{admin}"
+        self.admin = f"{self.scheme}://127.0.0.1:{admin}"
         command = [binary, "serve", "--data", self.folder + "/data", "--listen", self.host]
         command += ["--admin-listen", f"127.0.0.1:{admin}"]
-        self.process = subprocess.Popen(command, env={**os.environ, **KEYS, "HOLDFAST_LOG": "error"},
+        self.process = subprocess.Popen(command, env={**os.environ, **self.environment, "HOLDFAST_LOG": "error"},
                                         stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 60
         while True:
             try:
-                ready = http.client.HTTPConnection("127.0.0.1", admin, timeout=1)
-                ready.request("GET", "/readyz")
-                if ready.getresponse().status == 200:
-                    return
+                urllib.request.urlopen(f"{self.admin}/readyz", timeout=1, context=trust).close()
+                return
             except OSError:
                 pass
             if time.monotonic() > deadline or self.process.poll() is not None:
@@ -61,9 +70,9 @@ class Server:
         print(row(name, min(runs, key=lambda run: run["server"]["cpu_ms_per_operation"])), flush=True)
 
     def bench(self, name, line):
-        command = [self.binary, "bench", *line.split(), "--endpoint", f"http://{self.host}"]
+        command = [self.binary, "bench", *line.split(), "--endpoint", f"{self.scheme}://{self.host}"]
         command += ["--json", "--server-pid", str(self.process.pid)]
-        done = subprocess.run(command, env={**os.environ, **KEYS}, stdout=subprocess.PIPE)
+        done = subprocess.run(command, env={**os.environ, **self.environment}, stdout=subprocess.PIPE, check=False)
         if done.returncode != 0:
             raise SystemExit(f"{name}: {done.stdout.decode()}")
         return json.loads(done.stdout)
@@ -94,6 +103,16 @@ def row(name, figures):
              f"{server['write_amplification']:.2f}" if server.get("write_amplification") else "",
              f"{figures['client_cpu_seconds'] / max(server['cpu_seconds'], 0.01):.2f}"]
     return f"| {' | '.join(map(str, cells))} |"
+
+
+def self_signed(folder):
+    """The paths of a new certificate for this machine, and of its key."""
+    certificate, key = f"{folder}/tls.crt", f"{folder}/tls.key"
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+               "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
+               "-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate]
+    subprocess.run(command, check=True, stderr=subprocess.DEVNULL)
+    return certificate, key
 
 
 def free_port():
@@ -144,8 +163,9 @@ def main():
     options.add_argument("--data", help="where the server's folder is made (default: the temp folder)")
     options.add_argument("--repeat", type=int, default=3, help="runs of each row (default: 3)")
     options.add_argument("--quick", action="store_true", help="a tenth of the operations")
+    options.add_argument("--tls", action="store_true", help="over HTTPS")
     options = options.parse_args()
-    server = Server(options.binary, options.data)
+    server = Server(options.binary, options.data, options.tls)
     try:
         run(server, 10 if options.quick else 1, options.repeat)
     finally:

@@ -15,6 +15,7 @@ use super::proxies::{HeaderError, MAX_HEADER_LEN, Parsed, Proxies, parse_header}
 use super::socket::Socket;
 use super::tls::Tls;
 use super::wire::Wire;
+use crate::wire::TLS_WRITE_BYTES;
 
 /// How clients reach a listener. By default: plain HTTP, from the address that connects.
 #[derive(Debug, Clone, Default)]
@@ -106,7 +107,8 @@ impl Transport {
         let Some(tls) = &self.tls else {
             return Ok((Wire::plain(socket, activity), announced));
         };
-        let stream = tls.acceptor().accept(socket).await?;
+        let mut stream = tls.acceptor().accept(socket).await?;
+        stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES));
         let peer = Peer {
             scheme: Scheme::Https,
             ..announced
