@@ -108,7 +108,11 @@ impl Transport {
             return Ok((Wire::plain(socket, activity), announced));
         };
         let mut stream = tls.acceptor().accept(socket).await?;
-        stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES));
+        let (_, session) = stream.get_mut();
+        // HTTP/2 writes frame by frame, and its pings must not wait behind more.
+        if session.alpn_protocol() != Some(b"h2") {
+            session.set_buffer_limit(Some(TLS_WRITE_BYTES));
+        }
         let peer = Peer {
             scheme: Scheme::Https,
             ..announced
