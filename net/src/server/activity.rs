@@ -30,8 +30,10 @@ pub(super) enum Verdict {
 pub(super) struct Activity {
     began: Instant,
     requests_in_flight: AtomicUsize,
-    /// When the last request ended, or the connection began.
+    /// When the last request ended, the client last took some of an answer that had to wait, or the connection began.
     idle_since: AtomicU64,
+    /// Whether an answer of HTTP/1.1 waits for the client. Its request has ended when hyper has taken the last bytes.
+    is_answer_waiting: AtomicBool,
     /// When the first byte came that is part of no request yet.
     head_since: AtomicU64,
     head_bytes: AtomicU64,
@@ -48,6 +50,7 @@ impl Activity {
             began: Instant::now(),
             requests_in_flight: AtomicUsize::new(0),
             idle_since: AtomicU64::new(1),
+            is_answer_waiting: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
             head_bytes: AtomicU64::new(0),
             taking: Mutex::new(Pace::default()),
@@ -56,9 +59,9 @@ impl Activity {
         }
     }
 
-    /// How long there has been no request; `None` while there is one.
+    /// How long there has been no request and no answer; `None` while there is one.
     pub(super) fn idle_for(&self) -> Option<Duration> {
-        if self.requests_in_flight.load(Ordering::Relaxed) > 0 {
+        if self.requests_in_flight.load(Ordering::Relaxed) > 0 || self.is_answer_waiting() {
             return None;
         }
         let since = Duration::from_millis(self.idle_since.load(Ordering::Relaxed));
@@ -102,10 +105,15 @@ impl Activity {
     }
 
     pub(super) fn write_blocked(&self) {
+        self.is_answer_waiting
+            .store(!self.is_h2(), Ordering::Relaxed);
         self.taking().waiting(Instant::now());
     }
 
     pub(super) fn wrote(&self, bytes: u64) {
+        if self.is_answer_waiting.swap(false, Ordering::Relaxed) {
+            self.idle_since.store(self.now(), Ordering::Relaxed);
+        }
         self.taking().moved(Instant::now(), bytes);
     }
 
@@ -133,7 +141,7 @@ impl Activity {
         if since(&self.head_since, limits.head_timeout) {
             return Verdict::Stuck("a request's head takes too long");
         }
-        if since(&self.idle_since, limits.idle_timeout) {
+        if !self.is_answer_waiting() && since(&self.idle_since, limits.idle_timeout) {
             return Verdict::Idle;
         }
         Verdict::GoOn
@@ -141,6 +149,10 @@ impl Activity {
 
     fn taking(&self) -> MutexGuard<'_, Pace> {
         self.taking.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_answer_waiting(&self) -> bool {
+        self.is_answer_waiting.load(Ordering::Relaxed)
     }
 
     fn is_h2(&self) -> bool {
