@@ -16,10 +16,30 @@ const LOCAL_RUN_DATA_BYTES: u64 = 8 << 20;
 /// The same over a network, where a longer one could be taken for late.
 const REMOTE_RUN_DATA_BYTES: u64 = 4 << 20;
 
+/// What is read of each stripe.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reads {
+    OneFragment,
+    AnyFragments,
+}
+
+impl Reads {
+    fn memory_bytes(self, location: &BlobLocation, stripes: u64) -> u64 {
+        let layout = location.placement.layout;
+        match self {
+            Self::OneFragment => {
+                (stripes * u64::from(layout.block_len())).min(layout.fragment_len(location.len))
+            }
+            Self::AnyFragments => memory_of_run(location, stripes),
+        }
+    }
+}
+
 /// See the module.
 pub(crate) struct Runs<'a> {
     blobs: &'a Blobs,
     location: &'a BlobLocation,
+    reads: Reads,
     left: Range<u64>,
     _short: Share,
     /// Of the run that was given last.
@@ -31,12 +51,14 @@ impl<'a> Runs<'a> {
     pub(crate) async fn reserve(
         blobs: &'a Blobs,
         location: &'a BlobLocation,
+        reads: Reads,
     ) -> Result<Self, Busy> {
         let layout = location.placement.layout;
-        let memory = memory_of_run(location, run_stripes(layout));
+        let memory = reads.memory_bytes(location, run_stripes(layout));
         Ok(Self {
             blobs,
             location,
+            reads,
             left: 0..layout.stripes(location.len),
             _short: blobs.shared.reads.acquire(memory, blobs.sharer).await?,
             spare: None,
@@ -63,7 +85,7 @@ impl<'a> Runs<'a> {
         };
         let mut stripes = stripes_of(data_bytes, layout).min(self.left.end - self.left.start);
         while stripes > run_stripes(layout) {
-            let memory = memory_of_run(self.location, stripes);
+            let memory = self.reads.memory_bytes(self.location, stripes);
             self.spare = shared.reads.take_spare(memory, self.blobs.sharer);
             if self.spare.is_some() {
                 return self.take(stripes);

@@ -1,7 +1,7 @@
 //! How much memory requests may hold at once: the bound that the store's RSS rests on.
 //!
 //! A request takes its whole share once, before it moves a byte, and gives it back when it ends.
-//! Only a rebuild takes more for each run, of what is spare.
+//! Only background work takes more for each run, of what is spare.
 //! Nobody waits for a share while holding one of the same budget. What is free goes to the sharer
 //! (a client, or the store's own work) that holds least, and of two that hold the same to who asked
 //! first; it is kept for that one until it is enough, so that no big request starves. So a client

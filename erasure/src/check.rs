@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_types::{BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, StoreError};
 use tokio::time::timeout;
 
-use crate::background::Runs;
+use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::location::Located as _;
 use crate::placement::{Order, pick, room_for, weighted};
@@ -42,7 +42,7 @@ impl Blobs {
             return FragmentCheck::Unreadable(malformed.to_string());
         }
         let header = location.header(usize::from(index.0));
-        let mut runs = match Runs::reserve(self, location).await {
+        let mut runs = match Runs::reserve(self, location, Reads::OneFragment).await {
             Ok(runs) => runs,
             Err(busy) => return FragmentCheck::Unreadable(busy.to_string()),
         };

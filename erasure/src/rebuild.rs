@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::background::Runs;
+use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::budget::Busy;
 use crate::failure::{FragmentFailure, Reasons};
@@ -105,7 +105,7 @@ impl Blobs {
     ) -> Result<Vec<Rebuilt>, RebuildError> {
         location.check()?;
         check_targets(&location, targets)?;
-        let mut runs = Runs::reserve(self, &location).await?;
+        let mut runs = Runs::reserve(self, &location, Reads::AnyFragments).await?;
         let indices: Vec<usize> = targets
             .iter()
             .map(|target| usize::from(target.0.0))

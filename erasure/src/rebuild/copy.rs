@@ -4,7 +4,7 @@
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};
-use crate::background::Runs;
+use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::check::FragmentCheck;
 use crate::location::Located as _;
@@ -37,7 +37,7 @@ impl Blobs {
         check_targets(location, &[(index, to)])?;
         let at = usize::from(index.0);
         let header = location.header(at);
-        let runs = Runs::reserve(self, location).await;
+        let runs = Runs::reserve(self, location, Reads::OneFragment).await;
         let mut runs = runs.map_err(RebuildError::from)?;
         let mut target = Target {
             index: at,

@@ -1,6 +1,7 @@
 //! A fragment is good only if all of it is, and a new place for one shares no drive with another.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use holdfast_storage_node::memory::MemoryFault as Fault;
 use holdfast_types::{FragmentIndex, FragmentStore as _};
@@ -35,6 +36,22 @@ async fn a_fragment_is_good_only_if_every_block_is() {
     lab.store.fault(fragments[2].0, Fault::Read);
     assert!(matches!(check(2).await, FragmentCheck::Unreadable(_)));
     assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_reads_long_runs_in_the_memory_of_one_fragment() {
+    let lab = Lab::new(6);
+    let location = location(&lab.put(LAYOUT, &bytes(256 * STRIPE, 1)).await);
+    let (drive, id) = location.fragments().next().unwrap();
+    let read = Duration::from_secs(1);
+    lab.store.fault(drive, Fault::SlowRead(read));
+    let began = tokio::time::Instant::now();
+    let mut check = std::pin::pin!(lab.blobs.check_fragment(&location, id.index, drive));
+    assert!(futures::poll!(&mut check).is_pending());
+    // A short run of 32 blocks, and a long one of 128.
+    assert_eq!(lab.blobs.memory_use().reads_bytes, (32 + 128) * 4096);
+    assert_eq!(check.await, FragmentCheck::Good);
+    assert_eq!(began.elapsed(), 2 * read);
 }
 
 #[tokio::test]
