@@ -18,7 +18,9 @@ import urllib.request
 from figures import KEYS, ROOT, Server
 
 CONGESTION_CONTROL = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control")
-OBJECTS = 96
+OBJECTS = 192
+# A p99 needs thousands of requests: with 2 s the pairs ranged from 0.7 to 2.4.
+RUN_SECONDS = 8
 FRAGMENT_BYTES = OBJECTS * (32 << 20) // 4
 READS = "get --objects 100 --size 1MiB --concurrency 16 --prefix read"
 
@@ -73,7 +75,8 @@ def latency_beside_repair(server):
     rate = int(len(os.sched_getaffinity(0)) / 2 / seconds_each)
 
     def p99():
-        return server.bench("reads", f"{READS} --rate {rate} --duration 2s")["by_operation"]["get"]["latency_ms"]["p99"]
+        run = server.bench("reads", f"{READS} --rate {rate} --duration {RUN_SECONDS}s")
+        return run["by_operation"]["get"]["latency_ms"]["p99"]
 
     ratios, speeds = [], []
     for _ in range(5):
