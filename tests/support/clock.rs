@@ -1,51 +1,68 @@
-//! A time of day of its own for a process, which `libfaketime` shows it.
+//! A time of day of its own for a process, which the preloaded library of `clock.c` shows it.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/clock.c");
+
+/// The compiled library. It must outlive the processes that have it.
+#[derive(Debug)]
+pub(crate) struct ClockLibrary(TempDir);
+
+impl ClockLibrary {
+    /// Compiles it into a folder that PostgreSQL's user can read too.
+    pub(crate) fn build() -> Self {
+        let library = Self(TempDir::new().expect("a folder can be made"));
+        let compiled = Command::new("cc")
+            .args(["-shared", "-fPIC", "-O2", SOURCE, "-o"])
+            .arg(library.path())
+            .status();
+        assert!(compiled.is_ok_and(|it| it.success()), "{SOURCE} compiles");
+        for path in [library.0.path(), &library.path()] {
+            fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is ours");
+        }
+        library
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("clock.so")
+    }
+}
 
 /// See the module. What is started with its [`environment`](Self::environment) has it.
 #[derive(Debug, Clone)]
 pub(crate) struct FakeClock {
     library: PathBuf,
-    /// Says by how much it is off.
-    file: PathBuf,
+    /// Its target says by how many seconds the clock is off.
+    link: PathBuf,
 }
 
 impl FakeClock {
-    /// Where `libfaketime` is; `None`, which is said, where it is not installed.
-    pub(crate) fn library() -> Option<PathBuf> {
-        let folders = fs::read_dir("/usr/lib").ok()?.flatten();
-        let names = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
-        let found = names.into_iter().find(|path| path.exists());
-        if found.is_none() {
-            println!("skipped: it needs libfaketime");
-        }
-        found
-    }
-
-    /// A clock that is right, until this new file says something else.
-    pub(crate) fn new(library: &Path, file: PathBuf) -> Self {
-        let library = library.to_owned();
-        let clock = Self { library, file };
-        clock.shift("+0");
+    /// A clock that is right until it is shifted. It keeps its shift at the new path `link`.
+    pub(crate) fn new(library: &ClockLibrary, link: PathBuf) -> Self {
+        let library = library.path();
+        let clock = Self { library, link };
+        clock.shift_minutes(0);
         clock
     }
 
-    /// Sets it to the right time and this: `+7m`, `-400d`.
-    pub(crate) fn shift(&self, by: &str) {
-        let new = self.file.with_extension("new");
-        fs::write(&new, format!("{by}\n")).expect("a file can be written");
-        fs::rename(new, &self.file).expect("a file can be replaced");
+    /// Sets it to the right time plus `minutes`.
+    pub(crate) fn shift_minutes(&self, minutes: i64) {
+        let new = self.link.with_extension("new");
+        symlink((60 * minutes).to_string(), &new).expect("a link can be made");
+        fs::rename(new, &self.link).expect("a link can be replaced");
     }
 
     /// The variables that give a process this clock.
-    pub(crate) fn environment(&self) -> [(&'static str, String); 4] {
+    pub(crate) fn environment(&self) -> [(&'static str, String); 2] {
+        let text = |path: &Path| path.display().to_string();
         [
-            ("LD_PRELOAD", self.library.display().to_string()),
-            ("FAKETIME_TIMESTAMP_FILE", self.file.display().to_string()),
-            ("FAKETIME_NO_CACHE", "1".to_owned()),
-            // Timers go on as they do on a machine whose clock is set.
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+            ("LD_PRELOAD", text(&self.library)),
+            ("HOLDFAST_TEST_CLOCK", text(&self.link)),
         ]
     }
 }

@@ -12,7 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::admin;
-use super::clock::FakeClock;
+use super::clock::{ClockLibrary, FakeClock};
 use super::http::{self, Response};
 use super::links::{Cut, End, Link};
 use super::server::{ACCESS_KEY, SECRET_KEY, binary, free_address};
@@ -231,11 +231,11 @@ impl Cluster {
     }
 
     /// Gives each process a clock of its own. To be said of a cluster that was never started.
-    pub(crate) fn give_clocks(&mut self, library: &Path) {
+    pub(crate) fn give_clocks(&mut self, library: &ClockLibrary) {
         for process in &mut self.processes {
             fs::create_dir_all(&process.folder).expect("a folder can be made");
-            let file = process.folder.join("clock");
-            process.clock = Some(FakeClock::new(library, file));
+            let link = process.folder.join("clock");
+            process.clock = Some(FakeClock::new(library, link));
         }
     }
 

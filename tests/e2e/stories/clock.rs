@@ -1,12 +1,11 @@
-//! A clock that is wrong for a while, as `libfaketime` shows it to the real binary: nothing that time
-//! would take away is gone when the clock is right again.
+//! The real binary under a clock that is wrong for a while: nothing that time would take away is gone
+//! when the clock is right again.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::support::client::{Call, Client};
-use crate::support::clock::FakeClock;
+use crate::support::clock::{ClockLibrary, FakeClock};
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 use crate::support::xml::Element;
 
@@ -14,7 +13,8 @@ const BUCKET: &str = "kept-a-year";
 const DEADLINE: Duration = Duration::from_secs(60);
 /// All workers that delete have had their turn by then.
 const SIX_SECONDS: Duration = Duration::from_secs(6);
-const AHEAD: &str = "+400d";
+/// 400 days, in minutes.
+const AHEAD: i64 = 400 * 24 * 60;
 const EXPIRED_ONE: &str = "holdfast_lifecycle_actions_total{action=\"expire\"} 1\n";
 const QUICK: &str = "[worker]\ngarbage_grace_seconds = 1\n";
 const A_YEAR: &str = "<LifecycleConfiguration><Rule><ID>year</ID><Status>Enabled</Status>\
@@ -28,7 +28,7 @@ struct Shifted {
 }
 
 impl Shifted {
-    fn start(name: &str, library: &Path) -> Self {
+    fn start(name: &str, library: &ClockLibrary) -> Self {
         let server = Server::prepare(name).with_config(QUICK);
         let clock = FakeClock::new(library, server.data().with_file_name("shift"));
         let environment = clock.environment().into_iter();
@@ -93,20 +93,18 @@ fn assert_all_there(client: &Client, upload: &str) {
 
 #[test]
 fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
-    let Some(library) = FakeClock::library() else {
-        return;
-    };
+    let library = ClockLibrary::build();
     let mut shifted = Shifted::start("clock-jumps", &library);
     let client = shifted.server.client();
     let upload = fill(&client);
     assert!(shifted.is_trusted());
 
-    shifted.clock.shift(AHEAD);
+    shifted.clock.shift_minutes(AHEAD);
     assert!(!shifted.is_trusted(), "it is seen at once");
     std::thread::sleep(SIX_SECONDS);
     let said = shifted.admin_clock(&[]);
     assert!(said.contains("the clock is not trusted"), "{said}");
-    shifted.clock.shift("+0");
+    shifted.clock.shift_minutes(0);
     assert!(shifted.is_trusted(), "it is right again");
     assert_all_there(&client, &upload);
     assert!(
@@ -116,7 +114,7 @@ fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
     );
 
     // Once a person has confirmed it, time counts.
-    shifted.clock.shift(AHEAD);
+    shifted.clock.shift_minutes(AHEAD);
     let said = shifted.admin_clock(&["--confirm"]);
     assert!(said.contains("it is trusted"), "{said}");
     shifted
@@ -129,20 +127,18 @@ fn f27_a_clock_that_jumps_while_it_serves_deletes_nothing() {
 
 #[test]
 fn six_seconds_of_a_start_at_another_time_delete_nothing() {
-    let Some(library) = FakeClock::library() else {
-        return;
-    };
+    let library = ClockLibrary::build();
     let mut shifted = Shifted::start("clock-ahead", &library);
     let client = shifted.server.client();
     let upload = fill(&client);
-    for by in [AHEAD, "-400d"] {
+    for by in [AHEAD, -AHEAD] {
         shifted.server.kill();
-        shifted.clock.shift(by);
+        shifted.clock.shift_minutes(by);
         shifted.server.restart();
         assert!(!shifted.is_trusted(), "{by}");
         std::thread::sleep(SIX_SECONDS);
         shifted.server.kill();
-        shifted.clock.shift("+0");
+        shifted.clock.shift_minutes(0);
         shifted.server.restart();
         assert!(shifted.is_trusted(), "after {by}");
         assert_all_there(&client, &upload);

@@ -8,7 +8,7 @@ use time::format_description::well_known::Rfc3339;
 use super::load::Load;
 use super::{CONFIG, DEADLINE, seeds};
 use crate::support::client::{Call, Client};
-use crate::support::clock::FakeClock;
+use crate::support::clock::{ClockLibrary, FakeClock};
 use crate::support::cluster::{Cluster, Role};
 use crate::support::digest::md5_base64;
 use crate::support::postgres::{self, new_folder};
@@ -29,10 +29,6 @@ const HALF_AN_HOUR: Duration = Duration::from_secs(1800);
 /// By how many minutes the clock of a process is wrong in a round: each has the next of them.
 fn minutes_of(process: usize, round: usize) -> i64 {
     SHIFTS[(process + round) % SHIFTS.len()]
-}
-
-fn shown(minutes: i64) -> String {
-    format!("{minutes:+}m")
 }
 
 /// What is kept for half an hour.
@@ -166,9 +162,7 @@ fn gateways(cluster: &Cluster, round: usize) -> Vec<(Client, i64)> {
 
 #[test]
 fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
-    let Some(library) = FakeClock::library() else {
-        return;
-    };
+    let library = ClockLibrary::build();
     let folder = new_folder("pg");
     let database_clock = FakeClock::new(&library, folder.join("clock"));
     let database = postgres::Server::start_in(folder, &database_clock.environment());
@@ -187,10 +181,10 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
     load.during(|load| {
         for (round, minutes) in SHIFTS.into_iter().enumerate() {
             for (at, process) in server.cluster().processes.iter().enumerate() {
-                process.clock().shift(&shown(minutes_of(at, round)));
+                process.clock().shift_minutes(minutes_of(at, round));
             }
-            database_clock.shift(&shown(minutes));
-            let when = format!("round {round}, the database by {}", shown(minutes));
+            database_clock.shift_minutes(minutes);
+            let when = format!("round {round}, the database by {minutes:+}m");
             println!("{when}");
             server.wait_until(&when, DEADLINE, |server| {
                 let trusting = server.metric("holdfast_clock_trusted");
@@ -208,9 +202,9 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
             }
         }
         for process in &server.cluster().processes {
-            process.clock().shift("+0");
+            process.clock().shift_minutes(0);
         }
-        database_clock.shift("+0");
+        database_clock.shift_minutes(0);
         load.await_each_kind("all are right again");
     });
     load.check();
@@ -224,9 +218,7 @@ fn f27_clocks_jump_in_a_cluster_and_nothing_goes_early_or_is_lost() {
 
 #[test]
 fn a_node_that_is_asked_with_a_secret_says_whose_clock_is_wrong() {
-    let Some(library) = FakeClock::library() else {
-        return;
-    };
+    let library = ClockLibrary::build();
     let server = Server::prepare("clocks-and-a-secret").in_cluster();
     let mut server = server.with_layout("", "copies:2");
     let cluster = server.cluster();
@@ -239,7 +231,7 @@ fn a_node_that_is_asked_with_a_secret_says_whose_clock_is_wrong() {
     client.create_bucket("films");
     client.put("films", "film", b"seen");
 
-    server.cluster().process("g1").clock().shift("+7m");
+    server.cluster().process("g1").clock().shift_minutes(7);
     let pid = server.cluster().pid("g1");
     let whose = format!("-{pid} is 4");
     server.wait_until("the node says it", DEADLINE, |server| {
@@ -249,7 +241,7 @@ fn a_node_that_is_asked_with_a_secret_says_whose_clock_is_wrong() {
                 && line.contains(" s ahead of this machine's")
         })
     });
-    server.cluster().process("g1").clock().shift("+0");
+    server.cluster().process("g1").clock().shift_minutes(0);
     server.wait_until("it is obeyed again", DEADLINE, Server::is_ready);
     assert_eq!(client.get("films", "film").body, b"seen");
     assert!(server.stop(), "it stops well:\n{}", server.log_end());
