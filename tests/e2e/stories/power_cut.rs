@@ -1,6 +1,6 @@
-//! The power of everything goes at one moment: the file systems of all six drives and of the data
-//! folder are shut down under the process, mounted again (their journals are replayed), and all
-//! that was acknowledged must be there (F3).
+//! The power of everything goes at one moment: the process is killed, and the file systems of all
+//! six drives and of the data folder are shut down under its last calls. They are mounted again
+//! (their journals are replayed), and all that was acknowledged must be there (F3).
 //!
 //! `FS_IOC_SHUTDOWN` without a log flush is, for what was not synced, what a power cut is. It needs
 //! root, loop devices, mkfs.ext4 and python3; without them the story says that it did nothing, or
@@ -8,9 +8,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -28,11 +27,14 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// More than the gigabyte that a drive keeps in reserve; the image has holes.
 const IMAGE_BYTES: u64 = 1536 << 20;
 
-const SHUT_DOWN: &str = "
-import fcntl, os, struct, sys
-folders = [os.open(path, os.O_RDONLY) for path in sys.argv[1:]]
-print('ready', flush=True)
-sys.stdin.readline()
+/// Takes a process id, which may be empty, and mount points. The process goes first: an fsync that
+/// races with the shutdown can return 0 for data that is lost, and no process sees that in a power cut.
+const CUT_POWER: &str = "
+import fcntl, os, signal, struct, sys
+pid, *points = sys.argv[1:]
+folders = [os.open(point, os.O_RDONLY) for point in points]
+if pid:
+    os.kill(int(pid), signal.SIGKILL)
 for folder in folders:
     fcntl.ioctl(folder, 0x8004587d, struct.pack('I', 2))
 ";
@@ -71,27 +73,12 @@ impl Disks {
         Ok(disks)
     }
 
-    /// Cuts the power of all of them; gives what `now` saw just before.
-    fn cut_power<T>(&self, now: impl FnOnce() -> T) -> Result<T, String> {
-        let failed = |error: std::io::Error| format!("python3: {error}");
-        let mut helper = Command::new("python3")
-            .args(["-c", SHUT_DOWN])
-            .args(self.places.iter().map(|(_, point)| point))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(failed)?;
-        let mut ready = String::new();
-        BufReader::new(helper.stdout.take().unwrap())
-            .read_line(&mut ready)
-            .map_err(failed)?;
-        let seen = now();
-        drop(helper.stdin.take());
-        match helper.wait().map_err(failed)?.success() {
-            true => Ok(seen),
-            false => Err("FS_IOC_SHUTDOWN was refused".to_owned()),
-        }
+    /// Cuts the power of all of them, and of the process that uses them.
+    fn cut_power(&self, pid: Option<u32>) -> Result<(), String> {
+        let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
+        let mut arguments = vec!["-c", CUT_POWER, &pid];
+        arguments.extend(self.places.iter().map(|(_, point)| text(point)));
+        run("python3", &arguments)
     }
 
     fn mount_again(&self) {
@@ -174,7 +161,7 @@ fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Le
     let (told, stopped) = (Mutex::new(std::mem::take(ledger)), AtomicBool::new(false));
     let sure = |told: &Ledger| told.values().filter(|t| **t != Told::Unknown).count();
     let goal = sure(&told.lock().unwrap()) + 20 + 7 * round as usize;
-    let before = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let (client, told, stopped) = (&client, &told, &stopped);
             let first = round * 1_000_000 + writer;
@@ -184,19 +171,11 @@ fn write_and_cut(server: &mut Server, disks: &Disks, round: u64, ledger: &mut Le
             sure(&told.lock().unwrap()) >= goal
         });
         stopped.store(true, Ordering::SeqCst);
-        let before = disks.cut_power(|| told.lock().unwrap().clone()).unwrap();
-        // A real cut stops the process with the disks.
+        let cut = disks.cut_power(Some(server.pid()));
         server.kill();
-        before
+        cut.unwrap();
     });
-    // It lived on for a moment, in which a shut down file system may still say yes: what was heard
-    // after the cut is no acknowledgement.
     *ledger = told.into_inner().unwrap();
-    for (key, now) in ledger.iter_mut() {
-        if before.get(key) != Some(now) {
-            *now = Told::Unknown;
-        }
-    }
 }
 
 /// Each object is what its client was told; from now on it is what it is now.
@@ -219,7 +198,7 @@ fn assert_told(client: &Client, ledger: &mut Ledger, round: u64) {
 fn f3_the_power_of_all_disks_is_cut_at_once_and_nothing_acknowledged_is_lost() {
     let mut server = Server::prepare("power-cut");
     let made = Disks::make(&server).and_then(|disks| {
-        disks.cut_power(|| ())?;
+        disks.cut_power(None)?;
         disks.mount_again();
         Ok(disks)
     });
