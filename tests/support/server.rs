@@ -1,12 +1,13 @@
 //! The real binary on free ports over a folder of its own: started, waited for, killed, started
 //! again.
 
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::client::Client;
@@ -25,6 +26,8 @@ const START_DEADLINE: Duration = Duration::from_secs(60);
 /// Test ports lie below the range from which the kernel gives out ports by itself.
 const FIRST_PORT: u16 = 21_000;
 const PORTS: u16 = 11_000;
+/// How many of its latest ports a test process keeps for itself. Each costs a file descriptor.
+const RESERVED_PORTS: usize = 200;
 
 /// A server and its folder. Dropped, it is killed, and its folder removed unless the test failed. It may
 /// be a whole cluster: then what is asked of it goes to the gateways, and what is done to it is done to
@@ -462,13 +465,21 @@ pub(super) fn root_folder() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("e2e")
 }
 
+/// An address that nobody listens on. While it is among this process's latest [`RESERVED_PORTS`], the UDP port
+/// of the same number is held, so that no other test process hands it out when its server is down.
 pub(crate) fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let own = (std::process::id() as u16).wrapping_mul(37);
     for _ in 0..PORTS {
         let offset = own.wrapping_add(NEXT.fetch_add(1, Ordering::SeqCst)) % PORTS;
         let address = SocketAddr::from(([127, 0, 0, 1], FIRST_PORT + offset));
-        if TcpListener::bind(address).is_ok() {
+        if let Ok(reservation) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            let mut reserved = RESERVED.lock().expect("nobody panics with it");
+            reserved.push_front(reservation);
+            reserved.truncate(RESERVED_PORTS);
             return address;
         }
     }
