@@ -44,7 +44,7 @@ impl Response {
     /// The body as far as it can be shown.
     pub(crate) fn shown(&self) -> String {
         let text = String::from_utf8_lossy(&self.body[..self.body.len().min(600)]);
-        format!("{} {:?} {text}", self.status, self.headers)
+        format!("{} {text} {:?}", self.status, self.headers)
     }
 }
 

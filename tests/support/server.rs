@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -340,16 +340,12 @@ impl Server {
         let started = Instant::now();
         let deadline = deadline * 3;
         while !holds(self) {
-            let exited = match (&mut self.cluster, &mut self.child) {
-                (Some(cluster), _) => cluster.ended().map(|(_, ended)| ended),
-                (None, Some(child)) => child.try_wait().expect("a child can be asked"),
-                (None, None) => None,
-            };
-            assert!(
-                exited.is_none(),
-                "{exited:?} before {what}:\n{}",
-                self.log_end()
-            );
+            // Its last line comes first: the summary of a run shows two lines of a failure.
+            if let Some((name, status, log)) = self.ended() {
+                let last = log.lines().next_back().unwrap_or_default();
+                let end = self.log_end();
+                panic!("{name} ended ({status}) before {what}: {last}\n{end}");
+            }
             assert!(
                 started.elapsed() < deadline,
                 "not after {deadline:?}: {what}\n{}",
@@ -357,6 +353,18 @@ impl Server {
             );
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// A process that has ended by itself: its name, its status and its log.
+    fn ended(&mut self) -> Option<(String, ExitStatus, String)> {
+        if let Some(cluster) = &mut self.cluster {
+            let (name, status) = cluster.ended()?;
+            let log = cluster.process(&name).log();
+            return Some((name, status, log));
+        }
+        let status = self.child.as_mut()?.try_wait();
+        let status = status.expect("a child can be asked")?;
+        Some(("serve".to_owned(), status, self.log()))
     }
 
     /// `kill -9`.
