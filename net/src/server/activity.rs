@@ -61,7 +61,9 @@ impl Activity {
 
     /// How long there has been no request and no answer; `None` while there is one.
     pub(super) fn idle_for(&self) -> Option<Duration> {
-        if self.requests_in_flight.load(Ordering::Relaxed) > 0 || self.is_answer_waiting() {
+        if self.requests_in_flight.load(Ordering::Relaxed) > 0
+            || self.is_answer_waiting.load(Ordering::Relaxed)
+        {
             return None;
         }
         let since = Duration::from_millis(self.idle_since.load(Ordering::Relaxed));
@@ -127,32 +129,33 @@ impl Activity {
     }
 
     pub(super) fn verdict(&self, limits: &Limits) -> Verdict {
-        let since = |time: &AtomicU64, limit: Duration| match time.load(Ordering::Relaxed) {
-            0 => false,
-            then => self.now().saturating_sub(then) >= millis(limit),
-        };
         let slowest = limits.slowest_taker();
         if self.taking().judge(Instant::now(), slowest) == Some(Judgement::TooSlow) {
             return Verdict::Stuck("the client takes the answer too slowly");
         }
-        if self.requests_in_flight.load(Ordering::Relaxed) > 0 {
+        let Some(idle) = self.idle_for() else {
             return Verdict::GoOn;
-        }
-        if since(&self.head_since, limits.head_timeout) {
+        };
+        // The time for a pipelined head runs from the end of the answer before it.
+        if self.head_age().min(idle) >= limits.head_timeout {
             return Verdict::Stuck("a request's head takes too long");
         }
-        if !self.is_answer_waiting() && since(&self.idle_since, limits.idle_timeout) {
+        if idle >= limits.idle_timeout {
             return Verdict::Idle;
         }
         Verdict::GoOn
     }
 
-    fn taking(&self) -> MutexGuard<'_, Pace> {
-        self.taking.lock().unwrap_or_else(PoisonError::into_inner)
+    /// How long ago an incomplete head began; zero if there is none.
+    fn head_age(&self) -> Duration {
+        match self.head_since.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            then => Duration::from_millis(self.now().saturating_sub(then)),
+        }
     }
 
-    fn is_answer_waiting(&self) -> bool {
-        self.is_answer_waiting.load(Ordering::Relaxed)
+    fn taking(&self) -> MutexGuard<'_, Pace> {
+        self.taking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_h2(&self) -> bool {
@@ -170,3 +173,26 @@ fn millis(duration: Duration) -> u64 {
 
 /// Of HTTP/2's preface. No method of HTTP/1.1 begins so.
 const H2_FIRST_BYTES: &[u8] = b"PRI";
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pipelined_head_has_its_time_after_the_answer_and_no_more() {
+        let (activity, limits) = (Activity::new(), Limits::default());
+        activity.request_began(Version::HTTP_11);
+        activity.request_ended();
+        activity.write_blocked();
+        activity.received(b"GET / HT");
+        advance(2 * limits.head_timeout).await;
+        assert_eq!(activity.verdict(&limits), Verdict::GoOn);
+        activity.wrote(1 << 20);
+        advance(limits.head_timeout / 2).await;
+        assert_eq!(activity.verdict(&limits), Verdict::GoOn);
+        advance(limits.head_timeout).await;
+        assert!(matches!(activity.verdict(&limits), Verdict::Stuck(_)));
+    }
+}

@@ -1,10 +1,9 @@
 //! How many connections and requests there may be, of one client and in all.
 //!
-//! The rule that keeps one client from shutting out the others: when there is no room, a connection
-//! without a request gives way, of the client that has most of them, the longest idle first. Only
-//! where every connection has a request in flight is a newcomer refused; and a client alone gets
-//! half of what there is. Behind a trusted proxy many clients may be one address: it has no share
-//! of its own.
+//! The rule that keeps one client from shutting out the others: when there is no room, an idle
+//! connection gives way, of the client that has most of them, the longest idle first. Only where
+//! none is idle is a newcomer refused; and a client alone gets half of what there is. Behind a
+//! trusted proxy many clients may be one address: it has no share of its own.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -172,7 +171,7 @@ impl Connections {
         })
     }
 
-    /// A place, taken from a connection without a request if there is no free one.
+    /// A place, taken from an idle connection if there is no free one.
     pub(super) fn enter(
         self: &Arc<Self>,
         client: Option<ClientKey>,
@@ -226,7 +225,7 @@ impl Table {
         }
     }
 
-    /// Of the client with most connections, the one that has been without a request for longest.
+    /// Of the client with most connections, the one that has been idle for longest.
     fn most_idle(&self, wanted: impl Fn(&Open) -> bool) -> Option<u64> {
         self.open
             .iter()

@@ -15,8 +15,8 @@ pub struct Limits {
     pub max_requests: usize,
     /// For what comes before HTTP: the PROXY protocol and TLS.
     pub handshake_timeout: Duration,
-    /// From a request's first byte to the end of its head. A slower client holds a connection for
-    /// nothing (slowloris).
+    /// From a request's first byte to the end of its head, not counting the time in which an earlier
+    /// answer is sent. A slower client holds a connection for nothing (slowloris).
     pub head_timeout: Duration,
     /// How long a connection may be kept without a request. Longer than load balancers keep theirs (most
     /// 60 s, some 600 s): else they send a request on one that is being closed, and answer 502.

@@ -7,6 +7,7 @@ mod floods;
 mod heads;
 mod limits;
 mod proxied;
+mod slow_readers;
 mod stopping;
 mod tls;
 

@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpSocket;
 use tokio::time::sleep;
 
-use super::{Client, Limits, Server};
+use super::{Limits, Server};
 
 const SHORT: Duration = Duration::from_millis(300);
 /// Between the timeouts that are short here and those that are not (10 s at least).
@@ -46,27 +45,6 @@ async fn a_connection_without_requests_is_closed() {
     client.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n").await;
     assert_eq!(client.response().await.0, 200);
     assert!(client.is_closed_within(MIDDLE).await, "after a request");
-}
-
-#[tokio::test]
-async fn a_connection_is_not_idle_before_the_end_of_its_answer_is_sent() {
-    let server = Server::with(Limits {
-        idle_timeout: SHORT,
-        ..Limits::default()
-    })
-    .await;
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_recv_buffer_size(64 << 10).unwrap();
-    let mut client = Client(socket.connect(server.address).await.unwrap());
-    client.send("GET /big HTTP/1.1\r\nHost: h\r\n\r\n").await;
-    let (mut piece, mut taken) = (vec![0; 32 << 10], 0);
-    while server.service.outcomes.lock().unwrap().is_empty() {
-        taken += client.0.read(&mut piece).await.unwrap();
-        tokio::task::yield_now().await;
-    }
-    sleep(SHORT * 4).await;
-    taken += client.read_to_close().await.len();
-    assert!(taken > 64 << 20, "it got {taken} bytes");
 }
 
 #[tokio::test]

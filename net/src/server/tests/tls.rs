@@ -21,12 +21,12 @@ use super::super::{Reloaded, Tls, TlsError, TlsFiles, Transport};
 use super::{Limits, Server, WAIT};
 
 /// A folder with a certificate and its key.
-struct Pair {
+pub(super) struct Pair {
     folder: tempfile::TempDir,
 }
 
 impl Pair {
-    fn new() -> (Self, CertificateDer<'static>) {
+    pub(super) fn new() -> (Self, CertificateDer<'static>) {
         let pair = Self {
             folder: tempfile::tempdir().unwrap(),
         };
@@ -34,7 +34,7 @@ impl Pair {
         (pair, cert)
     }
 
-    fn files(&self) -> TlsFiles {
+    pub(super) fn files(&self) -> TlsFiles {
         TlsFiles {
             cert: self.folder.path().join("cert.pem"),
             key: self.folder.path().join("key.pem"),
@@ -55,7 +55,7 @@ fn write(path: &Path, text: &str) {
     std::fs::write(path, text).unwrap();
 }
 
-async fn server(files: TlsFiles, limits: Limits) -> (Server, Tls) {
+pub(super) async fn server(files: TlsFiles, limits: Limits) -> (Server, Tls) {
     let tls = Tls::load(files).unwrap();
     let transport = Transport {
         tls: Some(tls.clone()),
@@ -69,6 +69,14 @@ async fn connect(
     trusted: &CertificateDer<'static>,
     alpn: &[&[u8]],
 ) -> std::io::Result<TlsStream<TcpStream>> {
+    handshake(TcpStream::connect(server.address).await?, trusted, alpn).await
+}
+
+pub(super) async fn handshake(
+    stream: TcpStream,
+    trusted: &CertificateDer<'static>,
+    alpn: &[&[u8]],
+) -> std::io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -78,7 +86,6 @@ async fn connect(
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
-    let stream = TcpStream::connect(server.address).await?;
     TlsConnector::from(Arc::new(config))
         .connect(ServerName::try_from(NAME).unwrap(), stream)
         .await
