@@ -26,7 +26,7 @@ impl Polynomial {
 
     /// The CRC of two runs of bytes together, from the CRC of each.
     ///
-    /// `crc_fast::checksum_combine` squares matrices for this, which takes seconds for 10,000 parts.
+    /// `crc_fast::checksum_combine` squares matrices for this, about 0.3 ms for each part.
     #[must_use]
     pub const fn combine(self, first: u64, second: u64, second_len_bytes: u64) -> u64 {
         self.multiply(first, self.power_of_x(8 * second_len_bytes)) ^ second
