@@ -19,7 +19,7 @@ use super::pace::{Judgement, Pace};
 pub(super) enum Verdict {
     /// It may go on.
     GoOn,
-    /// It has had no request for too long: tell the client and close.
+    /// It has been idle for too long: tell the client and close.
     Idle,
     /// The client holds it up: close.
     Stuck(&'static str),
