@@ -83,17 +83,27 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0010_groups.sql"),
     },
+    Step {
+        version: 11,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: concat!(
+            include_str!("0011_marks.sql"),
+            include_str!("0011_regions.sql"),
+            include_str!("0011_processes.sql"),
+        ),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 11,
+        version: 12,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 12,
+        version: 13,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",

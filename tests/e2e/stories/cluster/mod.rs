@@ -14,6 +14,7 @@ mod load;
 mod master_keys;
 mod monitoring;
 mod moved;
+mod operators;
 mod partitions;
 mod patroni;
 mod processes;

@@ -1,0 +1,1 @@
+-- Marks: what the database and the drives record of each other.

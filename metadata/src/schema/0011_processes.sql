@@ -1,0 +1,1 @@
+-- What gateways and workers report about themselves.

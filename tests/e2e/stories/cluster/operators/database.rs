@@ -1,0 +1,1 @@
+//! PostgreSQL as people run it: shared schemas, proxies, dumps and TLS.

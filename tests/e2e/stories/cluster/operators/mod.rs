@@ -1,0 +1,7 @@
+//! Ordinary actions of operators must lose no data, and every report about them must be true.
+
+mod database;
+mod nodes;
+mod promises;
+mod regions;
+mod rollback;

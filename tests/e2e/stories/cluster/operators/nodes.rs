@@ -1,0 +1,1 @@
+//! Nodes and drives that are cloned, frozen, misconfigured or drained.

@@ -1,0 +1,1 @@
+//! Promises of `serve` that a cluster keeps too: long downloads, freed space, the root key.

@@ -1,0 +1,1 @@
+//! Reports about regions, compared with what the regions really hold.

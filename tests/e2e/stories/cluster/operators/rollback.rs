@@ -1,0 +1,1 @@
+//! A database or a drive that went back in time.
