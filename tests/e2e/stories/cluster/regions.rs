@@ -11,7 +11,7 @@ use crate::support::random::Random;
 use crate::support::server::Server;
 
 /// Two regions, each with three nodes, a worker and a gateway: `g1` and `g2`.
-fn start(name: &str) -> Server {
+pub(super) fn start(name: &str) -> Server {
     let mut server = Server::prepare(name).in_cluster().with_config(CONFIG);
     server.cluster().in_two_regions();
     server.restart();
@@ -21,14 +21,14 @@ fn start(name: &str) -> Server {
 }
 
 /// `holdfast admin` in the second region.
-fn west_admin(server: &mut Server, words: &[&str]) -> serde_json::Value {
+pub(super) fn west_admin(server: &mut Server, words: &[&str]) -> serde_json::Value {
     let front = server.cluster().process("g2").admin;
     let said = admin::run(front, &[words, &["--json"]].concat());
     assert!(said.status.success(), "{words:?}: {said:?}");
     serde_json::from_slice(&said.stdout).unwrap()
 }
 
-fn is_all_there(server: &mut Server) {
+pub(super) fn is_all_there(server: &mut Server) {
     server.wait_until("each region has all", DEADLINE, |server| {
         let replication = server.admin_json(&["replication", "status"]);
         let is_empty = |list: &str| replication[list].as_array().unwrap().is_empty();
@@ -69,7 +69,7 @@ fn clients_of_two_regions_see_one_history_while_processes_fail() {
     }
 }
 
-fn copy_to_both(server: &Server) {
+pub(super) fn copy_to_both(server: &Server) {
     let regions = ["--region-copy", "us-east-1", "--region-copy", WEST];
     server.admin_does(&[&["policy", "update", "default"], &regions[..]].concat());
 }
