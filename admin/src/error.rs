@@ -117,6 +117,7 @@ impl From<MetadataError> for AdminError {
             | MetadataError::NoRoom(_)
             | MetadataError::OutcomeUnknown(_)
             | MetadataError::Fenced
+            | MetadataError::DrivesRemoved
             | MetadataError::LeaseLost(_)
             | MetadataError::KeyRetired
             | MetadataError::SourceChanged => Self::new(

@@ -94,6 +94,10 @@ pub enum MetadataError {
     /// client may retry, with new bytes.
     #[error("the attempt was fenced off before it was published")]
     Fenced,
+    /// Answer 503: drives were removed during the write, and the others hold less than its write quorum.
+    /// Nothing was changed.
+    #[error("too many drives of the write were removed")]
+    DrivesRemoved,
     /// Stop working: the lease that the change was made under is another's by now, or nobody's.
     /// Nothing was changed.
     #[error("the lease of {0} is lost")]

@@ -122,6 +122,10 @@ impl<'a> Target<'a> {
             MetadataError::Fenced => {
                 unavailable("The write took so long that it was given up. Please retry.")
             }
+            MetadataError::DrivesRemoved => {
+                unavailable("Drives that took the object were removed meanwhile. Please retry.")
+                    .because(error)
+            }
             MetadataError::KeyRetired => {
                 unavailable("A master key was replaced during the write. Please retry.")
                     .because(error)

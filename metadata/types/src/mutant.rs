@@ -90,6 +90,8 @@ pub enum Mutant {
     TrustAnyClock,
     /// A version is served without comparing its row with the row's checksum.
     SkipRowCheck,
+    /// A replaced version leaves a region's backlog without passing its age on, which moves the watermark.
+    ForgetBacklogAge,
 }
 
 impl Mutant {
@@ -138,6 +140,7 @@ impl Mutant {
             Self::IgnoreUnread => "ignore-unread",
             Self::TrustAnyClock => "trust-any-clock",
             Self::SkipRowCheck => "skip-row-check",
+            Self::ForgetBacklogAge => "forget-backlog-age",
         }
     }
 }
