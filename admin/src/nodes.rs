@@ -1,5 +1,7 @@
 //! Storage nodes: machines with drives, which join and leave while clients read and write.
 
+pub(crate) mod ownership;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use holdfast_replication::read_members;
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
 use serde::{Deserialize, Serialize};
 
+use self::ownership::{Move, moved_drives};
 use crate::Admin;
 use crate::drives::NewFolder;
 use crate::route::{Answered, Asked, Route, created, done, ok, routes};
@@ -45,7 +48,7 @@ pub struct NodeView {
     pub address: Option<String>,
     /// Whether it answers.
     pub online: bool,
-    /// Why it does not; empty when it does.
+    /// Why it does not, or what else is wrong with it; empty when nothing is.
     pub reason: String,
     /// The version that it runs; `null` while it does not answer.
     pub version: Option<String>,
@@ -71,6 +74,9 @@ pub struct AddNode {
     /// Leave its folders alone: drives are added one by one.
     #[serde(default)]
     pub without_drives: bool,
+    /// Its disks were moved to it from another node, and are not copies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved: bool,
 }
 
 /// The answer to `POST /admin/v1/nodes`.
@@ -185,6 +191,7 @@ impl NodeSet {
         let recorded = self.metadata.nodes().await.map_err(failed)?;
         let records = self.metadata.drive_records().await.map_err(failed)?;
         let drives = self.store.drives();
+        let conflicts = self.store.conflicts();
         let mut seen: BTreeMap<String, _> = self
             .store
             .nodes()
@@ -208,6 +215,16 @@ impl NodeSet {
                     view.region = Some(seen.region.to_string());
                     view.new_folders = new_folders(&seen, &records);
                     view.version = Some(seen.version);
+                    let copies = conflicts.iter().filter(|it| it.shown.node == view.name);
+                    let foreign = seen.unopened.iter().map(|it| {
+                        format!(
+                            "{} is a drive of cluster {} and is not used",
+                            it.path, it.cluster
+                        )
+                    });
+                    let problems: Vec<String> =
+                        copies.map(ToString::to_string).chain(foreign).collect();
+                    view.reason = problems.join("; ");
                 }
                 Err(reason) => view.reason = reason,
             }
@@ -255,6 +272,12 @@ impl NodeSet {
                 found.node, other.address
             )));
         }
+        let confirmation = match asked.moved {
+            true => Move::Confirmed,
+            false => Move::Unconfirmed,
+        };
+        self.upkeep.drives.host.see_changes().await;
+        let moved = moved_drives(&self.metadata, &self.store, &found.drives, confirmation).await?;
         let node = StorageNode {
             name: found.node.clone(),
             address: address.to_string(),
@@ -262,6 +285,9 @@ impl NodeSet {
             added_ms: self.upkeep.clock.now_ms(),
         };
         self.metadata.put_node(node).await.map_err(failed)?;
+        if !moved.is_empty() {
+            self.metadata.upsert_drives(moved).await.map_err(failed)?;
+        }
         read_members(&self.metadata, &self.store)
             .await
             .map_err(failed)?;

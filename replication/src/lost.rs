@@ -5,7 +5,7 @@
 //! repair settles elsewhere; or where it was, without a copy, if the drive is back by then. The time
 //! is counted by this process: after a restart it begins anew. The walk is repeated while a drive is
 //! lost, because writes that were under way when it went may be published after a walk has passed.
-//! All drives of a zone at once are waited for longer: a zone is cut off more often than it burns.
+//! A zone in which no node answers is waited for longer: a zone is cut off more often than it burns.
 //! A drive that is to be emptied and can't be read is taken for lost at once: an operator wants it out.
 //! A drive that an operator removed is lost from that moment on, until this process has ended a walk
 //! that began when all transactions of that moment were over: later ones owe by themselves what they
@@ -73,7 +73,7 @@ impl LostDrives {
         }
     }
 
-    /// Waits for so long where all drives of a zone can't be read and those of others can.
+    /// Waits for so long where no node of a zone answers and those of others do.
     #[must_use]
     pub const fn with_zones(mut self, zone_gone_after: Duration) -> Self {
         self.zone_gone_after = zone_gone_after;
@@ -142,7 +142,9 @@ impl LostDrives {
             .iter()
             .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
             .collect();
-        let there = drives.iter().filter(|drive| drive.state.readable());
+        let there = drives
+            .iter()
+            .filter(|drive| !self.store.is_on_offline_node(drive.id));
         let zones: BTreeSet<&str> = there.map(|drive| &*drive.zone).collect();
         let is_lost = |drive: &&Drive| {
             let is_zone = !zones.is_empty() && !zones.contains(&*drive.zone);

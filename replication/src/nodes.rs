@@ -1,6 +1,7 @@
 //! The drives of storage nodes, as the metadata knows them: which there are is read from it, how they
 //! are is told to it, and what their scrubs found is noted as debts.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,7 +10,7 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_remote::{Member, Members, RemoteStore};
-use holdfast_types::FragmentStore as _;
+use holdfast_types::{Drive, FragmentStore as _};
 
 use crate::local_drives::Seen;
 use crate::runner::{WorkerTable, Workers};
@@ -61,6 +62,8 @@ pub struct NodeWatch {
     /// The lease under which fragments are moved here.
     moving: String,
     seen: Seen,
+    /// Conflicts that were logged and still exist.
+    conflicts: Vec<String>,
     noted: u64,
     /// The highest generation that drives were seen to know.
     highest: u64,
@@ -77,9 +80,27 @@ impl NodeWatch {
             workers: workers.table(),
             moving: workers.moving_lease(),
             seen: Seen::default(),
+            conflicts: Vec::new(),
             noted: 0,
             highest: 0,
         }
+    }
+
+    /// Records the states of drives. An operator may just have recorded one on another node, which must stay so.
+    async fn record(&self, mut drives: Vec<Drive>) -> Result<(), WorkError> {
+        let recorded = self.metadata.drives().await?;
+        let nodes: HashMap<_, _> = recorded.iter().map(|it| (it.id, &it.node)).collect();
+        drives.retain(|drive| nodes.get(&drive.id) == Some(&&drive.node));
+        Ok(self.metadata.upsert_drives(drives).await?)
+    }
+
+    fn log_conflicts(&mut self) {
+        let conflicts = self.store.conflicts();
+        let conflicts: Vec<String> = conflicts.iter().map(ToString::to_string).collect();
+        for new in conflicts.iter().filter(|it| !self.conflicts.contains(it)) {
+            tracing::error!("{new}");
+        }
+        self.conflicts = conflicts;
     }
 
     /// After a restore the database may give out generations of leases that drives have seen already, and
@@ -138,9 +159,10 @@ impl Worker for NodeWatch {
         let drives = self.store.drives();
         self.seen.log_changes(&drives);
         if !self.seen.is_told(&drives) {
-            self.metadata.upsert_drives(drives.clone()).await?;
+            self.record(drives.clone()).await?;
             self.seen.told(&drives);
         }
+        self.log_conflicts();
         self.note_findings().await?;
         self.stay_ahead().await?;
         Ok(Progress::Idle)

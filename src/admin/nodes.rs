@@ -35,6 +35,9 @@ pub(crate) struct AddNodeArgs {
     /// Make no drives of its folders: `drive add` does that one by one.
     #[arg(long)]
     without_drives: bool,
+    /// Its disks were moved to it from another node. Never use this for copies of disks.
+    #[arg(long)]
+    moved: bool,
 }
 
 #[derive(Debug, Args)]
@@ -61,11 +64,13 @@ impl Admin {
                 name,
                 address,
                 without_drives,
+                moved,
             }) => {
                 let body = serde_json::to_vec(&AddNode {
                     name,
                     address,
                     without_drives,
+                    moved,
                 })?;
                 let path = "/admin/v1/nodes";
                 let answer = self.client.send_patiently(Method::POST, path, body).await?;

@@ -559,6 +559,12 @@ impl FragmentStore for MemoryStore {
         inner.drives.iter().map(|it| it.drive.clone()).collect()
     }
 
+    /// A drive that does not respond stands for an offline node.
+    fn is_on_offline_node(&self, drive: DriveId) -> bool {
+        let is_silent = |it: &Drive| it.id == drive && it.state == DriveState::NotResponding;
+        self.drives().iter().any(is_silent)
+    }
+
     fn region_count(&self) -> usize {
         let inner = self.lock();
         let regions = inner.drives.iter().map(|it| &it.drive.region);

@@ -13,6 +13,7 @@ use holdfast_storage_node::disk::Space;
 use holdfast_types::{ClusterId, Drive, DriveId, FragmentStore as _, Shelf};
 
 use super::host::{DriveHost, NewFolder, Taken};
+use crate::nodes::ownership::{Move, moved_drives};
 use crate::upkeep::NotDone;
 
 /// See the module.
@@ -93,6 +94,16 @@ impl DriveHost for NodeDrives {
                 other.id
             )));
         }
+        let view = self.store.ask(&member).await;
+        let view = view.map_err(|error| NotDone::Conflict(error.to_string()))?;
+        let here = self.metadata.region();
+        if view.region != *here {
+            return Err(NotDone::Conflict(format!(
+                "node {node} is in region {}, and this worker is in {here}: ask a worker there, or \
+                 correct its cluster.region",
+                view.region
+            )));
+        }
         let made = self
             .store
             .take_folders(&member, self.cluster, vec![path.clone()]);
@@ -110,6 +121,9 @@ impl DriveHost for NodeDrives {
                 drive.id
             )));
         }
+        // Naming the folder of a recorded drive says that its disk was moved here.
+        let shown = std::slice::from_ref(&drive);
+        moved_drives(&self.metadata, &self.store, shown, Move::Confirmed).await?;
         Ok(drive)
     }
 

@@ -230,6 +230,11 @@ pub trait FragmentStore: Send + Sync + 'static {
         true
     }
 
+    /// Whether a drive can't be read because its node is offline, so that the disk itself may be healthy.
+    fn is_on_offline_node(&self, _drive: DriveId) -> bool {
+        false
+    }
+
     /// Whether a drive is in the zone of this process, so that a read of it costs no traffic between zones.
     /// `false` for all where that makes no difference.
     fn is_near(&self, _drive: DriveId) -> bool {

@@ -314,6 +314,12 @@ async fn a_zone_is_waited_for_longer_than_a_drive() {
     assert_eq!(lost.unreadable(), BTreeSet::from([ids[1], ids[2]]));
     away(ids[0], DriveState::NotResponding);
     assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
+    // A node that reports a dead disk shows that its zone is not cut off.
+    away(ids[0], DriveState::Faulty);
+    tokio::time::advance(minutes).await;
+    assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
+    away(ids[0], DriveState::NotResponding);
+    assert_eq!(lost.unreadable(), BTreeSet::from([ids[2]]));
     tokio::time::advance(day).await;
     assert_eq!(lost.unreadable(), BTreeSet::from([ids[0], ids[1], ids[2]]));
 }

@@ -7,12 +7,13 @@
 
 mod link;
 mod round_trips;
+mod seen;
 mod sent;
 mod slips;
 mod writer;
 mod zones;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use http::{HeaderMap, Method};
 use tokio::time::{Instant, timeout};
 
 use self::link::Link;
+use self::seen::{Seen, awaited_cluster, usable_view};
 use self::sent::Sent;
 use self::writer::RemoteWriter;
 use self::zones::{Zone, Zones};
@@ -38,6 +40,7 @@ use crate::message::{
 use crate::server::BadFragment;
 
 pub use self::link::{NodeAddress, NodeAddressError, Unreached};
+pub use self::seen::DriveConflict;
 
 /// A storage node that belongs to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,23 +92,12 @@ struct Shared {
 impl Members {
     /// Whether both have the same nodes and drives, to be used alike.
     fn are_the_same(&self, other: &Self) -> bool {
-        let ids = |members: &Self| -> BTreeSet<DriveId> {
+        let ids = |members: &Self| -> BTreeSet<(DriveId, String)> {
             let drives = members.drives.iter();
-            drives.map(|drive| drive.id).collect()
+            drives.map(|drive| (drive.id, drive.node.clone())).collect()
         };
         self.nodes == other.nodes && self.draining == other.draining && ids(self) == ids(other)
     }
-}
-
-/// The drives, and who has each.
-#[derive(Default)]
-struct Seen {
-    /// Whose nodes were asked.
-    members: Arc<Members>,
-    drives: Arc<Vec<Drive>>,
-    places: HashMap<DriveId, Place>,
-    /// Each region that has drives, and the round trip to its nodes.
-    regions: BTreeMap<Region, Option<Duration>>,
 }
 
 /// Where a drive is.
@@ -216,8 +208,29 @@ impl RemoteStore {
         let members = Arc::clone(&read(&self.shared.members));
         *write(&self.shared.seen) = Arc::new(Seen {
             members: asked,
-            ..seen(&members, &links, &self.shared.zones)
+            ..Seen::of(&members, &links, &self.shared.zones)
         });
+        for link in links.into_iter().filter(|link| link.has_answered()) {
+            let view = link.view().ok();
+            if let Some(cluster) = view.and_then(|view| awaited_cluster(&view, &members)) {
+                // Opening drives takes seconds, which checks of other nodes must not wait for.
+                tokio::spawn(name_cluster(link, cluster));
+            }
+        }
+    }
+
+    /// The nodes of all regions, whether they answer or not.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        read(&self.shared.members).nodes.clone()
+    }
+
+    /// Drives that a node other than their recorded one shows.
+    #[must_use]
+    pub fn conflicts(&self) -> Vec<DriveConflict> {
+        let mut conflicts = read(&self.shared.seen).conflicts.clone();
+        conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
+        conflicts
     }
 
     /// Each node as it described itself last, by name; `None`, and why, if it does not answer.
@@ -227,7 +240,10 @@ impl RemoteStore {
         let members = Arc::clone(&read(&self.shared.members));
         let nodes = members.nodes.iter();
         nodes
-            .filter_map(|node| Some((node.clone(), links.get(&node.name)?.view())))
+            .filter_map(|node| {
+                let view = usable_view(links.get(&node.name)?, &members);
+                Some((node.clone(), view))
+            })
             // Where one is that does not answer nobody knows.
             .filter(|(_, view)| !view.as_ref().is_ok_and(|view| !self.shows(&view.region)))
             .collect()
@@ -320,54 +336,12 @@ impl RemoteStore {
     }
 }
 
-/// The drives of `members` as their nodes described them last.
-fn seen(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Seen {
-    let mut found: HashMap<DriveId, (Drive, Arc<Link>)> = HashMap::new();
-    let mut away: HashMap<&str, String> = HashMap::new();
-    for link in links {
-        if let Err(reason) = link.view() {
-            away.insert(link.name(), reason);
-        }
-        for drive in link.last_drives() {
-            // A disk that was moved to another machine is known to both: the one that can read it has it.
-            let is_here = link.has_answered() && drive.state.readable();
-            if is_here || !found.contains_key(&drive.id) {
-                found.insert(drive.id, (drive, Arc::clone(link)));
-            }
-        }
-    }
-    let mut drives = Vec::with_capacity(members.drives.len());
-    let mut places = HashMap::new();
-    for recorded in &members.drives {
-        let mut drive = match found.remove(&recorded.id) {
-            Some((drive, link)) => {
-                let zone = zones.get(&drive.zone);
-                places.insert(drive.id, Place { link, zone });
-                drive
-            }
-            None => Drive {
-                state: DriveState::Missing,
-                reason: format!("node {} does not have it", recorded.node),
-                ..recorded.clone()
-            },
-        };
-        if let Some(reason) = away.get(&*drive.node) {
-            drive.state = DriveState::NotResponding;
-            drive.reason.clone_from(reason);
-        } else if members.draining.contains(&drive.id) && drive.state == DriveState::Online {
-            drive.state = DriveState::Draining;
-        }
-        drives.push(drive);
-    }
-    let measured = drives.iter().map(|drive| {
-        let place = places.get(&drive.id);
-        (&drive.region, place.and_then(|it| it.link.round_trip()))
-    });
-    Seen {
-        regions: round_trips::by_region(measured),
-        drives: Arc::new(drives),
-        places,
-        ..Seen::default()
+/// Has a node open its drives of this cluster.
+async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
+    let folders = Vec::new();
+    let request = TakeFolders { cluster, folders };
+    if let Err(error) = link.tell::<Vec<Drive>>("drives", &request).await {
+        tracing::debug!("naming the node's cluster failed and will be retried: {error}");
     }
 }
 
@@ -522,9 +496,14 @@ impl FragmentStore for RemoteStore {
         let seen = Arc::clone(&read(&self.shared.seen));
         let node = seen.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
-            let is_cut_off = drive.state == DriveState::NotResponding;
+            // A node that answers and reports a hanging disk is trusted.
+            let is_cut_off = seen.on_offline_nodes.contains(&drive.id);
             !(is_cut_off && members.reached_by_others.contains(&drive.node))
         })
+    }
+
+    fn is_on_offline_node(&self, drive: DriveId) -> bool {
+        read(&self.shared.seen).on_offline_nodes.contains(&drive)
     }
 
     fn is_near(&self, drive: DriveId) -> bool {

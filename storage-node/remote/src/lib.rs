@@ -12,6 +12,8 @@ mod frame;
 mod message;
 mod server;
 
-pub use client::{Member, Members, NodeAddress, NodeAddressError, RemoteStore, Unreached};
-pub use message::{MAX_LISTED, NodeView, PROTOCOL};
+pub use client::{
+    DriveConflict, Member, Members, NodeAddress, NodeAddressError, RemoteStore, Unreached,
+};
+pub use message::{MAX_LISTED, NodeView, PROTOCOL, UnopenedDrive};
 pub use server::{BadFragment, Node, NodeApi, NodeConfig, NodeError};

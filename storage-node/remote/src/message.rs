@@ -67,6 +67,21 @@ pub struct NodeView {
     /// In how many seconds its certificate ends; `None`: it has none, or is too old to say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_seconds: Option<u64>,
+    /// Drives in its folders that it leaves closed: those of another cluster, or all while it can't tell which
+    /// cluster is its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unopened: Vec<UnopenedDrive>,
+}
+
+/// A drive that a node has found and not opened.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnopenedDrive {
+    /// Its folder.
+    pub path: String,
+    /// The cluster that its identity file names.
+    pub cluster: ClusterId,
+    /// Its id.
+    pub drive: DriveId,
 }
 
 /// Asks a node to make drives of its new folders.
@@ -75,7 +90,7 @@ pub struct NodeView {
 pub(crate) struct TakeFolders {
     /// Whose drives they will be.
     pub(crate) cluster: ClusterId,
-    /// Which of the new folders.
+    /// Which of the new folders. With none, the node only opens the drives that it has of this cluster.
     pub(crate) folders: Vec<String>,
 }
 

@@ -86,6 +86,7 @@ fn ask(node: &str, address: Option<&String>, words: String) -> Change {
         address: address.cloned(),
         // They are made one by one once the zone is known to be right.
         without_drives: true,
+        moved: false,
     };
     let path = "/admin/v1/nodes".to_owned();
     change(Stage::Node, words, Method::POST, path, &body)

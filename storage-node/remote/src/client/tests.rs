@@ -174,7 +174,7 @@ async fn nobody_waits_for_a_node_that_has_fallen_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drive_is_found_on_the_node_that_has_it_now() {
+async fn a_moved_drive_is_used_once_it_is_recorded_on_its_new_node() {
     let (one, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let first = Served::start("n9", one.path(), "127.0.0.1:0").await;
     let second = Served::start("n2", other.path(), "127.0.0.1:0").await;
@@ -197,13 +197,28 @@ async fn a_drive_is_found_on_the_node_that_has_it_now() {
     std::fs::remove_dir_all(other.path().join(place)).unwrap();
     std::fs::rename(&moved.path, other.path().join(place)).unwrap();
     let second = Served::start("n2", other.path(), "127.0.0.1:0").await;
-    store.set_members(Members {
-        reached_by_others: BTreeSet::new(),
+    let mut members = Members {
         nodes: vec![before, second.member.clone()],
         drives,
         draining: BTreeSet::from([moved.id]),
-    });
+        ..Members::default()
+    };
+    store.set_members(members.clone());
     store.look().await;
+    // It could as well be an old copy.
+    assert!(sample.read(&store, moved.id).await.is_err());
+    let [conflict] = &store.conflicts()[..] else {
+        panic!("{:?}", store.conflicts());
+    };
+    assert_eq!(
+        (&*conflict.recorded.node, &*conflict.shown.node),
+        ("n9", "n2")
+    );
+    members.drives.retain(|drive| drive.id != moved.id);
+    members.drives.push(conflict.shown.clone());
+    store.set_members(members);
+    store.look_at_new_members().await;
+    assert_eq!(store.conflicts(), []);
     let now = store.drives();
     let now = now.iter().find(|drive| drive.id == moved.id).unwrap();
     assert_eq!((&*now.node, now.state), ("n2", DriveState::Draining));

@@ -8,11 +8,22 @@ use holdfast_storage_node::{DriveIdentity, IdentityError, read_identity};
 use holdfast_types::{ClusterId, Drive};
 
 use super::node::{NodeError, not_made};
+use crate::message::UnopenedDrive;
 
 /// A folder that has a drive.
 pub(super) struct DriveFolder {
     pub(super) path: PathBuf,
     pub(super) identity: DriveIdentity,
+}
+
+impl DriveFolder {
+    pub(super) fn unopened(&self) -> UnopenedDrive {
+        UnopenedDrive {
+            path: self.path.display().to_string(),
+            cluster: self.identity.cluster,
+            drive: self.identity.drive,
+        }
+    }
 }
 
 /// The drive in a folder; `None` where there is a new folder, or a disk that is not mounted.
@@ -29,28 +40,16 @@ pub(super) async fn find(folder: &Path) -> Result<Option<DriveFolder>, NodeError
 }
 
 /// The cluster of a node that starts with these drives: that of most, because a disk from elsewhere must not
-/// keep the others from being served. `None` if there are no drives.
-///
-/// # Errors
-/// `OtherCluster` if no cluster has more drives than each other one.
-pub(super) fn cluster_of(drives: &[DriveFolder]) -> Result<Option<ClusterId>, NodeError> {
+/// keep the others from being served. `None` if no cluster has more drives than each other one.
+pub(super) fn cluster_of(drives: &[DriveFolder]) -> Option<ClusterId> {
     let mut counts: BTreeMap<ClusterId, usize> = BTreeMap::new();
     for drive in drives {
         *counts.entry(drive.identity.cluster).or_default() += 1;
     }
     let most = counts.values().max();
     let mut largest = counts.iter().filter(|(_, count)| Some(*count) == most);
-    let cluster = largest.next().map(|(cluster, _)| *cluster);
-    if let (Some(cluster), Some((other, _))) = (cluster, largest.next()) {
-        let mut drives = drives.iter();
-        let drive = drives.find(|it| it.identity.cluster == *other);
-        return Err(NodeError::OtherCluster {
-            folder: drive.map(|it| it.path.clone()).unwrap_or_default(),
-            found: *other,
-            cluster,
-        });
-    }
-    Ok(cluster)
+    let (cluster, _) = largest.next()?;
+    largest.next().is_none().then_some(*cluster)
 }
 
 /// Makes a drive of a new folder, which keeps the path that the configuration gives it, links and all.
@@ -105,10 +104,8 @@ mod tests {
             };
             clusters.iter().enumerate().map(drive).collect()
         };
-        assert_eq!(cluster_of(&[]).unwrap(), None);
-        let found = cluster_of(&drives(&[theirs, ours, ours])).unwrap();
-        assert_eq!(found, Some(ours));
-        let undecided = cluster_of(&drives(&[theirs, ours])).unwrap_err();
-        assert!(undecided.to_string().contains("is a drive of cluster"));
+        assert_eq!(cluster_of(&[]), None);
+        assert_eq!(cluster_of(&drives(&[theirs, ours, ours])), Some(ours));
+        assert_eq!(cluster_of(&drives(&[theirs, ours])), None);
     }
 }

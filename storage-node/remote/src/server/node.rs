@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::fences::Fences;
 use super::findings::Findings;
 use super::folders::{self, DriveFolder};
-use crate::message::{Failure, NodeView, PROTOCOL};
+use crate::message::{Failure, NodeView, PROTOCOL, UnopenedDrive};
 
 /// What a node is told when it starts.
 #[derive(Debug, Clone)]
@@ -70,6 +70,8 @@ pub struct Node {
     file_systems: FileSystems,
     /// What was said of each folder last, so that it is said once.
     told: Mutex<BTreeMap<PathBuf, String>>,
+    /// See [`NodeView::unopened`].
+    unopened: Mutex<Vec<UnopenedDrive>>,
     /// One change of the set of drives at a time.
     changing: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
@@ -99,6 +101,7 @@ impl Node {
             findings: Arc::default(),
             fences: Arc::new(Fences::new(rand::random())),
             told: Mutex::default(),
+            unopened: Mutex::default(),
             file_systems: FileSystems::default(),
             changing: tokio::sync::Mutex::new(()),
             tasks: TaskTracker::new(),
@@ -132,7 +135,10 @@ impl Node {
         let opened = self.opened();
         let drives = self.drives();
         let (session, running_ms) = self.fences.clock();
-        let is_drive = |folder: &&PathBuf| drives.iter().any(|it| Path::new(&it.path) == **folder);
+        let unopened = self.unopened().clone();
+        let paths = drives.iter().map(|it| &it.path);
+        let paths = paths.chain(unopened.iter().map(|it| &it.path));
+        let is_drive = |folder: &&PathBuf| paths.clone().any(|it| Path::new(it) == **folder);
         let new_folders = self.config.folders.iter().filter(|it| !is_drive(it));
         NodeView {
             protocol: PROTOCOL,
@@ -148,7 +154,12 @@ impl Node {
             space: self.file_systems.space(&drives),
             new_folders: new_folders.map(|it| it.display().to_string()).collect(),
             drives,
+            unopened,
         }
+    }
+
+    fn unopened(&self) -> MutexGuard<'_, Vec<UnopenedDrive>> {
+        self.unopened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Its drives as they are now.
@@ -181,6 +192,11 @@ impl Node {
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, NodeError> {
         let _one = self.changing.lock().await;
+        let has_drives = self.unopened().iter().any(|it| it.cluster == cluster);
+        if has_drives && self.opened().is_none() {
+            self.open_store(cluster).await?;
+            self.open_new().await?;
+        }
         let folders: Vec<PathBuf> = folders.into_iter().map(PathBuf::from).collect();
         for folder in &folders {
             if !self.config.folders.contains(folder) {
@@ -275,9 +291,16 @@ impl Node {
         }
         let cluster = match self.opened() {
             Some(opened) => Some(opened.cluster),
-            None => folders::cluster_of(&found)?,
+            None => folders::cluster_of(&found),
         };
+        let unopened = found
+            .iter()
+            .filter(|it| Some(it.identity.cluster) != cluster);
+        *self.unopened() = unopened.map(DriveFolder::unopened).collect();
         let Some(cluster) = cluster else {
+            for folder in &found {
+                self.tell(&folder.path, &UNDECIDED);
+            }
             return Ok(());
         };
         for DriveFolder { path, identity } in found {
@@ -385,6 +408,8 @@ pub(super) fn not_made(error: impl ToString) -> NodeError {
     NodeError::NotMade(error.to_string())
 }
 
+const UNDECIDED: &str = "this node has disks of several clusters: its own are opened when a gateway or \
+                         worker connects";
 /// How often drives are looked at: a pulled drive is a state within a second.
 const EVERY: Duration = Duration::from_secs(1);
 /// A look may hang with a drive.

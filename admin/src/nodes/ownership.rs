@@ -1,0 +1,81 @@
+//! Decides whether a node may have a drive that the metadata already records.
+//!
+//! A copy of a disk has the identity of the original, so a clone and a disk that was moved look alike. While the
+//! recorded node can read the drive, the other one is a copy. Otherwise only the operator knows.
+
+use holdfast_metadata::Metadata;
+use holdfast_metadata::drives::DriveDuty;
+use holdfast_remote::{Member, RemoteStore};
+use holdfast_types::Drive;
+
+use super::failed;
+use crate::upkeep::NotDone;
+
+/// Whether the operator has said that the disks were moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Move {
+    Confirmed,
+    Unconfirmed,
+}
+
+/// Those of the drives that a node shows which are recorded on another node, and may be recorded on this one.
+///
+/// # Errors
+/// `Conflict` if a drive belongs to another region, is a copy, or may be one.
+pub(crate) async fn moved_drives(
+    metadata: &Metadata,
+    store: &RemoteStore,
+    shown: &[Drive],
+    confirmation: Move,
+) -> Result<Vec<Drive>, NotDone> {
+    let mut records = metadata.drive_records().await.map_err(failed)?;
+    records.retain(|record| record.duty != DriveDuty::Removed);
+    let mut moved = Vec::new();
+    for drive in shown {
+        let record = records.iter().find(|record| record.id == drive.id);
+        let Some(recorded) = record.and_then(|record| record.drive.as_ref()) else {
+            continue;
+        };
+        let Drive { id, node, path, .. } = drive;
+        let (owner, region) = (&recorded.node, &recorded.region);
+        if *region != drive.region {
+            return Err(NotDone::Conflict(format!(
+                "{path} on node {node} is drive {id} of region {region}, and the node is in region {}: \
+                 a drive can't change its region; correct cluster.region on the node",
+                drive.region
+            )));
+        }
+        // A member still lists a disk that was pulled out of it.
+        if owner == node || !drive.state.readable() && member(store, node).is_some() {
+            continue;
+        }
+        if is_readable_on_its_node(store, recorded).await {
+            return Err(NotDone::Conflict(format!(
+                "{path} on node {node} is a copy of drive {id}, which node {owner} has: give node {node} \
+                 empty disks and restart it"
+            )));
+        }
+        if confirmation == Move::Unconfirmed {
+            return Err(NotDone::Conflict(format!(
+                "{path} on node {node} is drive {id} of node {owner}, or a copy of it: if node {node} is \
+                 a clone, give it empty disks and restart it; if the disks were moved to it, add --moved"
+            )));
+        }
+        moved.push(drive.clone());
+    }
+    Ok(moved)
+}
+
+fn member(store: &RemoteStore, node: &str) -> Option<Member> {
+    store.members().into_iter().find(|it| it.name == node)
+}
+
+/// Asks the node now: the last check may be from before its disk was pulled or put back.
+async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool {
+    let Some(owner) = member(store, &recorded.node) else {
+        return false;
+    };
+    let is_it = |drive: &Drive| drive.id == recorded.id && drive.state.readable();
+    let view = store.ask(&owner).await;
+    view.is_ok_and(|view| view.drives.iter().any(is_it))
+}

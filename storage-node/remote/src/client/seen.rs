@@ -1,0 +1,164 @@
+//! Joins the drives that the metadata records with what the nodes report.
+//!
+//! The record alone decides which node and region a drive belongs to, so all processes agree. A copy of a disk
+//! carries the same identity and older contents: another node that shows a recorded drive is reported and never
+//! used for it. Only an operator changes the record.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_types::{ClusterId, Drive, DriveId, DriveState, Region};
+
+use super::link::Link;
+use super::zones::Zones;
+use super::{Members, Place, round_trips};
+use crate::message::NodeView;
+
+/// The drives, and who has each.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// Whose nodes were asked.
+    pub(super) members: Arc<Members>,
+    pub(super) drives: Arc<Vec<Drive>>,
+    pub(super) places: HashMap<DriveId, Place>,
+    /// Each region that has drives, and the round trip to its nodes.
+    pub(super) regions: BTreeMap<Region, Option<Duration>>,
+    /// Drives whose node does not answer this process, or can't be used.
+    pub(super) on_offline_nodes: HashSet<DriveId>,
+    pub(super) conflicts: Vec<DriveConflict>,
+}
+
+/// A node shows a drive that is recorded on another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DriveConflict {
+    /// The drive on its recorded node, which keeps it.
+    pub recorded: Drive,
+    /// The drive as the other node shows it.
+    pub shown: Drive,
+}
+
+impl std::fmt::Display for DriveConflict {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Drive { id, node, path, .. } = &self.shown;
+        let owner = &self.recorded.node;
+        if self.recorded.state.readable() {
+            write!(
+                f,
+                "{path} on node {node} is a copy of drive {id}, which node {owner} keeps: the copy is \
+                 not used; take it out of node {node}"
+            )
+        } else {
+            write!(
+                f,
+                "{path} on node {node} shows drive {id} of node {owner} and is not used: if the disk \
+                 was moved there, and is not a copy, run `holdfast admin drive add {path} --node {node}`"
+            )
+        }
+    }
+}
+
+impl Seen {
+    /// The drives of `members` as their nodes described them last.
+    pub(super) fn of(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Self {
+        let views = links.iter().map(|link| {
+            let known = (link, usable_view(link, members), link.last_drives());
+            (link.name(), known)
+        });
+        let views: BTreeMap<&str, _> = views.collect();
+        let mut seen = Self::default();
+        let mut drives = Vec::with_capacity(members.drives.len());
+        for recorded in &members.drives {
+            let mut drive = Drive {
+                state: DriveState::Missing,
+                reason: format!("node {} does not have it", recorded.node),
+                ..recorded.clone()
+            };
+            if let Some((link, view, last_drives)) = views.get(&*recorded.node) {
+                if let Some(shown) = last_drives.iter().find(|it| it.id == recorded.id) {
+                    drive = Drive {
+                        region: recorded.region.clone(),
+                        ..shown.clone()
+                    };
+                    let (link, zone) = (Arc::clone(link), zones.get(&drive.zone));
+                    seen.places.insert(drive.id, Place { link, zone });
+                } else if let Ok(view) = view {
+                    drive.reason.extend(why_unopened(view, recorded));
+                }
+                if let Err(reason) = view {
+                    drive.state = DriveState::NotResponding;
+                    drive.reason.clone_from(reason);
+                    seen.on_offline_nodes.insert(drive.id);
+                }
+            }
+            if members.draining.contains(&drive.id) && drive.state == DriveState::Online {
+                drive.state = DriveState::Draining;
+            }
+            drives.push(drive);
+        }
+        let online = views.values().filter_map(|(_, view, _)| view.as_ref().ok());
+        seen.conflicts = conflicts(&drives, online.flat_map(|view| &view.drives));
+        let measured = drives.iter().map(|drive| {
+            let place = seen.places.get(&drive.id);
+            (&drive.region, place.and_then(|it| it.link.round_trip()))
+        });
+        seen.regions = round_trips::by_region(measured);
+        seen.drives = Arc::new(drives);
+        seen
+    }
+}
+
+/// The node's last description of itself, or why it counts as offline. A node that names another region than its
+/// drives are recorded in counts as offline: its fragments may no longer be where the reports on regions say.
+pub(super) fn usable_view(link: &Link, members: &Members) -> Result<NodeView, String> {
+    let view = link.view()?;
+    let is_misplaced = |recorded: &&Drive| {
+        recorded.node == view.node
+            && recorded.region != view.region
+            && view.drives.iter().any(|shown| shown.id == recorded.id)
+    };
+    match members.drives.iter().find(is_misplaced) {
+        None => Ok(view),
+        Some(Drive { region, .. }) => Err(format!(
+            "node {} was started in region {}, but its drives belong to region {region}: set \
+             cluster.region = \"{region}\" on the node and restart it",
+            view.node, view.region
+        )),
+    }
+}
+
+/// This cluster's id, if the node has disks of several clusters and waits to learn which one it belongs to.
+pub(super) fn awaited_cluster(view: &NodeView, members: &Members) -> Option<ClusterId> {
+    let mut unopened = view.unopened.iter().filter(|_| view.cluster.is_none());
+    let own = unopened.find(|disk| members.drives.iter().any(|it| it.id == disk.drive))?;
+    Some(own.cluster)
+}
+
+/// What to add to the reason of a missing drive when a disk of another cluster is the cause.
+fn why_unopened(view: &NodeView, recorded: &Drive) -> Option<String> {
+    if view.unopened.iter().any(|it| it.drive == recorded.id) {
+        let other = view.cluster?;
+        return Some(format!(
+            ": the node serves disks of cluster {other}; take those out and restart it"
+        ));
+    }
+    let foreign = view.unopened.iter().find(|it| it.path == recorded.path)?;
+    Some(format!(
+        ": its folder holds a disk of another cluster, {}",
+        foreign.cluster
+    ))
+}
+
+fn conflicts<'a>(drives: &[Drive], shown: impl Iterator<Item = &'a Drive>) -> Vec<DriveConflict> {
+    let by_id: HashMap<DriveId, &Drive> = drives.iter().map(|it| (it.id, it)).collect();
+    shown
+        .filter(|shown| shown.state.readable())
+        .filter_map(|shown| {
+            let recorded = by_id.get(&shown.id).filter(|it| it.node != shown.node)?;
+            Some(DriveConflict {
+                recorded: Drive::clone(recorded),
+                shown: shown.clone(),
+            })
+        })
+        .collect()
+}
