@@ -1,5 +1,6 @@
 //! The drives: as they are, and how their set changes while it serves ([`DriveSet`]).
 
+mod departure;
 mod host;
 mod local;
 mod on_nodes;
@@ -183,13 +184,13 @@ async fn remove(admin: &Admin, asked: &Asked) -> Answered {
 
 async fn drain(admin: &Admin, asked: &Asked) -> Answered {
     let drive = drive(asked)?;
-    admin.upkeep.drain_drive(drive, true).await?;
+    admin.upkeep.drain_drives(vec![drive], true).await?;
     done(format!("drive {drive} is being emptied"))
 }
 
 async fn undrain(admin: &Admin, asked: &Asked) -> Answered {
     let drive = drive(asked)?;
-    admin.upkeep.drain_drive(drive, false).await?;
+    admin.upkeep.drain_drives(vec![drive], false).await?;
     done(format!("drive {drive} is in use again"))
 }
 

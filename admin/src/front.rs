@@ -28,7 +28,7 @@ use crate::master_keys::MasterKeys;
 use crate::open::Openness;
 use crate::probes::{HealthView, metrics_answer, ready_answer};
 use crate::readiness::{Readiness, readiness};
-use crate::{AdminFacts, metrics, route, verification, with_common_headers};
+use crate::{AdminFacts, PolicyCache, metrics, route, verification, with_common_headers};
 
 /// See the module.
 pub struct GatewayFront {
@@ -38,6 +38,8 @@ pub struct GatewayFront {
     pub metadata: Metadata,
     /// The drives as this gateway sees them.
     pub drives: RemoteStore,
+    /// The policies, for readiness.
+    pub policies: PolicyCache,
     /// What it counts of requests.
     pub metrics: GatewayMetrics,
     /// Its data path.
@@ -57,7 +59,7 @@ impl GatewayFront {
                 let for_writes = query
                     .split('&')
                     .any(|it| it.split('=').next() == Some("writes"));
-                ready_answer(self.readiness(), openness, for_writes)
+                ready_answer(self.readiness().await, openness, for_writes)
             }
             ("/metrics", Openness::Whole) => metrics_answer(metrics::gateway_page(
                 &self.facts,
@@ -74,7 +76,12 @@ impl GatewayFront {
         Ok(own.map(Body::new))
     }
 
-    fn readiness(&self) -> Readiness {
+    async fn readiness(&self) -> Readiness {
+        let (drives, layout) = (self.drives.drives(), self.facts.layout);
+        let writability = self
+            .policies
+            .writability(&self.metadata, layout, &drives)
+            .await;
         // A gateway that is cut off from the leader must stay in its balancer for the reads that it can serve.
         let (reads, writes) = match self.metadata.healthy() {
             Err(why) if self.metadata.serves_local_reads() => {
@@ -87,8 +94,8 @@ impl GatewayFront {
             writes,
             self.master_keys.missing(),
             None,
-            self.facts.layout,
-            &self.drives.drives(),
+            writability,
+            &drives,
             &self.drives.drives_elsewhere(),
         )
     }

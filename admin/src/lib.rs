@@ -25,6 +25,7 @@ pub mod master_keys;
 pub mod metrics;
 pub mod nodes;
 mod open;
+mod placement;
 pub mod policies;
 pub mod probes;
 pub mod quotas;
@@ -42,6 +43,7 @@ pub mod upkeep;
 pub mod verification;
 pub mod webhooks;
 pub mod workers;
+mod writability;
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -74,7 +76,8 @@ pub use self::front::GatewayFront;
 pub use self::keys::{KeyPair, ROOT_KEY_DESCRIPTION};
 pub use self::listener::serve_admin;
 pub use self::open::{MetricsReaders, check_token_file};
-pub use self::readiness::{Readiness, readiness};
+pub use self::readiness::Readiness;
+pub use self::writability::PolicyCache;
 
 /// The service that admin requests are signed for.
 pub const ADMIN_SERVICE: &str = "holdfast-admin";
@@ -129,6 +132,8 @@ pub struct Admin {
     pub webhooks: WebhookBoard,
     /// Holds requests to rate limits.
     pub rate_limits: Arc<RateLimitKeeper>,
+    /// The policies, for readiness.
+    pub policies: PolicyCache,
     /// What only the metrics are read from.
     pub metrics: metrics::Sources,
     /// Checks signatures for [`ADMIN_SERVICE`].

@@ -320,9 +320,7 @@ impl NodeSet {
 
     async fn drain(&self, name: &str, is_wanted: bool) -> Result<usize, NotDone> {
         let drives = self.drives_in_use(name).await?;
-        for drive in &drives {
-            self.upkeep.drain_drive(*drive, is_wanted).await?;
-        }
+        self.upkeep.drain_drives(drives.clone(), is_wanted).await?;
         Ok(drives.len())
     }
 

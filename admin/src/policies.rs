@@ -2,17 +2,18 @@
 
 mod check;
 
-use holdfast_erasure::what_if::{WhatIf, Writes};
+use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{
     CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
 };
-use holdfast_types::{Drive, DriveState, FailureDomain, Layout, LayoutError, Region, SizeRule};
+use holdfast_types::{Drive, FailureDomain, Layout, LayoutError, Region, SizeRule};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
+use crate::placement::{can_write, shortfall};
 use crate::route::{Answered, Asked, Route, created, deleted, ok, routes};
 use crate::{Admin, DEFAULT_POLICY};
 
@@ -239,9 +240,13 @@ async fn update(admin: &Admin, asked: &Asked) -> Answered {
     }
     let mut policy = admin.policy(name).await?;
     let before: Vec<Region> = policy.regions.iter().map(|it| it.region.clone()).collect();
+    let previous = policy.clone();
     apply(&mut policy, &change)?;
     policy.generation += 1;
     admin.fits(&policy, change.force).await?;
+    if !change.force {
+        admin.keeps_writes(&previous, &policy)?;
+    }
     match admin.metadata.update_policy(policy.clone()).await {
         Err(MetadataError::SourceChanged) => Err(AdminError::exists(format!(
             "policy {name} was changed by somebody else meanwhile: look at it and try again"
@@ -294,7 +299,7 @@ impl Admin {
         Ok(first.chain(added.map(|region| region.name)).collect())
     }
 
-    /// Whether the drives there are, all being well, can hold what the policy says, in this region and in
+    /// Whether the drives in use, all being well, can hold what the policy says, in this region and in
     /// those that it names.
     async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
         let known = self.regions().await?;
@@ -311,37 +316,17 @@ impl Admin {
         }
         let here = &self.facts.region;
         let mut drives = self.drives_now().await;
-        if !policy.regions.is_empty() {
-            // This worker looks after its own region's alone. Those of others are as they were last seen.
-            let records = self.metadata.drive_records().await?.into_iter();
-            let used = records.filter(|record| record.duty != DriveDuty::Removed);
-            let elsewhere = used.filter_map(|record| record.drive);
-            drives.extend(elsewhere.filter(|drive| drive.region != *here));
-        }
-        let drives: Vec<Drive> = drives
-            .into_iter()
-            .map(|drive| Drive {
-                state: DriveState::Online,
-                free_bytes: drive.capacity_bytes,
-                ..drive
-            })
-            .collect();
-        let own = policy.layouts().into_iter().map(|layout| (here, layout));
-        let named = policy.regions.iter().flat_map(|it| {
-            let layouts = it
-                .layout
-                .map_or_else(|| policy.layouts(), |layout| vec![layout]);
-            layouts.into_iter().map(move |layout| (&it.region, layout))
-        });
-        for (region, layout) in own.chain(named) {
-            let what_if = WhatIf {
-                drives: &drives,
-                region,
-                layout,
-                protect: policy.protect,
-                quorum: policy.quorum_for(layout),
-            };
-            if what_if.now().writes != Writes::Whole {
+        let mut records = self.metadata.drive_records().await?;
+        records.retain(|record| record.duty == DriveDuty::InUse);
+        drives.retain(|drive| records.iter().any(|record| record.id == drive.id));
+        // This worker looks after its own region's alone. Those of others are as they were last seen.
+        let elsewhere = records.into_iter().filter_map(|record| record.drive);
+        drives.extend(elsewhere.filter(|drive| drive.region != *here));
+        let drives: Vec<Drive> = drives.iter().map(as_if_well).collect();
+        let named = policy.regions.iter().map(|it| &it.region);
+        for region in std::iter::once(here).chain(named) {
+            if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
+                let layout = shortfall.layout;
                 return Err(AdminError::invalid(format!(
                     "{layout} needs {} drives{}, and there are {}{}: add drives first, or force it",
                     layout.width(),
@@ -359,6 +344,17 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a change that stops writes here while drives are offline.
+    fn keeps_writes(&self, previous: &Policy, policy: &Policy) -> Result<(), AdminError> {
+        let (here, drives) = (&self.facts.region, self.drives.drives());
+        match shortfall(policy, here, &drives, Writes::Owing) {
+            Some(why) if can_write(previous, here, &drives) => Err(AdminError::invalid(format!(
+                "this change would stop writes: {why}; bring the other drives back first, or force it"
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 

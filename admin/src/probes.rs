@@ -68,7 +68,11 @@ async fn health(_: &Admin, _: &Asked) -> Answered {
 /// With `?writes` it also asks for writes.
 async fn ready(admin: &Admin, asked: &Asked) -> Answered {
     let for_writes = asked.parameter("writes").is_some();
-    Ok(ready_answer(admin.readiness(), asked.openness, for_writes))
+    Ok(ready_answer(
+        admin.readiness().await,
+        asked.openness,
+        for_writes,
+    ))
 }
 
 async fn metrics(admin: &Admin, _: &Asked) -> Answered {
@@ -80,18 +84,26 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4";
 
 impl Admin {
     /// What this process can do now.
-    pub(crate) fn readiness(&self) -> Readiness {
+    pub(crate) async fn readiness(&self) -> Readiness {
         let nodes = self.nodes.as_ref();
         let mut elsewhere = nodes.map_or_else(Vec::new, |nodes| nodes.store.drives());
         elsewhere.retain(|drive| drive.region != self.facts.region);
-        readiness(
+        let (drives, layout) = (self.drives.drives(), self.facts.layout);
+        let writability = self
+            .policies
+            .writability(&self.metadata, layout, &drives)
+            .await;
+        let mut readiness = readiness(
             self.metadata.healthy(),
             self.metadata.writable(),
             self.master_keys.missing(),
             self.metadata.journal_status().as_ref(),
-            self.facts.layout,
-            &self.drives.drives(),
+            writability,
+            &drives,
             &elsewhere,
-        )
+        );
+        let conflicts = nodes.into_iter().flat_map(|nodes| nodes.store.conflicts());
+        readiness.reasons.extend(conflicts.map(|it| it.to_string()));
+        readiness
     }
 }

@@ -1,15 +1,17 @@
 //! Whether this process can do its work, and if not, why: for load balancers and for people.
 
 use holdfast_metadata::journal::{JournalState, JournalStatus};
-use holdfast_types::{Drive, DriveState, Layout};
+use holdfast_types::{Drive, DriveState};
 use serde::{Deserialize, Serialize};
+
+use crate::writability::Writability;
 
 /// What can be served now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Readiness {
     /// Objects can be read: the metadata answers and enough drives can be read.
     pub reads: bool,
-    /// Objects can be written: what reads need, and enough drives can be written.
+    /// Objects can be written: what reads need, and each policy in use can be placed.
     pub writes: bool,
     /// Everything that is not as it should be, in words for an operator.
     pub reasons: Vec<String>,
@@ -19,40 +21,33 @@ pub struct Readiness {
 ///
 /// Reads need `k` readable drives: with fewer no object of this layout can be read at all. With
 /// more than `m` drives away, objects that had fragments on too many of them can't be read; that is
-/// a reason, not a failure, because all others can. Writes need as many drives online as the write
-/// quorum has fragments, because no two fragments of an object share a drive; room for the metadata
+/// a reason, not a failure, because all others can. Writes need drives on which the policies in
+/// use can be placed; room for the metadata
 /// (a full disk stops no reads); and a journal of the
 /// metadata that is on enough drives for a commit. While a drive that held it is being replaced
 /// commits go on: that is a reason, not a failure. A process of a cluster that lacks master keys
 /// can't read what others can: it is not ready. Where this region has too few drives, `elsewhere` counts for reads:
 /// those of other regions, which have copies.
 #[must_use]
-pub fn readiness(
+pub(crate) fn readiness(
     metadata: Result<(), String>,
     metadata_writes: Result<(), String>,
     missing_keys: Vec<String>,
     journal: Option<&JournalStatus>,
-    layout: Layout,
+    writability: Writability,
     drives: &[Drive],
     elsewhere: &[Drive],
 ) -> Readiness {
     let count = |drives: &[Drive]| drives.iter().filter(|drive| drive.state.readable()).count();
     let readable = count(drives);
-    let online = drives
-        .iter()
-        .filter(|drive| drive.state == DriveState::Online)
-        .count();
     let away = drives.len() - readable;
-    let (k, m, quorum) = (
-        usize::from(layout.k()),
-        usize::from(layout.m()),
-        usize::from(layout.write_quorum()),
-    );
+    let layout = writability.layout;
+    let (k, m) = (usize::from(layout.k()), usize::from(layout.m()));
     let healthy = metadata.is_ok();
     let are_copies_near = readable < k && count(elsewhere) >= k;
     let reads = healthy && (readable >= k || are_copies_near) && missing_keys.is_empty();
     let commits = journal.is_none_or(|journal| journal.state != JournalState::Stopped);
-    let writes = reads && online >= quorum && commits && metadata_writes.is_ok();
+    let writes = reads && writability.is_writable && commits && metadata_writes.is_ok();
 
     let mut reasons: Vec<String> = drives
         .iter()
@@ -84,11 +79,7 @@ pub fn readiness(
              read"
         ));
     }
-    if online < quorum {
-        reasons.push(format!(
-            "writes need {quorum} drives online and {online} are"
-        ));
-    }
+    reasons.extend(writability.reasons);
     if let Some(journal) = journal.filter(|journal| journal.state != JournalState::Whole) {
         let so = if commits { "" } else { "nothing is written: " };
         reasons.push(format!("{so}{}", journal.reason));
@@ -103,7 +94,7 @@ pub fn readiness(
 #[cfg(test)]
 mod tests {
     use holdfast_metadata::journal::Position;
-    use holdfast_types::{DriveId, Region};
+    use holdfast_types::{DriveId, Layout, Region};
 
     use super::*;
 
@@ -124,10 +115,32 @@ mod tests {
                 }
                 .to_owned(),
                 path: format!("drives/{at:02}"),
-                capacity_bytes: 1,
-                free_bytes: 1,
+                capacity_bytes: 1 << 30,
+                free_bytes: 1 << 30,
             })
             .collect()
+    }
+
+    /// With only the default policy, of this layout.
+    fn readiness(
+        metadata: Result<(), String>,
+        writes: Result<(), String>,
+        keys: Vec<String>,
+        journal: Option<&JournalStatus>,
+        layout: Layout,
+        drives: &[Drive],
+        elsewhere: &[Drive],
+    ) -> Readiness {
+        let writability = Writability::of_layout(layout, drives);
+        super::readiness(
+            metadata,
+            writes,
+            keys,
+            journal,
+            writability,
+            drives,
+            elsewhere,
+        )
     }
 
     fn judged(metadata: Result<(), String>, away: usize, away_as: DriveState) -> Readiness {
@@ -212,7 +225,10 @@ mod tests {
         let two = judged(Ok(()), 2, DriveState::Faulty);
         assert!(two.reads && !two.writes);
         assert_eq!(two.reasons.len(), 3);
-        assert_eq!(two.reasons[2], "writes need 5 drives online and 4 are");
+        assert_eq!(
+            two.reasons[2],
+            "policy default: writes need 5 drives online and 4 are"
+        );
     }
 
     #[test]

@@ -198,7 +198,7 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
         region: admin.facts.region.as_str().to_owned(),
         layout: admin.facts.layout.to_string(),
         uptime_seconds: admin.facts.began.elapsed().as_secs(),
-        readiness: admin.readiness(),
+        readiness: admin.readiness().await,
         drives: admin.drive_views().await,
         space: admin
             .upkeep

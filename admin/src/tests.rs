@@ -64,11 +64,11 @@ async fn a_status_says_how_it_is() {
     assert_eq!(body["readiness"]["writes"], true);
     assert_eq!(
         body["space"],
-        json!({"capacity_bytes": 5000, "free_bytes": 2000})
+        json!({"capacity_bytes": 5_000_000, "free_bytes": 2_000_000})
     );
     assert_eq!(body["drives"][0]["state"], "missing");
     assert_eq!(body["drives"][0]["reason"], "it was pulled");
-    assert_eq!(body["drives"][1]["free_bytes"], 400);
+    assert_eq!(body["drives"][1]["free_bytes"], 400_000);
     let drives = server.get("/admin/v1/drives").await.1;
     assert_eq!(drives["drives"], body["drives"]);
 }

@@ -266,10 +266,14 @@ impl Upkeep {
         finish(async move { drives.add(&new).await }).await
     }
 
-    /// Empties a drive, or lets it be used again.
-    pub(crate) async fn drain_drive(&self, drive: DriveId, is_wanted: bool) -> Result<(), NotDone> {
+    /// Empties drives, or lets them be used again.
+    pub(crate) async fn drain_drives(
+        &self,
+        ids: Vec<DriveId>,
+        is_wanted: bool,
+    ) -> Result<(), NotDone> {
         let drives = Arc::clone(&self.drives);
-        finish(async move { drives.drain(drive, is_wanted).await }).await
+        finish(async move { drives.drain(&ids, is_wanted).await }).await
     }
 
     /// Makes a drive of an empty folder and lets it take the place of another one.

@@ -122,7 +122,21 @@ impl Blobs {
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         let mut choose = |drives: &[&Drive], among: &[usize]| weighted(drives, among, &mut *rng);
-        let picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
+        let mut picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
+        // Even zones must not give a node more fragments than may be lost, where even nodes avoid that.
+        let crowds_a_node = |picked: &[&Drive]| {
+            picked.iter().any(|new| {
+                let all = stay.iter().chain(picked);
+                let beside = all.filter(|it| it.node == new.node && it.zone == new.zone);
+                beside.count() > usize::from(placement.layout.m())
+            })
+        };
+        if crowds_a_node(&picked) && free.iter().any(|it| it.node != free[0].node) {
+            let by_node = pick(&free, &stay, indices.len(), Order::ByNode, &mut choose);
+            if !crowds_a_node(&by_node) {
+                picked = by_node;
+            }
+        }
         let picked = picked.into_iter().map(|drive| drive.id);
         indices.iter().copied().zip(picked).collect()
     }

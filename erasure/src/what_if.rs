@@ -92,6 +92,18 @@ impl WhatIf<'_> {
         write_quorum(self.layout, self.quorum) - self.layout.k()
     }
 
+    /// What becomes of a write on the drives as they are.
+    #[must_use]
+    pub fn writes(&self) -> Writes {
+        match place_by(self.drives, &self.want(), |_| false, &mut |_, among| {
+            among[0]
+        }) {
+            Err(_) => Writes::Blocked,
+            Ok(plan) if plan.chosen.iter().all(Option::is_some) => Writes::Whole,
+            Ok(_) => Writes::Owing,
+        }
+    }
+
     /// What becomes of it if nothing fails: a store with too few drives is in trouble already.
     #[must_use]
     pub fn now(&self) -> Outcome {
@@ -122,7 +134,6 @@ impl WhatIf<'_> {
     #[must_use]
     pub fn outcome(&self, failed: Vec<Unit>) -> Outcome {
         let gone = |id: &DriveId| failed.iter().any(|unit| unit.drives.contains(id));
-        let want = self.want();
         let away: BTreeSet<DriveId> = self
             .drives
             .iter()
@@ -139,11 +150,11 @@ impl WhatIf<'_> {
             .filter(|drive| !gone(&drive.id))
             .cloned()
             .collect();
-        let writes = match place_by(&left, &want, |_| false, &mut |_, among| among[0]) {
-            Err(_) => Writes::Blocked,
-            Ok(plan) if plan.chosen.iter().all(Option::is_some) => Writes::Whole,
-            Ok(_) => Writes::Owing,
-        };
+        let writes = WhatIf {
+            drives: &left,
+            ..*self
+        }
+        .writes();
         Outcome {
             failed,
             fragments,
@@ -235,7 +246,8 @@ impl WhatIf<'_> {
 }
 
 /// The drive as it was while nothing was wrong with it.
-pub(crate) fn as_if_well(drive: &Drive) -> Drive {
+#[must_use]
+pub fn as_if_well(drive: &Drive) -> Drive {
     Drive {
         state: DriveState::Online,
         free_bytes: drive.capacity_bytes,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::GatewayFront;
+use holdfast_admin::{GatewayFront, PolicyCache};
 use holdfast_gateway::listeners;
 use holdfast_metadata::cluster::ProcessRole;
 use holdfast_net::server::{Limits, Pressure, Tls, Transport};
@@ -35,6 +35,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
         facts: joined.facts.clone(),
         metadata: joined.cluster.metadata.clone(),
         drives: joined.nodes.store.in_region(joined.cluster.region.clone()),
+        policies: PolicyCache::default(),
         metrics: gateway.metrics.clone(),
         blobs: gateway.blobs.clone(),
         master_keys: Arc::clone(&joined.master_keys),

@@ -8,7 +8,7 @@ use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::metrics::Sources;
 use holdfast_admin::nodes::NodeSet;
 use holdfast_admin::verification::LiveVerification;
-use holdfast_admin::{ADMIN_SERVICE, Admin, AdminFacts, MetricsReaders};
+use holdfast_admin::{ADMIN_SERVICE, Admin, AdminFacts, MetricsReaders, PolicyCache};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::WorkerConfig;
 use holdfast_replication::verify::Verifier;
@@ -95,6 +95,7 @@ impl Administered<'_> {
             master_keys: self.master_keys,
             webhooks: worker.webhooks.clone(),
             rate_limits: Arc::clone(&gateway.rate_limits),
+            policies: PolicyCache::default(),
             metrics: Sources {
                 gateway: gateway.metrics.clone(),
                 blobs: gateway.blobs.clone(),

@@ -100,7 +100,7 @@ impl DriveHost for NodeDrives {
         if view.region != *here {
             return Err(NotDone::Conflict(format!(
                 "node {node} is in region {}, and this worker is in {here}: ask a worker there, or \
-                 correct its cluster.region",
+                 correct its storage_node.region",
                 view.region
             )));
         }

@@ -11,9 +11,10 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_replication::Workers;
 use holdfast_replication::stake::{Stake, stake};
-use holdfast_types::{Drive, DriveId, DriveState, Layout};
+use holdfast_types::{Drive, DriveId, DriveState};
 use tokio::sync::{Mutex, MutexGuard};
 
+use super::departure::Departure;
 use super::host::{DriveHost, NewFolder, Taken};
 use super::{AddedView, RemovedView};
 use crate::upkeep::{Leaving, NotDone};
@@ -52,28 +53,29 @@ impl DriveSet {
         })
     }
 
-    /// Empties a drive, or takes it into use again.
-    pub(crate) async fn drain(&self, drive: DriveId, is_wanted: bool) -> Result<(), NotDone> {
+    /// Empties all of these drives or none, or takes them into use again.
+    pub(crate) async fn drain(&self, drives: &[DriveId], is_wanted: bool) -> Result<(), NotDone> {
         let _one = self.begin().await;
-        let record = self.record(drive).await?;
+        let mut in_use = Vec::new();
+        for &drive in drives {
+            if self.record(drive).await?.duty == DriveDuty::InUse {
+                in_use.push(drive);
+            }
+        }
         if !is_wanted {
-            return self
-                .set_duty(
-                    drive,
-                    &[DriveDuty::Draining, DriveDuty::InUse],
-                    DriveDuty::InUse,
-                )
-                .await;
+            return self.set_duties(drives, DriveDuty::InUse).await;
         }
-        if record.duty == DriveDuty::InUse {
-            self.refuse_too_few(drive).await?;
+        if in_use.is_empty() {
+            return self.set_duties(drives, DriveDuty::Draining).await;
         }
-        self.set_duty(
-            drive,
-            &[DriveDuty::InUse, DriveDuty::Draining],
-            DriveDuty::Draining,
-        )
-        .await
+        self.departure(drives).await?.check_drain()?;
+        self.set_duties(drives, DriveDuty::Draining).await?;
+        // Another worker may have accepted a drain meanwhile. The later of the two sees both.
+        let checked = self.departure(drives).await?.check_drain();
+        if checked.is_err() {
+            self.set_duties(&in_use, DriveDuty::InUse).await?;
+        }
+        checked
     }
 
     /// Makes a drive of an empty folder; the old one is emptied. One that can't be read is not given
@@ -87,6 +89,9 @@ impl DriveSet {
         let record = self.record(old).await?;
         if record.duty == DriveDuty::Removed {
             return Err(NotDone::Conflict(format!("drive {old} was removed before")));
+        }
+        if let Some(drive) = &record.drive {
+            self.check_replacement(drive, new).await?;
         }
         let is_away = !self.state(old).readable();
         let at_stake = match is_away {
@@ -148,6 +153,7 @@ impl DriveSet {
                     left.fragments, left.bytes
                 )));
             }
+            self.departure(&[drive]).await?.check_removal()?;
             self.let_go(drive, &[DriveDuty::Draining]).await?;
             return Ok(view(true, None));
         }
@@ -159,6 +165,7 @@ impl DriveSet {
         }
         let at_stake = self.stake_of(drive).await?;
         if how == Leaving::Lost {
+            self.departure(&[drive]).await?.check_removal()?;
             self.let_go(drive, &[DriveDuty::InUse, DriveDuty::Draining])
                 .await?;
         }
@@ -247,26 +254,32 @@ impl DriveSet {
         Ok(())
     }
 
-    /// Refuses to take a drive out of use where what it has could go nowhere.
-    async fn refuse_too_few(&self, drive: DriveId) -> Result<(), NotDone> {
-        let policies = self.metadata.policies().await.map_err(failed)?;
-        let layouts = policies.iter().map(|policy| policy.rule.layout);
-        let Some(widest) = layouts.max_by_key(|layout: &Layout| layout.width()) else {
-            return Ok(());
-        };
-        let drives = self.host.drives();
-        let left = drives
-            .iter()
-            .filter(|other| other.id != drive && other.state == DriveState::Online);
-        let left = left.count();
-        if left < usize::from(widest.width()) {
-            return Err(NotDone::Conflict(format!(
-                "{left} other drives are online, and layout {widest} needs {}: add a drive first, \
-                 or let a new one take its place with `holdfast admin drive replace {drive} PATH`",
-                widest.width()
-            )));
+    async fn set_duties(&self, drives: &[DriveId], to: DriveDuty) -> Result<(), NotDone> {
+        for &drive in drives {
+            self.set_duty(drive, &[DriveDuty::InUse, DriveDuty::Draining], to)
+                .await?;
         }
         Ok(())
+    }
+
+    async fn departure(&self, leaving: &[DriveId]) -> Result<Departure, NotDone> {
+        Departure::of(&self.metadata, self.host.drives(), leaving).await
+    }
+
+    /// A new drive on another node may not stand in for the old one.
+    async fn check_replacement(&self, old: &Drive, new: &NewFolder) -> Result<(), NotDone> {
+        let nodes = self.metadata.nodes().await.map_err(failed)?;
+        let mut others = nodes.into_iter().filter(|node| node.name != old.node);
+        let Some(node) = others.find(|node| new.node.as_ref() == Some(&node.name)) else {
+            return Ok(());
+        };
+        let new = Drive {
+            id: DriveId::generate(),
+            node: node.name,
+            zone: node.zone,
+            ..old.clone()
+        };
+        self.departure(&[old.id]).await?.with(new).check_removal()
     }
 
     async fn record(&self, drive: DriveId) -> Result<DriveRecord, NotDone> {
@@ -292,6 +305,6 @@ impl DriveSet {
     }
 }
 
-fn failed(error: impl ToString) -> NotDone {
+pub(super) fn failed(error: impl ToString) -> NotDone {
     NotDone::Failed(error.to_string())
 }

@@ -41,7 +41,7 @@ pub(crate) async fn moved_drives(
         if *region != drive.region {
             return Err(NotDone::Conflict(format!(
                 "{path} on node {node} is drive {id} of region {region}, and the node is in region {}: \
-                 a drive can't change its region; correct cluster.region on the node",
+                 a drive can't change its region; correct storage_node.region on the node",
                 drive.region
             )));
         }

@@ -91,8 +91,8 @@ pub(super) fn drive(number: u8, state: DriveState) -> Drive {
         }
         .to_owned(),
         path: format!("/d/{number:02}"),
-        capacity_bytes: 1000,
-        free_bytes: 400,
+        capacity_bytes: 1_000_000,
+        free_bytes: 400_000,
     }
 }
 
@@ -239,6 +239,7 @@ impl Server {
                 parity: watch::channel(Default::default()).1,
                 lag: Default::default(),
             },
+            policies: crate::PolicyCache::default(),
             verifier: Verifier::new(
                 ADMIN_SERVICE,
                 region.as_str().to_owned(),

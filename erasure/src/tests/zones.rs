@@ -227,3 +227,19 @@ async fn a_put_on_given_drives_writes_on_no_others() {
     assert!(matches!(error, Err(PutError::Quorum(_))));
     assert_eq!(lab.store.fragment_count(), 0);
 }
+
+#[tokio::test]
+async fn a_moved_fragment_does_not_crowd_the_only_node_of_a_zone() {
+    let lone = [(); 4].map(|()| drive_in("a", "1"));
+    let others = ["2", "2", "3", "3", "4", "4"].map(|node| drive_in("b", node));
+    let lab = Lab::over(store_of([&lone[..], &others].concat()), 64 << 20);
+    let mut location = location(&lab.put(LAYOUT, &bytes(STRIPE, 1)).await);
+    let placed = [
+        &lone[0], &lone[1], &others[0], &others[1], &others[2], &others[4],
+    ];
+    location.placement.drives = placed.map(|drive| Some(drive.id)).into();
+    let last = holdfast_types::FragmentIndex(5);
+    let leaving = [others[4].id, others[5].id];
+    let targets = lab.blobs.choose_targets(&location, &[last], &leaving);
+    assert_eq!(targets, [(last, others[3].id)]);
+}

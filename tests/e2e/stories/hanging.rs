@@ -19,10 +19,10 @@ const DEADLINE: Duration = Duration::from_secs(150);
 const IMAGE_BYTES: u64 = 32 << 30;
 
 /// A file system of its own, for one drive.
-struct Disk(PathBuf);
+pub(super) struct Disk(PathBuf);
 
 impl Disk {
-    fn mount(image: &Path, point: &Path) -> Result<Self, String> {
+    pub(super) fn mount(image: &Path, point: &Path) -> Result<Self, String> {
         let file = std::fs::File::create(image).map_err(|error| error.to_string())?;
         file.set_len(IMAGE_BYTES).map_err(|e| e.to_string())?;
         std::fs::create_dir_all(point).map_err(|error| error.to_string())?;
@@ -36,7 +36,7 @@ impl Disk {
     }
 
     /// Freezes it until what this gives is dropped.
-    fn freeze(&self) -> Result<Frozen, String> {
+    pub(super) fn freeze(&self) -> Result<Frozen, String> {
         let mut helper = Command::new("sh")
             .args(["-c", FREEZE, "sh"])
             .arg(&self.0)
@@ -64,7 +64,7 @@ impl Drop for Disk {
 /// Thaws also when the test is killed: its end of the pipe is closed then.
 const FREEZE: &str = r#"fsfreeze -f "$1" && echo frozen && read -r _; fsfreeze -u "$1""#;
 
-struct Frozen(Child);
+pub(super) struct Frozen(Child);
 
 impl Drop for Frozen {
     fn drop(&mut self) {

@@ -121,7 +121,7 @@ pub(super) fn usable_view(link: &Link, members: &Members) -> Result<NodeView, St
         None => Ok(view),
         Some(Drive { region, .. }) => Err(format!(
             "node {} was started in region {}, but its drives belong to region {region}: set \
-             cluster.region = \"{region}\" on the node and restart it",
+             storage_node.region = \"{region}\" on the node and restart it",
             view.node, view.region
         )),
     }
