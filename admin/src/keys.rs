@@ -71,7 +71,7 @@ impl KeyView {
             policy: policy.and_then(|text| serde_json::from_str(text).ok()),
             rate_limit: rate.limit.into(),
             rate_refused: rate.refused,
-            root: key.access_key == root_access_key,
+            root: is_root(&key, root_access_key),
             access_key: key.access_key,
             description: key.description,
             created_ms: key.created_ms,
@@ -196,7 +196,8 @@ async fn refuse_readers_of_backups(admin: &Admin, policy: &KeyPolicy) -> Result<
 
 async fn delete(admin: &Admin, asked: &Asked) -> Answered {
     let access_key = asked.at("key");
-    if access_key == admin.facts.root_access_key {
+    let key = admin.metadata.key(access_key).await?;
+    if key.is_some_and(|key| is_root(&key, &admin.facts.root_access_key)) {
         return Err(AdminError::exists(
             "this is the root key, which would come back at the next start: change it with \
              HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY",
@@ -205,6 +206,11 @@ async fn delete(admin: &Admin, asked: &Asked) -> Answered {
     admin.metadata.delete_key(access_key).await?;
     tracing::info!(access_key, "an access key was removed");
     deleted(access_key)
+}
+
+/// Whether it is the root key of this process, or the one that another process of the cluster has set since.
+fn is_root(key: &AccessKey, root_access_key: &str) -> bool {
+    key.access_key == root_access_key || key.description == ROOT_KEY_DESCRIPTION
 }
 
 /// What a key gets that is to have limits; without any it has no policy and may do everything.

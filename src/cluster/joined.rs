@@ -77,7 +77,7 @@ impl Joined {
         warn_of_servers(&metadata, &config.servers).await?;
         let sharing = metadata.serve_together().await?;
         first_start::default_policy(&metadata, &fixed).await?;
-        root_key::record(&metadata, &root, clock.now_ms()).await?;
+        root_key::record_in_cluster(&metadata, &root, clock.now_ms()).await?;
         let master_keys = MasterKeys::in_cluster(data.master_keys(), &metadata, &clock).await?;
         let master_keys = Arc::new(master_keys);
         let peers = settings.peers.asker(match role {

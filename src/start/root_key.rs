@@ -3,7 +3,8 @@
 //! There is one root key at a time. The environment wins; a changed secret or another access key
 //! there takes effect at the next start, and the former root key stops working. The file is
 //! written before the metadata is told, so that a crash in between leaves a key that the next start
-//! finds and records; the row in the metadata is what requests are checked against.
+//! finds and records; the row in the metadata is what requests are checked against. In a cluster a
+//! process that still has a former root key changes nothing.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ use holdfast_admin::{KeyPair, ROOT_KEY_DESCRIPTION};
 use holdfast_metadata::model::AccessKey;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::ClusterId;
+use sha2::{Digest as _, Sha256};
 
 /// The variables that set it.
 pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
@@ -99,39 +101,64 @@ pub(crate) fn find_or_make(
     Ok(RootKey { pair, source })
 }
 
-/// Makes the metadata know this root key and no other.
+/// Makes the metadata know this root key and no other. For `serve`, whose key is the only one given.
 pub(crate) async fn record(
     metadata: &Metadata,
     root: &KeyPair,
     now_ms: u64,
 ) -> Result<(), MetadataError> {
-    for key in metadata.keys().await? {
-        let is_this = key.access_key == root.access_key;
-        let may_all = !key.disabled && key.policy.is_none();
-        let is_same = is_this && key.secret_key == root.secret_key && may_all;
-        if is_same && key.description == ROOT_KEY_DESCRIPTION {
-            continue;
-        }
-        if is_this || key.description == ROOT_KEY_DESCRIPTION {
-            metadata.delete_key(&key.access_key).await?;
-        }
-    }
-    if metadata.key(&root.access_key).await?.is_none() {
-        let key = AccessKey {
-            access_key: root.access_key.clone(),
-            secret_key: root.secret_key.clone(),
-            description: ROOT_KEY_DESCRIPTION.to_owned(),
-            created_ms: now_ms,
-            disabled: false,
-            policy: None,
-        };
-        match metadata.create_key(key).await {
-            // Another process of the cluster, which was given the same, has started at this moment.
-            Err(MetadataError::Exists(_)) => {}
-            created => created?,
-        }
+    let key = row(root, now_ms);
+    if !is_recorded(metadata, &key).await? {
+        metadata.set_root_key(key, true, fingerprint).await?;
     }
     Ok(())
+}
+
+/// The same for a process of a cluster, unless the key was replaced since this process was configured. The process
+/// then runs with the cluster's key: it needs none of its own.
+pub(crate) async fn record_in_cluster(
+    metadata: &Metadata,
+    root: &KeyPair,
+    now_ms: u64,
+) -> Result<(), MetadataError> {
+    let key = row(root, now_ms);
+    if !is_recorded(metadata, &key).await?
+        && !metadata.set_root_key(key, false, fingerprint).await?
+    {
+        tracing::error!(
+            access_key = root.access_key,
+            "{ACCESS_KEY} and {SECRET_KEY} hold a former root key, which stays invalid: give this \
+             process the current one. To return to the former key, import it with `holdfast admin key \
+             create` and restart"
+        );
+    }
+    Ok(())
+}
+
+fn row(root: &KeyPair, now_ms: u64) -> AccessKey {
+    AccessKey {
+        access_key: root.access_key.clone(),
+        secret_key: root.secret_key.clone(),
+        description: ROOT_KEY_DESCRIPTION.to_owned(),
+        created_ms: now_ms,
+        disabled: false,
+        policy: None,
+    }
+}
+
+/// Whether `root` is the only root key already. Then the start writes nothing, so it works on a full disk too.
+async fn is_recorded(metadata: &Metadata, root: &AccessKey) -> Result<bool, MetadataError> {
+    let mut roots = metadata.keys().await?;
+    roots.retain(|key| key.description == ROOT_KEY_DESCRIPTION);
+    let is_same = |key: &AccessKey| {
+        fingerprint(key) == fingerprint(root) && !key.disabled && key.policy.is_none()
+    };
+    Ok(matches!(&roots[..], [only] if is_same(only)))
+}
+
+fn fingerprint(key: &AccessKey) -> String {
+    let digest = Sha256::digest(format!("{}\n{}", key.access_key, key.secret_key));
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Writes the file anew out of metadata that was restored, where it was lost too.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_types::{Drive, DriveId};
 
 use super::{Metadata, Result};
-use crate::commands::access::{CreateKey, DeleteKey};
+use crate::commands::access::{CreateKey, DeleteKey, SetRootKey};
 use crate::commands::drives::{NumberDrives, UpsertDrives};
 use crate::commands::settings::{FixSetting, PutPolicy, PutSetting};
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
@@ -78,6 +78,26 @@ impl Metadata {
     /// `Exists`; `Unavailable`, `Database`.
     pub async fn create_key(&self, key: AccessKey) -> Result<()> {
         self.run(CreateKey(key)).await
+    }
+
+    /// Makes `key` the root key, which is the only key with its description, and remembers the `fingerprint` of the
+    /// one that it replaces. `false`: nothing was changed, because `key` is such a former root key. With
+    /// `may_revive`, or if it was imported again as a key without limits, it becomes the root key all the same.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn set_root_key(
+        &self,
+        key: AccessKey,
+        may_revive: bool,
+        fingerprint: fn(&AccessKey) -> String,
+    ) -> Result<bool> {
+        self.run(SetRootKey {
+            key,
+            may_revive,
+            fingerprint,
+        })
+        .await
     }
 
     /// The access key of this name, disabled or not.
