@@ -29,6 +29,7 @@ mod redo;
 #[cfg(test)]
 mod schema_steps;
 mod segment;
+mod status;
 mod survey;
 mod terms;
 
@@ -47,11 +48,13 @@ pub(crate) use capture::{Capture, Savepoint};
 pub use check::{CheckGuard, CheckPace, JournalCheck, check};
 pub use end::end;
 pub(crate) use keeper::Keeper;
-pub use keeper::{JournalState, JournalStatus};
+
 pub(crate) use record::Record;
 pub use recover::{Permission, RecoverError, Recovered, Recovery, recover, set_aside, setting_of};
 pub(crate) use recover::{put_in_place, remove_database};
 pub(crate) use redo::redo;
+pub(crate) use status::JournalBoard;
+pub use status::{JournalState, JournalStatus};
 
 /// What a journal needs to know.
 #[derive(Clone)]

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_types::{Clock, Region};
+use holdfast_types::{Clock, DriveId, Region};
 use sqlx::pool::PoolConnection;
 use sqlx::{Postgres, Sqlite, Transaction};
 use tokio::time::Instant;
@@ -247,6 +247,13 @@ impl Engine {
         match self {
             Self::Sqlite(engine) => engine.journal_status(),
             Self::Postgres(_) => None,
+        }
+    }
+
+    /// See [`crate::Metadata::report_journal_damage`].
+    pub(crate) fn report_journal_damage(&self, drive: DriveId, damage: String) {
+        if let Self::Sqlite(engine) = self {
+            engine.report_journal_damage(drive, damage);
         }
     }
 

@@ -8,6 +8,7 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock};
 
+use holdfast_types::DriveId;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection, SqlitePool};
 use tokio::sync::{mpsc, oneshot};
@@ -20,7 +21,7 @@ use super::settings_cache::SettingsCache;
 use super::writer::{Room, Writer};
 use super::{DEADLINE, Extent, Reader, Snapshot, Surroundings, room};
 use crate::error::{MetadataError, OpenError};
-use crate::journal::{JournalConfig, JournalStatus, Position};
+use crate::journal::{JournalBoard, JournalConfig, JournalStatus, Position};
 use crate::schema;
 use crate::sql::embedded::{self, BUSY_TIMEOUT, Embedded, RunOn};
 
@@ -38,7 +39,7 @@ pub(crate) struct SqliteEngine {
     surroundings: Surroundings,
     queue: Mutex<Option<mpsc::Sender<Box<dyn Job>>>>,
     orders: mpsc::Sender<JournalOrder>,
-    journal: Mutex<Option<Arc<Mutex<JournalStatus>>>>,
+    journal: Mutex<Option<Arc<Mutex<JournalBoard>>>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     files: Arc<Files>,
 }
@@ -46,7 +47,7 @@ pub(crate) struct SqliteEngine {
 /// Asks the writer to keep a journal; answered with where its status is.
 pub(super) struct JournalOrder {
     pub(super) config: JournalConfig,
-    pub(super) done: oneshot::Sender<Result<Arc<Mutex<JournalStatus>>, String>>,
+    pub(super) done: oneshot::Sender<Result<Arc<Mutex<JournalBoard>>, String>>,
 }
 
 /// What the engine and its writer share: where the file is, its readers, its health, its lock.
@@ -137,9 +138,21 @@ impl SqliteEngine {
             .journal
             .lock()
             .unwrap_or_else(|broken| broken.into_inner());
-        let status = journal.as_ref()?;
-        let status = status.lock().unwrap_or_else(|broken| broken.into_inner());
-        Some(status.clone())
+        let board = journal.as_ref()?;
+        let board = board.lock().unwrap_or_else(|broken| broken.into_inner());
+        Some(board.status.clone())
+    }
+
+    /// See [`crate::Metadata::report_journal_damage`].
+    pub(super) fn report_journal_damage(&self, drive: DriveId, damage: String) {
+        let journal = self
+            .journal
+            .lock()
+            .unwrap_or_else(|broken| broken.into_inner());
+        if let Some(board) = journal.as_ref() {
+            let mut board = board.lock().unwrap_or_else(|broken| broken.into_inner());
+            board.note_damage(drive, damage, self.now_ms());
+        }
     }
 
     /// Queues a command for the next group.

@@ -35,7 +35,7 @@ use super::{Surroundings, room};
 use crate::clock_guard::ClockGuard;
 use crate::error::MetadataError;
 use crate::image::schema_of_sqlite;
-use crate::journal::{Capture, JournalConfig, JournalStatus, Keeper, Position, Record, Savepoint};
+use crate::journal::{Capture, JournalBoard, JournalConfig, Keeper, Position, Record, Savepoint};
 use crate::sql::embedded::Embedded;
 use crate::sql::{Connection, Tx, values};
 
@@ -212,7 +212,7 @@ impl Writer {
     async fn keep_journal(
         &mut self,
         config: JournalConfig,
-    ) -> Result<Arc<Mutex<JournalStatus>>, String> {
+    ) -> Result<Arc<Mutex<JournalBoard>>, String> {
         if self.journal.is_some() {
             return Err("it keeps a journal already".to_owned());
         }

@@ -1,7 +1,7 @@
 //! The journal on the drives, and images.
 
 use bytes::Bytes;
-use holdfast_types::ClusterId;
+use holdfast_types::{ClusterId, DriveId};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
@@ -37,6 +37,12 @@ impl Metadata {
     #[must_use]
     pub fn journal_status(&self) -> Option<JournalStatus> {
         self.inner.engine.journal_status()
+    }
+
+    /// Has the journal's damaged files on a drive replaced. The journal is degraded until then, if the drive holds
+    /// it. Does nothing where no journal is kept.
+    pub fn report_journal_damage(&self, drive: DriveId, damage: String) {
+        self.inner.engine.report_journal_damage(drive, damage);
     }
 
     /// Takes an image of everything that was committed before, as the backup `backup` if it is one.

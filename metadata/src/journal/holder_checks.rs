@@ -13,6 +13,8 @@ pub(super) struct HolderChecks {
     every: Duration,
     next: Instant,
     last: Option<DriveId>,
+    /// Holders whose files are from before this start and were not read yet. They are read without pauses.
+    unread: Vec<DriveId>,
     running: Option<Running>,
 }
 
@@ -23,23 +25,33 @@ struct Running {
 }
 
 /// When the first holder is read after a start, which has enough to do with the drives.
-const FIRST: Duration = Duration::from_secs(60);
+const FIRST: Duration = Duration::from_secs(3);
 
 impl HolderChecks {
-    /// None is read yet.
-    pub(super) fn new(every: Duration) -> Self {
+    /// `unread` are the holders whose files this process did not write.
+    pub(super) fn new(every: Duration, unread: Vec<DriveId>) -> Self {
+        let first = if unread.is_empty() {
+            every
+        } else {
+            every.min(FIRST)
+        };
         Self {
             every,
-            next: Instant::now() + every.min(FIRST),
+            next: Instant::now() + first,
+            unread,
             last: None,
             running: None,
         }
     }
 
     /// Which of `holders` is to be read now, if any.
-    pub(super) fn next(&self, holders: &[DriveId]) -> Option<DriveId> {
+    pub(super) fn next(&mut self, holders: &[DriveId]) -> Option<DriveId> {
         if self.running.is_some() || Instant::now() < self.next {
             return None;
+        }
+        self.unread.retain(|drive| holders.contains(drive));
+        if let Some(drive) = self.unread.pop() {
+            return Some(drive);
         }
         let after = holders.iter().find(|drive| Some(**drive) > self.last);
         after.or(holders.first()).copied()
@@ -53,7 +65,7 @@ impl HolderChecks {
             // A drive that can't be listed is missed by others.
             let found = check(&*shelf, &pace).ok()?;
             let damaged = found.damaged.join("; ");
-            (!damaged.is_empty()).then(|| format!("the metadata's journal is damaged: {damaged}"))
+            (!damaged.is_empty()).then_some(damaged)
         });
         self.last = Some(drive);
         self.running = Some(Running {
@@ -67,7 +79,9 @@ impl HolderChecks {
     pub(super) async fn result(&mut self) -> Option<(DriveId, String)> {
         let done = |running: &mut Running| running.reading.is_finished();
         let Running { drive, reading, .. } = self.running.take_if(done)?;
-        self.next = Instant::now() + self.every;
+        if self.unread.is_empty() {
+            self.next = Instant::now() + self.every;
+        }
         // One that panicked says nothing of the drive.
         let damage = reading.await.ok().flatten()?;
         Some((drive, damage))

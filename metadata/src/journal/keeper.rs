@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -27,51 +27,17 @@ use super::names::Name;
 use super::notice::{Notice, post};
 use super::record::Record;
 use super::segment::{About, SegmentWriter};
+use super::status::{JournalBoard, JournalState, JournalStatus};
 use super::survey::Survey;
 use super::{JournalConfig, Position, terms};
 use crate::image::{self, Schema};
 
 /// How long a group waits for drives to be brought in: shorter than its callers wait.
 const RESCUE: Duration = Duration::from_secs(15);
+/// How long after a failed repair the next one begins.
+const REPAIR_RETRY: Duration = Duration::from_secs(60);
 /// How much longer the deliberately broken build takes to write a record after it was answered.
 const MUTANT_DELAY: Duration = Duration::from_millis(300);
-
-/// How the journal is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JournalState {
-    /// On as many drives as it should be.
-    Whole,
-    /// On fewer: losing drives and the database may lose what was acknowledged.
-    Degraded,
-    /// On too few: nothing is committed.
-    Stopped,
-}
-
-/// What can be said of the journal.
-#[derive(Debug, Clone)]
-pub struct JournalStatus {
-    /// How it is.
-    pub state: JournalState,
-    /// Why it is not whole.
-    pub reason: String,
-    /// Drives that it is on.
-    pub holders: Vec<DriveId>,
-    /// How many it should be on.
-    pub holders_wanted: usize,
-    /// Rises with every change of holders.
-    pub term: u64,
-    /// Where the history is.
-    pub position: Position,
-    /// Bytes of records since the last image.
-    pub record_bytes: u64,
-    /// Bytes of the last image.
-    pub image_bytes: u64,
-    /// When the last image was begun, in milliseconds since 1970: a start reads it and the records
-    /// since. `None`: this process knows of none yet.
-    pub image_ms: Option<u64>,
-    /// Since when it is not whole; `None` while it is.
-    pub not_whole_since_ms: Option<u64>,
-}
 
 /// A drive that gets every record.
 struct Seat {
@@ -89,6 +55,8 @@ struct Imaging {
     task: JoinHandle<Result<Done, String>>,
     begun_ms: u64,
     joining: bool,
+    /// The drives whose damaged files it replaces.
+    repairs: Vec<DriveId>,
 }
 
 impl Drop for Imaging {
@@ -115,13 +83,13 @@ pub(crate) struct Keeper {
     failed: Grudges,
     imaging: Option<Imaging>,
     checks: HolderChecks,
-    /// A holder whose files are damaged, and how, while another image is made.
-    rotten: Option<(DriveId, String)>,
+    /// No image is begun for a repair before this, so that one that fails is not tried every second.
+    next_repair: Instant,
     record_bytes: u64,
     image_bytes: u64,
     image_ms: Option<u64>,
     last_complaint: String,
-    status: Arc<Mutex<JournalStatus>>,
+    board: Arc<Mutex<JournalBoard>>,
 }
 
 impl Keeper {
@@ -187,13 +155,16 @@ impl Keeper {
             noticed: BTreeSet::new(),
             failed: Grudges::default(),
             imaging: None,
-            checks: HolderChecks::new(check_every),
-            rotten: None,
+            checks: HolderChecks::new(check_every, current.clone()),
+            next_repair: Instant::now(),
             record_bytes: 0,
             image_bytes: 0,
             image_ms,
             last_complaint: String::new(),
-            status: Arc::new(Mutex::new(status)),
+            board: Arc::new(Mutex::new(JournalBoard {
+                status,
+                damaged: BTreeMap::new(),
+            })),
         };
         keeper.open_segments(&current).await;
         for seat in keeper.seats.values_mut() {
@@ -210,8 +181,12 @@ impl Keeper {
     }
 
     /// Where [`JournalStatus`] is kept up to date.
-    pub(crate) fn status(&self) -> Arc<Mutex<JournalStatus>> {
-        Arc::clone(&self.status)
+    pub(crate) fn status(&self) -> Arc<Mutex<JournalBoard>> {
+        Arc::clone(&self.board)
+    }
+
+    fn board(&self) -> MutexGuard<'_, JournalBoard> {
+        self.board.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The term that records belong to now.
@@ -402,7 +377,8 @@ impl Keeper {
         for shelf in self.shelves.iter().filter(|shelf| !shelf.is_writable()) {
             self.failed.end(shelf.drive());
         }
-        changed |= self.check_holders().await;
+        self.check_holders().await;
+        changed |= self.repair().await;
         if self
             .imaging
             .as_ref()
@@ -423,40 +399,58 @@ impl Keeper {
         self.tell();
     }
 
-    /// Reads what the holders have, one after the other and beside all else. One whose files are
-    /// damaged holds the journal no more, if enough others do: it, or another, gets a new image.
-    /// Whether a holder was lost.
-    async fn check_holders(&mut self) -> bool {
-        let found = match self.rotten.take() {
-            Some(found) => Some(found),
-            None => self.checks.result().await,
-        };
-        let Some((drive, damage)) = found else {
-            // While an image is made there are drives enough that read and write.
-            if self.imaging.is_none()
-                && let Some(drive) = self.checks.next(&self.holders())
-                && let Some(shelf) = self.shelf(drive)
-            {
-                self.checks.begin(shelf);
+    /// Reads the holders' files, one holder after the other and in the background.
+    async fn check_holders(&mut self) {
+        if let Some((drive, damage)) = self.checks.result().await {
+            self.board().note_damage(drive, damage, self.clock.now_ms());
+        }
+        // While an image is made there are drives enough that read and write.
+        if self.imaging.is_none()
+            && let Some(drive) = self.checks.next(&self.holders())
+            && let Some(shelf) = self.shelf(drive)
+        {
+            self.checks.begin(shelf);
+        }
+    }
+
+    /// Replaces damaged files. Their drive stops being a holder if enough intact ones are left; otherwise all holders
+    /// get a new image. Whether a new term is needed.
+    async fn repair(&mut self) -> bool {
+        let (holders, damaged) = (self.holders(), self.board().damaged.clone());
+        let (on_holders, on_others): (Vec<_>, Vec<_>) =
+            damaged.into_iter().partition(|it| holders.contains(&it.0));
+        // A new term replaces the notice on such a drive, and removes its old images and segments.
+        for (drive, _) in &on_others {
+            self.board().damaged.remove(drive);
+            self.failed.end(*drive);
+        }
+        let changed = !on_others.is_empty();
+        if on_holders.is_empty() || self.imaging.is_some() {
+            return changed;
+        }
+        if holders.len() - on_holders.len() >= self.holders_needed() {
+            for (drive, damage) in on_holders {
+                self.board().damaged.remove(&drive);
+                let damage = format!("the metadata's journal is damaged: {damage}");
+                self.fail(drive, &io::Error::other(damage));
             }
-            return false;
-        };
-        if !self.seats.get(&drive).is_some_and(|seat| seat.counts) {
-            return false;
+            return true;
         }
-        if self.holders().len() > self.holders_needed() {
-            return self.fail(drive, &io::Error::other(damage));
+        // They still take records, and without them nothing could be committed until others have an image.
+        if Instant::now() < self.next_repair {
+            return changed;
         }
-        // It still takes records, and without it nothing could be committed until another has an image.
-        if self.imaging.is_some() {
-            self.rotten = Some((drive, damage));
-            return false;
+        self.next_repair = Instant::now() + REPAIR_RETRY;
+        for (drive, damage) in &on_holders {
+            tracing::error!(%drive, damage, "a drive's journal is damaged: its holders get a new image");
         }
-        tracing::error!(%drive, damage, "a drive's journal is damaged: its holders get a new image");
         // The term gives the new files other names.
         self.new_term().await;
         self.seats.values_mut().for_each(|seat| seat.used = true);
         self.rebase().await;
+        if let Some(imaging) = &mut self.imaging {
+            imaging.repairs = on_holders.into_iter().map(|it| it.0).collect();
+        }
         false
     }
 
@@ -621,6 +615,7 @@ impl Keeper {
             task,
             begun_ms,
             joining,
+            repairs: Vec::new(),
         });
     }
 
@@ -657,6 +652,10 @@ impl Keeper {
                 if let Err(error) = tidied {
                     tracing::warn!(%drive, %error, "old files of the journal were left");
                 }
+            }
+            if imaging.repairs.contains(drive) {
+                self.board().damaged.remove(drive);
+                self.next_repair = Instant::now();
             }
         }
         if imaging.joining {
@@ -704,6 +703,7 @@ impl Keeper {
     fn tell(&self) {
         let holders = self.holders();
         let wanted = self.holders_wanted();
+        let mut board = self.board();
         let (state, reason) = match self.check_ready() {
             Err(reason) => (JournalState::Stopped, reason),
             Ok(()) if holders.len() < wanted => (
@@ -714,9 +714,12 @@ impl Keeper {
                     self.because()
                 ),
             ),
-            Ok(()) => (JournalState::Whole, String::new()),
+            Ok(()) => match board.damage_on(&holders) {
+                Some(reason) => (JournalState::Degraded, reason),
+                None => (JournalState::Whole, String::new()),
+            },
         };
-        let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = &mut board.status;
         if status.state != state {
             match state {
                 JournalState::Whole => tracing::info!(wanted, "the metadata's journal is whole"),

@@ -29,11 +29,19 @@ impl Run<'_> {
             true => Severity::Degraded,
             false => Severity::Broken,
         };
+        let remedy = match self.of.is_live {
+            true => "the server is replacing it",
+            false => "the next start replaces it",
+        };
         for (drive, check) in found {
+            if self.of.is_live && !check.damaged.is_empty() {
+                let damage = check.damaged.join("; ");
+                self.of.metadata.report_journal_damage(drive, damage);
+            }
             for what in check.damaged {
                 let finding = Finding {
                     invariant: Invariant::Journal,
-                    what,
+                    what: format!("{what} ({remedy})"),
                     objects: Vec::new(),
                     blob: None,
                     drive: Some(drive.to_string()),
