@@ -9,7 +9,7 @@ services:
       dockerfile: docker/Dockerfile
     image: holdfast
     restart: unless-stopped
-    stop_grace_period: 45s
+    stop_grace_period: 90s
     ports:
       - "127.0.0.1:9000:9000"
       - "127.0.0.1:9001:9001"

@@ -40,7 +40,8 @@ services:
   gateway: &holdfast
     image: holdfast
     restart: unless-stopped
-    stop_grace_period: 45s
+    # Requests in flight get 30 s, background work 10 s, and commits that are still under way another 30 s.
+    stop_grace_period: 90s
     entrypoint: [sh]
     command: [/cluster/run.sh, gateway]
     environment: &environment
