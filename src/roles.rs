@@ -3,6 +3,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod gateway;
+pub(crate) mod reads;
 mod storage_node;
 pub(crate) mod worker;
 
@@ -17,6 +18,7 @@ use holdfast_types::{Clock, ClusterId, Layout, Region};
 
 use self::admin::Administered;
 use self::gateway::Gateway;
+use self::reads::ReadsReporter;
 use self::storage_node::StorageNode;
 use self::worker::{Ground, Worker};
 use crate::start::{DataFolder, Prepared, Settings, journal};
@@ -33,6 +35,8 @@ pub(crate) struct Cluster {
     pub(crate) layout: Layout,
     pub(crate) metadata: Metadata,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Reports the reads of this process to sweepers in other processes. `serve` has none of those.
+    pub(crate) reads: Option<ReadsReporter>,
 }
 
 /// All roles, started.
@@ -57,6 +61,7 @@ impl Roles {
             layout: prepared.fixed.layout,
             metadata: prepared.metadata,
             clock: prepared.clock,
+            reads: None,
         };
         let (data, drives) = (prepared.data, &settings.store);
         let node = StorageNode::start(&cluster, &prepared.drives, data.drives(), drives).await?;
@@ -76,7 +81,6 @@ impl Roles {
             fragments: node.fragments(),
             host: &|workers| node.host(&cluster, drives, data.root(), workers),
             keyring: master_keys.keyring(),
-            reads_are_here: true,
         };
         let worker = Worker::start(ground, &settings.worker).await?;
         let admin = Administered {

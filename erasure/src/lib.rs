@@ -52,6 +52,6 @@ pub use location::MalformedPlacement;
 pub use parity::ParityCheck;
 pub use placement::TooFewDrives;
 pub use put::{Debt, NotTogether, PutError, PutSpec, QuorumLost, Receipt, Stray};
-pub use readers::{Reader, Readers};
+pub use readers::{OpenReads, Reader, Readers};
 pub use rebuild::{CopyError, RebuildError, Rebuilt};
 pub use spread::{BetterPlace, Spread};

@@ -1,8 +1,7 @@
-//! How long the reads in progress have been going on: what is deleted before its grace is over must not
-//! be taken from under one of them.
+//! The reads in progress of a process, so that the sweeper does not delete bytes that one of them needs.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The reads in progress of a process. Cheap to clone; clones share them.
@@ -14,7 +13,13 @@ struct Begun {
     next: u64,
     last: Option<tokio::time::Instant>,
     /// By number: the first began first.
-    reads: BTreeMap<u64, Instant>,
+    reads: BTreeMap<u64, Read>,
+}
+
+#[derive(Debug)]
+struct Read {
+    began: Instant,
+    version: Option<u128>,
 }
 
 /// A read in progress, until it is dropped.
@@ -24,15 +29,28 @@ pub struct Reader {
     number: u64,
 }
 
+/// The reads in progress at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OpenReads {
+    /// The versions that the oldest reads are reading.
+    pub versions: BTreeSet<u128>,
+    /// The age of the oldest read whose version is not listed; zero if there is none.
+    pub oldest_unlisted: Duration,
+}
+
 impl Readers {
     /// Begins a read. To be called before it is looked up where the bytes are.
     #[must_use]
     pub fn begin(&self) -> Reader {
-        let mut begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.lock();
         let number = begun.next;
         begun.next += 1;
         begun.last = Some(tokio::time::Instant::now());
-        begun.reads.insert(number, Instant::now());
+        let read = Read {
+            began: Instant::now(),
+            version: None,
+        };
+        begun.reads.insert(number, read);
         drop(begun);
         Reader {
             readers: self.clone(),
@@ -42,28 +60,79 @@ impl Readers {
 
     /// Whether a read has begun in the last `window`.
     pub(crate) fn began_within(&self, window: Duration) -> bool {
-        let begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        begun.last.is_some_and(|last| last.elapsed() < window)
+        self.lock().last.is_some_and(|last| last.elapsed() < window)
     }
 
-    /// For how long the oldest read has been going on; zero if there is none.
+    /// The reads in progress. Only those that have lasted for `listed_after` are listed by version, which keeps
+    /// the list of a busy process short.
     #[must_use]
-    pub fn longest(&self) -> Duration {
-        let begun = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        begun
-            .reads
-            .first_key_value()
-            .map_or(Duration::ZERO, |(_, began)| began.elapsed())
+    pub fn open(&self, listed_after: Duration) -> OpenReads {
+        let mut open = OpenReads::default();
+        for read in self.lock().reads.values() {
+            let age = read.began.elapsed();
+            if age > LONGEST_READ {
+                continue;
+            }
+            let is_listed = age >= listed_after && open.versions.len() < MAX_LISTED;
+            match read.version.filter(|_| is_listed) {
+                Some(version) => drop(open.versions.insert(version)),
+                None => open.oldest_unlisted = open.oldest_unlisted.max(age),
+            }
+        }
+        open
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Begun> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reader {
+    /// Names the version that is read. From then on the read holds back the bytes of that version only.
+    pub fn set_version(&self, version: u128) {
+        if let Some(read) = self.readers.lock().reads.get_mut(&self.number) {
+            read.version = Some(version);
+        }
     }
 }
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let mut begun = self
-            .readers
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        begun.reads.remove(&self.number);
+        self.readers.lock().reads.remove(&self.number);
+    }
+}
+
+/// Longer reads are ignored, so that a client can't keep deleted bytes on the drives for ever.
+const LONGEST_READ: Duration = Duration::from_secs(24 * 3600);
+/// Bounds a gateway's report to about 80 KB.
+const MAX_LISTED: usize = 2000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_read_is_either_listed_or_counts_by_its_age() {
+        let readers = Readers::default();
+        let reader = readers.begin();
+        std::thread::sleep(Duration::from_millis(1));
+        let is_unlisted = |it: OpenReads| it.versions.is_empty() && !it.oldest_unlisted.is_zero();
+        assert!(is_unlisted(readers.open(Duration::ZERO)));
+        reader.set_version(7);
+        assert!(is_unlisted(readers.open(LONGEST_READ)));
+        let open = readers.open(Duration::ZERO);
+        assert_eq!(open.versions, BTreeSet::from([7]));
+        assert!(open.oldest_unlisted.is_zero());
+        drop(reader);
+        assert_eq!(readers.open(Duration::ZERO), OpenReads::default());
+
+        let crowd: Vec<Reader> = (0..=MAX_LISTED).map(|_| readers.begin()).collect();
+        for (version, reader) in (0..).zip(&crowd) {
+            reader.set_version(version);
+        }
+        std::thread::sleep(Duration::from_millis(1));
+        let open = readers.open(Duration::ZERO);
+        assert_eq!(open.versions.len(), MAX_LISTED);
+        assert!(!open.oldest_unlisted.is_zero());
     }
 }

@@ -80,6 +80,27 @@ impl SeenProcess {
     }
 }
 
+/// The deleted bytes that the reads of a gateway may still need.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadsReport {
+    /// The uids of the versions that its long reads are reading.
+    pub versions: Vec<Uuid>,
+    /// Its other reads, and those that begin later, need no version that was removed before this time. By the
+    /// database's clock.
+    pub others_since_ms: u64,
+    /// The grace period that it gives the garbage of its own requests.
+    pub grace_ms: u64,
+}
+
+/// A gateway's last report of its reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GatewayReads {
+    /// `None`: it has made none, as gateways before 0.5.0 never do.
+    pub report: Option<ReadsReport>,
+    /// How long ago the gateway said that it runs.
+    pub seen_ms_ago: u64,
+}
+
 /// What a process is told of the master keys of its cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MasterKeysInUse {

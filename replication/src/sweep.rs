@@ -9,14 +9,14 @@
 //!
 //! Fragments that the metadata never knew are not this worker's: they need to be condemned first.
 //!
-//! Bytes stay for a grace after their removal, for reads in progress. While drives are short of room
-//! that is most of what there is to gain: then they go as soon as no read is older than their removal
-//! (`haste`).
+//! Bytes stay for a grace period after their removal, or for seconds while drives are short of space, and
+//! always while a download reads their version (`haste`).
 
 mod haste;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +28,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Garbage;
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
+use self::haste::Cutoff;
 pub use self::haste::Haste;
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -43,7 +44,7 @@ pub struct Sweeper {
     swept: u64,
     kept_this_round: u64,
     kept_last_round: u64,
-    /// Rows of other regions that were passed in this round.
+    /// Rows that were passed in this round: those of other regions, and those that a download needs.
     passed: u64,
     /// Rows of the next step.
     batch: usize,
@@ -68,21 +69,39 @@ impl Sweeper {
         }
     }
 
-    /// Sweeps before the grace is over while room is short.
+    /// Spares the versions that are being read, and sweeps before the grace is over while room is short.
     #[must_use]
     pub fn with_haste(mut self, haste: Haste) -> Self {
         self.haste = Some(haste);
         self
     }
 
-    fn sooner_ms(&self) -> i64 {
-        self.haste.as_ref().map_or(0, Haste::sooner_ms)
+    /// This region's rows of a page, without those that a download needs.
+    async fn sweepable(
+        &self,
+        due: &[(Garbage, bool)],
+        cutoff: &Cutoff,
+    ) -> Result<Vec<Garbage>, WorkError> {
+        let ours = due.iter().filter(|(_, is_ours)| *is_ours);
+        let mut ours: Vec<Garbage> = ours.map(|(row, _)| row.clone()).collect();
+        // The sweep itself checks this too, but a download of 10,000 parts would cost as many transactions a round.
+        if let (Some(first), Some(last)) = (ours.first(), ours.last())
+            && !cutoff.being_read.is_empty()
+        {
+            let needed = self
+                .metadata
+                .garbage_of_versions(first, last, &cutoff.being_read);
+            let needed = needed.await?;
+            ours.retain(|row| !needed.contains(&row.blob));
+        }
+        Ok(ours)
     }
 
-    async fn sweep(&self, row: &Garbage) -> Result<Swept, WorkError> {
-        let (metadata, sooner_ms) = (&self.metadata, self.sooner_ms());
-        match metadata
-            .begin_sweep_sooner(row.blob, &self.region, sooner_ms)
+    async fn sweep(&self, row: &Garbage, cutoff: &Cutoff) -> Result<Swept, WorkError> {
+        let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
+        match self
+            .metadata
+            .begin_sweep_sooner(row.blob, &self.region, sooner_ms, being_read)
             .await?
         {
             // The due rows went with the question: the bytes are in use.
@@ -134,10 +153,11 @@ impl Worker for Sweeper {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        if let Some(haste) = &mut self.haste {
-            haste.look();
-        }
-        let sooner_ms = self.sooner_ms();
+        let cutoff = match &mut self.haste {
+            Some(haste) => haste.cutoff(&self.metadata).await?,
+            None => Cutoff::after_grace(),
+        };
+        let sooner_ms = cutoff.sooner_ms();
         let due = self
             .metadata
             .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
@@ -154,17 +174,13 @@ impl Worker for Sweeper {
             self.kept_last_round = std::mem::take(&mut self.kept_this_round);
             return Ok(Progress::Idle);
         };
-        let ours: Vec<Garbage> = due
-            .iter()
-            .filter(|(_, is_ours)| *is_ours)
-            .map(|(row, _)| row.clone())
-            .collect();
+        let ours = self.sweepable(&due, &cutoff).await?;
         self.passed += (due.len() - ours.len()) as u64;
         // Side by side, so that their transactions share a commit and their drives are all busy.
         let outcomes: Vec<Result<Swept, WorkError>> = stream::iter(ours)
             .map(|row| {
-                let this = &*self;
-                async move { this.sweep(&row).await }
+                let (this, cutoff) = (&*self, &cutoff);
+                async move { this.sweep(&row, cutoff).await }
             })
             .buffer_unordered(AT_ONCE)
             .collect()

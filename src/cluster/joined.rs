@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::nodes::Nodes;
 use crate::host;
 use crate::roles::Cluster;
+use crate::roles::reads::ReadsReporter;
 use crate::roles::worker::this_process;
 use crate::start::{DataFolder, MachineClock, Settings, first_start, lifecycle_day, root_key};
 
@@ -96,8 +97,11 @@ impl Joined {
             reaches: Vec::new(),
             master_keys: None,
         };
+        let reads = (role == ProcessRole::Gateway)
+            .then(|| ReadsReporter::new(config.garbage_grace_seconds));
         let mut presence = Presence {
             process,
+            reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
             master_keys: Arc::clone(&master_keys),
@@ -113,6 +117,7 @@ impl Joined {
             layout: fixed.layout,
             metadata,
             clock,
+            reads,
         };
         let facts = AdminFacts {
             version: env!("CARGO_PKG_VERSION"),
@@ -205,6 +210,7 @@ fn address_of(listener: SocketAddr, is_https: bool) -> String {
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
     process: ClusterProcess,
+    reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
     master_keys: Arc<MasterKeys>,
@@ -218,6 +224,10 @@ impl Presence {
         self.process.master_keys = Some(self.master_keys.names());
         let in_use = self.metadata.announce(self.process.clone()).await?;
         self.master_keys.follow(in_use);
+        if let Some(reads) = &self.reads {
+            let report = reads.report(&self.metadata).await;
+            self.metadata.report_reads(self.process.id, report).await?;
+        }
         Ok(())
     }
 

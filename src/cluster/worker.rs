@@ -51,7 +51,6 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
             }) as Arc<dyn DriveHost>
         },
         keyring: joined.master_keys.keyring(),
-        reads_are_here: false,
     };
     let worker = Worker::start(ground, &settings.worker).await?;
     let admin = Administered {

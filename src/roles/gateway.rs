@@ -51,6 +51,9 @@ impl Gateway {
             },
             Arc::new(reporter),
         );
+        if let Some(reads) = &cluster.reads {
+            reads.watch(blobs.readers());
+        }
         let operations = ops::Gateway::new(GatewayParts {
             metadata: metadata.clone(),
             blobs: blobs.clone(),

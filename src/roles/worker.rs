@@ -42,8 +42,6 @@ pub(crate) struct Ground<'a> {
     pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
     /// The master keys.
     pub(crate) keyring: Keyring,
-    /// Whether all reads are this process's.
-    pub(crate) reads_are_here: bool,
 }
 
 /// What is seen of the workers that bring fragments to where they belong.
@@ -203,11 +201,7 @@ fn start_chores(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) {
     let metadata = &cluster.metadata;
     let grace = Duration::from_secs(config.garbage_grace_seconds);
     let sweeper = Sweeper::new(metadata.clone(), blobs.clone(), cluster.region.clone());
-    workers.start(match ground.reads_are_here {
-        true => sweeper.with_haste(Haste::new(blobs.clone(), grace)),
-        // What other processes still read nobody knows.
-        false => sweeper,
-    });
+    workers.start(sweeper.with_haste(Haste::new(blobs.clone(), grace)));
     workers.start(Chore::expire_uploads(metadata.clone()));
     workers.start(Chore::expire_outcomes(metadata.clone()));
     workers.start(Chore::fold_usage(metadata.clone()));

@@ -3,7 +3,7 @@
 //! Where the bytes are is read from the metadata as far as the range needs, and before the answer
 //! begins: where the first of them is together with the version, the rest while the first block is being
 //! read. From then on the read owns its map, so that an overwrite or a delete in the meantime does
-//! not end it (the bytes stay for their grace). The first bytes are read before the answer's head
+//! not end it (the sweeper spares its version). The first bytes are read before the answer's head
 //! is made: what can't be read is an S3 error then, and later it cuts the connection. A read never
 //! ends short and well, and one of a whole object not with other bytes either: see `whole.rs`.
 
@@ -17,8 +17,8 @@ use holdfast_erasure::{BlobStream, GetError, Reader};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{LocatedSlice, Version};
 use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
+use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobLocation, Region};
 use tokio::time::timeout;
 
 use super::Gateway;
@@ -98,6 +98,7 @@ impl Gateway {
         range: Range<u64>,
         key: Option<&CustomerKey>,
     ) -> Result<Option<(ByteStream, Region)>, Failure> {
+        reader.set_version(version.uid.as_u128());
         let own = self.metadata.region();
         if range.is_empty() {
             return Ok(Some((stream::empty().boxed(), own.clone())));
@@ -135,7 +136,7 @@ impl Gateway {
         };
         let current = reading.current.as_ref();
         let region = current
-            .map_or(own, |it| &it.placed.placement.region)
+            .map_or(own, |it| &it.slice.blob.placement.region)
             .clone();
         let later = stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
@@ -210,7 +211,7 @@ struct Reading {
 /// The slice that is being read.
 struct Current {
     bytes: BlobBytes,
-    placed: BlobLocation,
+    slice: LocatedSlice,
     /// Where it ends in the object.
     end: u64,
     looked_again: LookedAgain,
@@ -324,7 +325,7 @@ impl Reading {
         };
         self.current = Some(Current {
             bytes,
-            placed: slice.blob,
+            slice,
             end,
             looked_again,
             given_up: Vec::new(),
@@ -355,19 +356,19 @@ impl Reading {
         }
         let metadata = &self.gateway.metadata;
         let slices = metadata.slices(self.version, self.at..self.at + 1).await?;
-        let Some(slice) = slices.into_iter().next() else {
-            return Err(error.into());
-        };
+        let placed = current.slice.blob.clone();
+        // A version that was replaced has no slices any more, but its blobs stay until this read ends.
+        let slice = slices.into_iter().next().unwrap_or(current.slice);
         let mut places = metadata.everywhere(slice.blob.blob).await?;
-        let region = &current.placed.placement.region;
+        let region = &placed.placement.region;
         let in_region = places.iter().find(|it| it.placement.region == *region);
         if current.looked_again == LookedAgain::No
-            && let Some(blob) = in_region.filter(|it| **it != current.placed).cloned()
+            && let Some(blob) = in_region.filter(|it| **it != placed).cloned()
         {
             return self.begin(LocatedSlice { blob, ..slice }, LookedAgain::Yes);
         }
         let mut given_up = current.given_up;
-        given_up.push(current.placed.placement.region);
+        given_up.push(placed.placement.region);
         places.retain(|it| !given_up.contains(&it.placement.region));
         self.gateway.blobs.sort_nearest_first(&mut places);
         let Some(blob) = places.into_iter().next() else {

@@ -73,7 +73,8 @@ async fn a_version_that_was_found_with_its_bytes_is_read_though_it_is_replaced()
     let held = lab.script.hold(FINDS_TO_READ);
     let meddle = async {
         held.reached().await;
-        assert!(!lab.blobs.readers().longest().is_zero(), "it has begun");
+        let open = lab.blobs.readers().open(std::time::Duration::ZERO);
+        assert!(!open.oldest_unlisted.is_zero(), "it has begun");
         lab.put("a", &new).await.unwrap();
         held.let_go();
     };

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use crate::cluster::{ClusterProcess, MasterKeysInUse, StorageNode};
+use crate::cluster::{ClusterProcess, MasterKeysInUse, ReadsReport, StorageNode};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, wrapping_key};
 use crate::error::MetadataError;
@@ -68,6 +68,24 @@ impl Apply for Announce {
         .await?;
         let facts = wrapping_key::Facts::read(tx).await?;
         Ok((facts.for_process(&self.0), facts.better().is_some()))
+    }
+}
+
+/// Replaces the report of a gateway that has announced itself.
+pub(crate) struct ReportReads(pub(crate) Uuid, pub(crate) ReadsReport);
+
+#[async_trait]
+impl Apply for ReportReads {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let report = super::json(&self.1)?;
+        tx.execute(
+            "UPDATE processes SET reads = $2 WHERE id = $1",
+            values![&self.0, &report],
+        )
+        .await?;
+        Ok(())
     }
 }
 

@@ -6,6 +6,9 @@
 //! commits before the first question has left a row that is not due, which the second finds; one
 //! that commits later is still a reference in the first. Only rows seen before both are removed.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, Region};
@@ -34,6 +37,8 @@ pub(crate) struct BeginSweep {
     pub(crate) region: Region,
     /// How long before its grace is over it may go; below zero: how long after it.
     pub(crate) sooner_ms: i64,
+    /// The garbage of these versions is not due, whatever its time.
+    pub(crate) being_read: Arc<BTreeSet<Uuid>>,
 }
 
 #[async_trait]
@@ -82,13 +87,17 @@ impl BeginSweep {
         let garbage = garbage_rows(tx, &self.blob).await?;
         // Without any row it is not garbage: nobody may ask for it.
         let is_due =
-            |row: &GarbageRow| row.not_before_ms <= due_ms || mutant::active(Mutant::SweepEarly);
+            |row: &GarbageRow| self.is_due(row, due_ms) || mutant::active(Mutant::SweepEarly);
         Ok(garbage.is_empty() || !garbage.iter().all(is_due))
+    }
+
+    fn is_due(&self, row: &GarbageRow, due_ms: u64) -> bool {
+        row.not_before_ms <= due_ms && !self.being_read.contains(&row.owner)
     }
 
     async fn drop_due(&self, tx: &mut Tx<'_>, garbage: &[GarbageRow]) -> Result<(), MetadataError> {
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
-        for row in garbage.iter().filter(|row| row.not_before_ms <= due_ms) {
+        for row in garbage.iter().filter(|row| self.is_due(row, due_ms)) {
             tx.execute(
                 "DELETE FROM garbage WHERE not_before_ms = $1 AND blob_id = $2 AND owner = $3",
                 values![row.not_before_ms, &self.blob, &row.owner],

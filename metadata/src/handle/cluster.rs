@@ -3,8 +3,10 @@
 use uuid::Uuid;
 
 use super::{Metadata, Result};
-use crate::cluster::{ClusterProcess, MasterKeysInUse, SeenProcess, StorageNode};
-use crate::commands::cluster::{Announce, Leave, PutNode, RemoveNode};
+use crate::cluster::{
+    ClusterProcess, GatewayReads, MasterKeysInUse, ReadsReport, SeenProcess, StorageNode,
+};
+use crate::commands::cluster::{Announce, Leave, PutNode, RemoveNode, ReportReads};
 use crate::commands::wrapping_key::DecideWrappingKey;
 use crate::queries::cluster;
 
@@ -47,6 +49,22 @@ impl Metadata {
         self.run(DecideWrappingKey).await?;
         let (in_use, _) = self.run(Announce(process)).await?;
         Ok(in_use)
+    }
+
+    /// Records the reads in progress of a gateway. To be called after each [`Metadata::announce`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn report_reads(&self, gateway: Uuid, report: ReadsReport) -> Result<()> {
+        self.run(ReportReads(gateway, report)).await
+    }
+
+    /// The last report of each gateway that was seen within a day.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn gateway_reads(&self) -> Result<Vec<GatewayReads>> {
+        query!(self.reader, cluster::gateway_reads())
     }
 
     /// Forgets a process that ends.

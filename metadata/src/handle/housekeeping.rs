@@ -1,6 +1,10 @@
 //! Keeping house: sweeping, folding, expiry, the change log.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use holdfast_types::{BlobId, Region};
+use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
@@ -74,18 +78,36 @@ impl Metadata {
         )
     }
 
+    /// The blobs of the garbage from `first` to `last` that belonged to one of `versions`.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn garbage_of_versions(
+        &self,
+        first: &Garbage,
+        last: &Garbage,
+        versions: &BTreeSet<Uuid>,
+    ) -> Result<BTreeSet<BlobId>> {
+        let rows = query!(self.reader, housekeeping::garbage_owners(first, last))?;
+        let rows = rows
+            .into_iter()
+            .filter(|(_, owner)| versions.contains(owner));
+        Ok(rows.map(|(blob, _)| blob).collect())
+    }
+
     /// Asks for a blob's bytes. `Dead` is for ever, and may be asked again until the sweep is
     /// finished. `Referenced`: somebody refers to it, or its garbage is not due yet.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn begin_sweep(&self, blob: BlobId, region: &Region) -> Result<SweepOutcome> {
-        self.begin_sweep_sooner(blob, region, 0).await
+        self.begin_sweep_sooner(blob, region, 0, Arc::default())
+            .await
     }
 
-    /// The same for a blob whose grace ends within so many milliseconds. Whoever asks knows that nobody
-    /// reads it: that no read in progress is older than its removal. Below zero: one whose grace ended so
-    /// long ago.
+    /// The same for a blob whose grace ends within so many milliseconds. Below zero: one whose grace ended
+    /// so long ago. A blob that belonged to one of the versions `being_read` is not due. The caller knows that no
+    /// other read in progress is older than the removal.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -94,12 +116,14 @@ impl Metadata {
         blob: BlobId,
         region: &Region,
         sooner_ms: i64,
+        being_read: Arc<BTreeSet<Uuid>>,
     ) -> Result<SweepOutcome> {
         let begun = self
             .run(BeginSweep {
                 blob,
                 region: region.clone(),
                 sooner_ms,
+                being_read,
             })
             .await?;
         match begun {

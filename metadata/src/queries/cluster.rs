@@ -1,6 +1,6 @@
 //! Which storage nodes and processes there are.
 
-use crate::cluster::{SeenProcess, StorageNode};
+use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
 use crate::error::MetadataError;
 use crate::sql::{Tx, values};
 
@@ -32,4 +32,24 @@ pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>, Metad
             })
         })
         .collect()
+}
+
+/// The reports of all gateways that were seen within a day.
+pub(crate) async fn gateway_reads(tx: &mut Tx<'_>) -> Result<Vec<GatewayReads>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "SELECT detail, reads, seen_ms FROM processes ORDER BY id",
+            values![],
+        )
+        .await?;
+    let mut gateways = Vec::new();
+    for row in rows {
+        if row.json::<ClusterProcess>(0)?.role == ProcessRole::Gateway {
+            gateways.push(GatewayReads {
+                report: row.optional_json(1)?,
+                seen_ms_ago: tx.now_ms().saturating_sub(row.number(2)?),
+            });
+        }
+    }
+    Ok(gateways)
 }

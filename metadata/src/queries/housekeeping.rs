@@ -1,7 +1,8 @@
 //! Garbage, totals and the change log.
 
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{DriveId, Region};
+use holdfast_types::{BlobId, DriveId, Region};
+use uuid::Uuid;
 
 use super::horizon;
 use crate::error::MetadataError;
@@ -49,6 +50,29 @@ pub(crate) async fn due_garbage(
             };
             Ok((garbage, row.truth(2)?))
         })
+        .collect()
+}
+
+/// Each blob of the garbage from `first` to `last`, with each version or part that it belonged to.
+pub(crate) async fn garbage_owners(
+    tx: &mut Tx<'_>,
+    first: &Garbage,
+    last: &Garbage,
+) -> Result<Vec<(BlobId, Uuid)>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "SELECT blob_id, owner FROM garbage \
+             WHERE (not_before_ms, blob_id) >= ($1, $2) AND (not_before_ms, blob_id) <= ($3, $4)",
+            values![
+                first.not_before_ms,
+                &first.blob,
+                last.not_before_ms,
+                &last.blob
+            ],
+        )
+        .await?;
+    rows.iter()
+        .map(|row| Ok((row.blob(0)?, row.uuid(1)?)))
         .collect()
 }
 

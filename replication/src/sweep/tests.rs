@@ -1,9 +1,9 @@
 //! Sweeps over real metadata and drives in memory: what goes, what stays, and what a crash leaves.
 
-use std::sync::Arc;
-
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, ReadsReport};
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::DriveState;
+use uuid::Uuid;
 
 use super::*;
 use crate::testing::{HOUR_MS, World};
@@ -60,8 +60,9 @@ async fn while_room_is_short_removed_bytes_go_before_their_grace_is_over() {
     let mut sweeper = sweeper(&world).with_haste(Haste::new(world.blobs.clone(), grace));
     let blob = world.put("removed").await;
     let reader = world.blobs.readers().begin();
+    reader.set_version(world.version("removed").await.uid.as_u128());
     world.delete("removed").await;
-    world.clock.advance_ms(HOUR_MS / 10 + 1);
+    world.clock.advance_ms(45_000);
     round(&mut sweeper).await;
     assert_eq!(world.fragments(blob).await, 6, "there is room");
 
@@ -93,6 +94,99 @@ async fn what_an_older_read_needs_stays_after_its_grace() {
     round(&mut sweeper).await;
     assert_eq!(world.fragments(blob).await, 6);
     drop(reader);
+    round(&mut sweeper).await;
+    assert_eq!(world.fragments(blob).await, 0);
+}
+
+fn hasty_sweeper(world: &World) -> Sweeper {
+    let haste = Haste::new(world.blobs.clone(), Duration::from_millis(HOUR_MS));
+    sweeper(world).with_haste(haste)
+}
+
+/// Announces the only gateway.
+async fn announce(world: &World, reads: Option<ReadsReport>) {
+    let gateway = ClusterProcess {
+        id: Uuid::from_u128(1),
+        role: ProcessRole::Gateway,
+        name: "gateway".to_owned(),
+        version: "0.5.0".to_owned(),
+        admin_address: String::new(),
+        region: None,
+        reaches: Vec::new(),
+        master_keys: None,
+    };
+    let id = gateway.id;
+    world.metadata.announce(gateway).await.unwrap();
+    if let Some(reads) = reads {
+        world.metadata.report_reads(id, reads).await.unwrap();
+    }
+}
+
+fn reading(world: &World, versions: &[Uuid]) -> ReadsReport {
+    ReadsReport {
+        versions: versions.to_vec(),
+        others_since_ms: world.metadata.now_ms(),
+        grace_ms: HOUR_MS,
+    }
+}
+
+#[tokio::test]
+async fn a_download_holds_back_only_its_own_version_even_where_a_copy_shared_the_bytes() {
+    let world = World::new().await;
+    let mut sweeper = hasty_sweeper(&world);
+    let (read, other) = (world.put("read").await, world.put("other").await);
+    world.copy("read", "copy").await;
+    let reader = world.blobs.readers().begin();
+    reader.set_version(world.version("read").await.uid.as_u128());
+    for key in ["read", "other", "copy"] {
+        world.delete(key).await;
+        world.clock.advance_ms(2 * HOUR_MS);
+        round(&mut sweeper).await;
+    }
+    assert_eq!(world.fragments(read).await, 6);
+    assert_eq!(world.fragments(other).await, 0);
+    drop(reader);
+    round(&mut sweeper).await;
+    assert_eq!(world.fragments(read).await, 0);
+}
+
+#[tokio::test]
+async fn a_silent_gateway_holds_back_its_versions_for_the_grace_and_other_garbage_for_seconds() {
+    let world = World::new().await;
+    let mut sweeper = hasty_sweeper(&world);
+    let (read, other) = (world.put("read").await, world.put("other").await);
+    world.store.set_free_bytes(world.drive(1), 1);
+    let version = world.version("read").await.uid;
+    announce(&world, Some(reading(&world, &[version]))).await;
+    world.delete("read").await;
+    world.delete("other").await;
+    world.clock.advance_ms(29_000);
+    round(&mut sweeper).await;
+    assert_eq!(world.fragments(other).await, 6, "a later read may need it");
+    world.clock.advance_ms(16_000);
+    round(&mut sweeper).await;
+    assert_eq!(world.fragments(other).await, 0);
+    assert_eq!(world.fragments(read).await, 6);
+    world.clock.advance_ms(HOUR_MS);
+    round(&mut sweeper).await;
+    assert_eq!(world.fragments(read).await, 0);
+}
+
+#[tokio::test]
+async fn a_full_store_waits_for_older_gateways_and_for_stale_standbys() {
+    let world = World::new().await;
+    let mut sweeper = hasty_sweeper(&world);
+    let blob = world.put("removed").await;
+    world.store.set_free_bytes(world.drive(1), 1);
+    let stale = reading(&world, &[]);
+    world.delete("removed").await;
+    world.clock.advance_ms(59_000);
+    for report in [None, Some(stale)] {
+        announce(&world, report).await;
+        round(&mut sweeper).await;
+        assert_eq!(world.fragments(blob).await, 6);
+    }
+    announce(&world, Some(reading(&world, &[]))).await;
     round(&mut sweeper).await;
     assert_eq!(world.fragments(blob).await, 0);
 }

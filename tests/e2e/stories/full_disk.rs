@@ -13,12 +13,15 @@ use crate::support::server::Server;
 const BUCKET: &str = "full";
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A folder of the data folder, as a small file system of its own.
-struct SmallDisk(PathBuf);
+/// A folder as a small file system of its own.
+pub(super) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     fn mount(server: &Server, folder: &str, megabytes: u32) -> Option<Self> {
-        let folder = server.data().join(folder);
+        Self::at(server.data().join(folder), megabytes)
+    }
+
+    pub(super) fn at(folder: PathBuf, megabytes: u32) -> Option<Self> {
         fs::create_dir_all(&folder).unwrap();
         let options = format!("size={megabytes}m,mode=0700");
         let mounted = Command::new("mount")
@@ -152,8 +155,7 @@ fn f10_a_full_disk_of_the_database_can_be_emptied_by_deletes() {
 /// Deleted bytes stay for an hour: not while they are all the room there is.
 #[test]
 fn f10_a_full_store_takes_writes_again_once_something_was_deleted() {
-    let config = "[storage_node]\nreserve_bytes = 104857600\n\
-                  [worker]\ngarbage_grace_seconds = 120\n";
+    let config = "[storage_node]\nreserve_bytes = 104857600\n";
     let mut server = Server::prepare("full-store").with_config(config);
     let Some(_disk) = SmallDisk::mount(&server, "drives", 480) else {
         println!("skipped: it needs root and may mount tmpfs");

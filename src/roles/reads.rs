@@ -1,0 +1,53 @@
+//! A gateway's report of its reads in progress, from which sweepers learn which deleted bytes must stay.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_erasure::Readers;
+use holdfast_metadata::cluster::ReadsReport;
+use holdfast_metadata::{Metadata, ReadMode};
+use uuid::Uuid;
+
+/// Makes the reports. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ReadsReporter {
+    /// Empty until the process has a data path: it announces itself before that.
+    readers: Arc<OnceLock<Readers>>,
+    grace_ms: u64,
+}
+
+impl ReadsReporter {
+    pub(crate) fn new(grace_seconds: u64) -> Self {
+        Self {
+            readers: Arc::default(),
+            grace_ms: grace_seconds.saturating_mul(1000),
+        }
+    }
+
+    /// Reports these reads from now on.
+    pub(crate) fn watch(&self, readers: &Readers) {
+        self.readers.get_or_init(|| readers.clone());
+    }
+
+    pub(crate) async fn report(&self, metadata: &Metadata) -> ReadsReport {
+        // A read from a standby finds versions that the leader has removed since.
+        let standby = metadata.local_view(ReadMode::Local, None).await;
+        let lag_ms = standby.map_or(0, |view| view.staleness.map_or(u64::MAX, millis));
+        let now_ms = metadata.now_ms();
+        let open = self.readers.get().map(|it| it.open(LISTED_AFTER));
+        let open = open.unwrap_or_default();
+        let age_ms = millis(open.oldest_unlisted).saturating_add(lag_ms.min(self.grace_ms));
+        ReadsReport {
+            versions: open.versions.into_iter().map(Uuid::from_u128).collect(),
+            others_since_ms: now_ms.saturating_sub(age_ms),
+            grace_ms: self.grace_ms,
+        }
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Most reads end sooner, and need not be listed.
+const LISTED_AFTER: Duration = Duration::from_secs(1);
