@@ -10,8 +10,10 @@ import tempfile
 import time
 from xml.etree import ElementTree
 
+import boto3
 import botocore.auth
 import pytest
+from botocore.exceptions import ClientError
 from conftest import BINARY, ROOT, needs_own_server
 
 RELEASED = ROOT / "tests/released"
@@ -53,6 +55,17 @@ def compare(store, expected):
         assert now == listed, bucket
 
 
+def check_reader(store, key, secret):
+    """A key that may only read the bucket `plain` keeps that right, and gains no other."""
+    s3 = boto3.client("s3", endpoint_url=store.s3.meta.endpoint_url, region_name="us-east-1",
+                      aws_access_key_id=key, aws_secret_access_key=secret)
+    assert len(s3.get_object(Bucket="plain", Key="sizes/1")["Body"].read()) == 1
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.put_object(Bucket="plain", Key="refused")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.get_object(Bucket="copies", Key="c")
+
+
 def test_it_opens_whole(unpacked):
     expected = json.loads((unpacked / "expected.json").read_text())
     store = Served(BINARY, unpacked / "data")
@@ -71,6 +84,8 @@ def test_it_opens_whole(unpacked):
     keys = store.admin("key", "list")
     assert "SECONDKEY00000000001" in keys
     assert expected.get("limited_key", "") in keys
+    if "reader" in expected:
+        check_reader(store, **expected["reader"])
     s3.put_object(**NEW, Body=b"by a later release")
     assert store.stop() == 0
     # What the later release wrote beside it stays readable too, and the old formats with it.

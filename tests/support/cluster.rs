@@ -204,6 +204,17 @@ impl Cluster {
         }
     }
 
+    /// For a cluster of two regions whose database and drives come from a fixture: nothing has to join.
+    pub(crate) fn assume_joined(&mut self) {
+        (self.is_whole, self.has_west) = (true, true);
+        self.west().for_each(|process| process.is_member = true);
+    }
+
+    /// Starts none of the second region's processes from now on, and expects none of its drives.
+    pub(crate) fn leave_west_stopped(&mut self) {
+        self.has_west = false;
+    }
+
     /// The processes of the second region.
     pub(crate) fn west(&mut self) -> impl Iterator<Item = &mut Process> {
         self.processes.iter_mut().filter(|it| it.is_west)

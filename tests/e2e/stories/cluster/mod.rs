@@ -20,6 +20,7 @@ mod patroni;
 mod processes;
 mod recovered;
 mod regions;
+mod released;
 mod wan;
 mod workers;
 mod zones;
