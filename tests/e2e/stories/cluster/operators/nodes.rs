@@ -152,6 +152,7 @@ fn f75_a_cloned_node_is_refused_and_never_takes_over_drives() {
 
     // The disks of a dead machine do move, one by one or all at once.
     clone_n1_as_n6(&mut server);
+    await_gateways(&mut server, 8);
     server.admin_does(&["drive", "add", copy, "--node", "n6"]);
     await_states(&mut server, "n6", &["online"]);
     server.admin_does(&add_moved);
