@@ -99,6 +99,10 @@ fn a_served_store_is_not_opened_twice_and_an_empty_folder_is_no_store() {
 
 /// The newest images of the metadata on the drives, each with a flipped bit in its middle.
 fn damage_image(server: &Server, drive: usize) -> bool {
+    damage_image_at(server, drive, |len| len / 2)
+}
+
+fn damage_image_at(server: &Server, drive: usize, offset: fn(usize) -> usize) -> bool {
     let files = data_files(&server.drive(drive)).into_iter();
     let Some(image) = files
         .filter(|path| path.to_string_lossy().contains("/metadata/image-"))
@@ -107,8 +111,8 @@ fn damage_image(server: &Server, drive: usize) -> bool {
         return false;
     };
     let mut bytes = fs::read(&image).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
+    let at = offset(bytes.len());
+    bytes[at] ^= 1;
     fs::write(image, bytes).unwrap();
     true
 }
@@ -129,6 +133,59 @@ fn rot_in_the_journal_is_told() {
     let verified = server.verify(&[]);
     assert!(verified.clean, "{:#}", verified.report);
     assert_eq!(verified.degraded(), 2, "{:#}", verified.report);
+}
+
+fn journal_is_intact(server: &Server) -> bool {
+    let verified = server.verify_live(&["--deep"]);
+    verified.clean && verified.degraded() == 0
+}
+
+#[test]
+fn f87_a_damaged_journal_is_repaired_after_a_verification_and_after_a_start() {
+    let mut server = Server::prepare("repair-journal").on_sqlite();
+    server.restart();
+    server.client().create_bucket("films");
+    server.client().put("films", "k", b"kept");
+    let journal = |server: &Server| server.admin_json(&["status"])["journal"].clone();
+    let damage = |server: &Server, count: usize| {
+        // Opening an image checks only its beginning.
+        let damaged = (1..=6).filter(|drive| damage_image_at(server, *drive, |len| len - 1));
+        assert_eq!(damaged.take(count).count(), count);
+    };
+    // All holders get a new image, or the one that is damaged is replaced.
+    for count in [3, 1] {
+        let before = journal(&server);
+        damage(&server, count);
+        assert!(!journal_is_intact(&server));
+        let after = journal(&server);
+        let is_noticed = after["state"] == "degraded" || after["term"] != before["term"];
+        assert!(is_noticed, "{after:#}");
+        server.wait_until("the journal is repaired", DEADLINE, |server| {
+            journal(server)["state"] == "whole" && journal_is_intact(server)
+        });
+    }
+
+    let holders = journal(&server)["holders"].as_array().unwrap().clone();
+    assert!(server.stop(), "it stops well");
+    damage(&server, 3);
+    assert_eq!(server.verify(&["--deep"]).broken("Journal"), 3);
+    let logged = server.log().len();
+    server.restart();
+    server.wait_until("the start has replaced the images", DEADLINE, |server| {
+        let log = server.log().split_off(logged);
+        let is_found = |drive: &str| {
+            log.lines()
+                .any(|line| line.contains("journal is damaged") && line.contains(drive))
+        };
+        holders
+            .iter()
+            .all(|drive| is_found(drive.as_str().unwrap()))
+            && journal(server)["state"] == "whole"
+    });
+    server.kill();
+    fs::remove_dir_all(server.data().join("metadata")).unwrap();
+    server.restart();
+    assert_eq!(server.client().get("films", "k").body, b"kept");
 }
 
 /// Where nobody looks for drives: beside the others it would be found by its identity.
