@@ -94,6 +94,8 @@ async fn what_an_older_read_needs_stays_after_its_grace() {
     round(&mut sweeper).await;
     assert_eq!(world.fragments(blob).await, 6);
     drop(reader);
+    // The real time that a step takes counts too.
+    world.clock.advance_ms(60_000);
     round(&mut sweeper).await;
     assert_eq!(world.fragments(blob).await, 0);
 }
