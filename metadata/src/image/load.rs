@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::cell::Cell;
 use super::frames::{Frame, Header, ImageError, ImageInfo, ImageReader};
 use super::tables::{Schema, Table, schema_of_postgres, schema_of_sqlite};
+use crate::schema::own_tables;
 
 /// Where an image is read into.
 pub(crate) enum Target<'c> {
@@ -53,10 +54,13 @@ pub(crate) async fn load_counting(
     while let Some(frame) = frames.recv().await {
         match frame? {
             Frame::Rows { table, rows } => {
-                target.insert(&header.schema.tables[table], &rows).await?;
+                let table = &header.schema.tables[table];
+                if ours.tables.iter().any(|own| own.name == table.name) {
+                    target.insert(table, &rows).await?;
+                }
                 loaded.fetch_add(rows.len() as u64, Ordering::Relaxed);
             }
-            Frame::Counters(counters) => target.set_counters(&header.schema, &counters).await?,
+            Frame::Counters(counters) => target.set_counters(&ours, &counters).await?,
             Frame::End => {}
         }
     }
@@ -79,7 +83,8 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
     }
 }
 
-/// The tables of an image must be ours, column by column; an older one may lack a whole table.
+/// The tables of an image must be ours, column by column; an older one may lack a whole table. Release 0.4.0
+/// also copied the tables of other applications, which are left out.
 fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
     let other = |what: String| Err(ImageError::OtherSchema(what));
     let (theirs, version) = (&header.schema, ours.version);
@@ -93,7 +98,13 @@ fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
         match ours.tables.iter().find(|known| known.name == table.name) {
             Some(known) if known.columns == table.columns => {}
             Some(_) => return other(format!("table {} has other columns", table.name)),
-            None => return other(format!("there is no table {} any more", table.name)),
+            None if own_tables::as_of(theirs.version).contains(table.name.as_str()) => {
+                return other(format!("there is no table {} any more", table.name));
+            }
+            None => tracing::warn!(
+                "the table {} of the backup belongs to another application and is not restored",
+                table.name
+            ),
         }
     }
     let missing = |table: &&Table| !theirs.tables.iter().any(|known| known.name == table.name);

@@ -4,6 +4,8 @@
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, Row as _, SqliteConnection};
 
+use crate::schema::own_tables;
+
 /// A table of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,13 +98,23 @@ pub(crate) async fn schema_of_sqlite(
     })
 }
 
-/// The tables of a PostgreSQL database, those of the connection's own schema.
+/// Holdfast's tables in the connection's schema of a PostgreSQL database.
 pub(crate) async fn schema_of_postgres(
     connection: &mut PgConnection,
 ) -> Result<Schema, sqlx::Error> {
     let version = sqlx::query_scalar("SELECT value FROM meta WHERE name = 'schema_version'")
         .fetch_optional(&mut *connection)
         .await?;
+    let version = version_of(version)?;
+    let recorded: Option<String> = sqlx::query_scalar("SELECT value FROM meta WHERE name = $1")
+        .bind(own_tables::RECORDED)
+        .fetch_optional(&mut *connection)
+        .await?;
+    let own = own_tables::of_database(version, recorded.as_deref()).ok_or_else(|| {
+        sqlx::Error::Protocol(format!(
+            "the tables of schema version {version} are unknown to this binary: use a newer one"
+        ))
+    })?;
     let rows = sqlx::query(
         "SELECT CAST(c.table_name AS TEXT), CAST(c.column_name AS TEXT), \
          CAST(c.is_identity AS TEXT) = 'YES', \
@@ -121,6 +133,9 @@ pub(crate) async fn schema_of_postgres(
     let mut keys: Vec<Vec<(i64, String)>> = Vec::new();
     for row in rows {
         let name: String = row.try_get(0)?;
+        if !own.contains(name.as_str()) {
+            continue;
+        }
         let column: String = row.try_get(1)?;
         if tables.last().is_none_or(|table| table.name != name) {
             tables.push(Table {
@@ -146,8 +161,5 @@ pub(crate) async fn schema_of_postgres(
         key.sort();
         table.key = key.into_iter().map(|(_, column)| column).collect();
     }
-    Ok(Schema {
-        version: version_of(version)?,
-        tables,
-    })
+    Ok(Schema { version, tables })
 }

@@ -4,6 +4,8 @@
 //! whole or not at all; on PostgreSQL an advisory lock lets one process at a time do it. A schema
 //! that is newer than this binary may still be opened if it says that this binary can.
 
+pub(crate) mod own_tables;
+
 use sqlx::AssertSqlSafe;
 
 use crate::engine::sole_server::exclude_all;
@@ -123,7 +125,10 @@ pub(crate) const OLDEST_WITH_GROUPS: &str = "0.4.0";
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");
 
 /// The lock under which PostgreSQL's schema is looked at and changed, by one start at a time.
-const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(7524248894083756916)";
+pub(crate) const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(7524248894083756916)";
+
+const FOREIGN_META: &str = "its table `meta` belongs to another application: give Holdfast a database or \
+                            a schema of its own";
 
 /// This binary's schema.
 pub(crate) const NEWEST: u64 = u64::MAX;
@@ -207,6 +212,9 @@ macro_rules! migrate_within {
                 .fetch_all(&mut *connection)
                 .await?;
             let from = check_rows(&rows)?;
+            if from == 0 && !rows.is_empty() && $dialect == Dialect::Postgres {
+                return Err(OpenError::Unsafe(FOREIGN_META.to_owned()));
+            }
             let is_due = |step: &&Step| step.version > from && step.version <= to;
             let mut due = STEPS.iter().filter(is_due).peekable();
             if due.peek().is_some() {
@@ -222,6 +230,7 @@ macro_rules! migrate_within {
                 tracing::info!(version = step.version, "the metadata schema is made newer");
                 for (name, value) in [
                     ("schema_version", step.version.to_string()),
+                    (own_tables::RECORDED, own_tables::record(step.version)),
                     (
                         "oldest_binary",
                         newer(found_oldest, step.oldest_binary).to_owned(),

@@ -13,12 +13,14 @@ use holdfast_metadata::journal::{Permission, RecoverError};
 use holdfast_metadata::lease::{LeaseAnswer, TakeLease};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_types::{ClusterId, ManualClock, SystemClock};
+use sqlx::Connection as _;
 
 use super::journal::{
     CLUSTER, Journaled, content, image, image_of, restore as restore_from_drives, runtime,
 };
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, START_MS, World, copy_of, region};
+use super::shared_locks::monitor;
+use super::world::{HOUR_MS, Place, START_MS, World, copy_of, on_postgres, region};
 
 super::on_both! {
     what_a_backup_knows_is_not_swept_before_it_expires,
@@ -370,5 +372,80 @@ fn f56_what_was_before_a_restore_does_not_come_back() {
         )
         .await
         .unwrap();
+    });
+}
+
+const FOREIGN: &str =
+    "CREATE TABLE invoices (id BIGINT PRIMARY KEY); INSERT INTO invoices VALUES (7)";
+
+/// Release 0.4.0 put such tables into its backups. A restore into another schema version recreates all tables.
+#[test]
+fn a_restore_neither_drops_nor_fills_the_table_of_another_application() {
+    let Some(server) = postgres_server::server() else {
+        return;
+    };
+    runtime().block_on(async {
+        let folder = Arc::new(tempfile::tempdir().unwrap());
+        let source = World::new(Place::Sqlite(Arc::clone(&folder))).await;
+        source.bucket("b").await;
+        let file = format!("sqlite:{}", folder.path().join("metadata.db").display());
+        let mut sqlite = sqlx::SqliteConnection::connect(&file).await.unwrap();
+        sqlx::raw_sql(FOREIGN).execute(&mut sqlite).await.unwrap();
+        assert!(content(&source.metadata).await.contains_key("invoices"));
+        let backup = backed_up(&source.metadata, folder.path().join("backup")).await;
+
+        let url = server.url(&server.database().await, "restored");
+        opened(url.clone()).await.close().await;
+        let mut target = sqlx::PgConnection::connect(&url).await.unwrap();
+        for sql in [
+            FOREIGN,
+            "UPDATE invoices SET id = 8; UPDATE meta SET value = '99' WHERE name = 'schema_version'",
+        ] {
+            sqlx::raw_sql(sql).execute(&mut target).await.unwrap();
+        }
+        let into = RestoreInto::Postgres(url.clone());
+        restored(&backup, into).await.unwrap();
+        let invoices = sqlx::query_scalar::<_, i64>("SELECT id FROM invoices");
+        assert_eq!(invoices.fetch_all(&mut target).await.unwrap(), [8]);
+        opened(url).await.bucket("b").await.unwrap();
+    });
+}
+
+#[test]
+fn a_backup_has_the_tables_of_a_newer_schema_and_no_others() {
+    on_postgres(|world| async move {
+        let mut connection = monitor(&world).await;
+        let newer = "CREATE TABLE later (name TEXT PRIMARY KEY); \
+             UPDATE meta SET value = '99' WHERE name = 'schema_version'; \
+             UPDATE meta SET value = value || ' later' WHERE name = 'tables'";
+        for sql in [FOREIGN, newer] {
+            sqlx::raw_sql(sql).execute(&mut connection).await.unwrap();
+        }
+        let tables = content(&world.metadata).await;
+        assert!(tables.contains_key("later") && !tables.contains_key("invoices"));
+    });
+}
+
+#[test]
+fn a_meta_table_of_another_application_is_not_adopted() {
+    let Some(server) = postgres_server::server() else {
+        return;
+    };
+    runtime().block_on(async {
+        let url = server.url(&server.database().await, "refused");
+        let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
+        let theirs = "CREATE TABLE meta (name TEXT PRIMARY KEY, value TEXT); \
+             INSERT INTO meta VALUES ('theme', 'dark')";
+        sqlx::raw_sql(theirs)
+            .execute(&mut connection)
+            .await
+            .unwrap();
+        let config = MetadataConfig::new(url);
+        let refused = Metadata::open(&config, region(), Arc::new(SystemClock)).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(
+            refused.contains("belongs to another application"),
+            "{refused}"
+        );
     });
 }
