@@ -18,6 +18,10 @@ pub(crate) fn run(args: &CheckConfigArgs) -> anyhow::Result<()> {
     let name = args.file.display();
     DatabaseServer::check(&config.metadata.servers, config.metadata.url.as_ref())
         .map_err(|reason| anyhow::anyhow!("{name}: metadata.servers: {reason}"))?;
+    if let Some(url) = &config.metadata.url {
+        url.check()
+            .map_err(|reason| anyhow::anyhow!("{name}: metadata.url: {reason}"))?;
+    }
     for warning in &warnings {
         println!("{name}: warning: {warning}");
     }

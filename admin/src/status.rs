@@ -63,6 +63,9 @@ pub struct StatusView {
     /// is destroyed meanwhile. `null`: it does not wait.
     #[serde(default)]
     pub reconcile_pending_since_ms: Option<u64>,
+    /// Settings of PostgreSQL that an operator should correct.
+    #[serde(default)]
+    pub database_warnings: Vec<String>,
     /// The clock; `null` from a server that does not say.
     #[serde(default)]
     pub clock: Option<ClockView>,
@@ -216,6 +219,7 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
         garbage: totals.garbage.into(),
         journal: admin.metadata.journal_status().map(JournalView::from),
         reconcile_pending_since_ms,
+        database_warnings: admin.metadata.database_warnings(),
         clock: Some(admin.metadata.clock_status().into()),
         workers: admin.upkeep.workers(),
     })

@@ -7,6 +7,18 @@ use crate::lifecycle::LifecycleDay;
 use crate::samples::SampleRule;
 use crate::servers::DatabaseServer;
 
+/// How PostgreSQL replaces a leader that has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Failover {
+    /// A standby is promoted, so every commit must wait for one.
+    Standbys,
+    /// Another server starts on the same storage, which has every commit.
+    SharedStorage,
+    /// It is not replaced, so requests do not wait for a new leader.
+    None,
+}
+
 /// Where the metadata is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -16,6 +28,9 @@ pub struct MetadataConfig {
     /// Connections to PostgreSQL; ignored by SQLite.
     #[serde(default = "MetadataConfig::default_postgres_connections")]
     pub postgres_connections: u32,
+    /// By default [`Failover::Standbys`] if the URL names several hosts, and otherwise unknown.
+    #[serde(default)]
+    pub failover: Option<Failover>,
     /// How long removed bytes stay on their drives at least. Shorter than [`GARBAGE_GRACE`] is for
     /// tests: a slow reader may lose what it reads.
     #[serde(default = "MetadataConfig::default_garbage_grace_seconds")]
@@ -48,6 +63,7 @@ impl MetadataConfig {
         Self {
             url: url.into(),
             postgres_connections: Self::default_postgres_connections(),
+            failover: None,
             garbage_grace_seconds: Self::default_garbage_grace_seconds(),
             lifecycle_day_seconds: None,
             samples: SampleRule::default(),
@@ -68,7 +84,8 @@ impl MetadataConfig {
     }
 
     /// 32: as many commits under way as group well in PostgreSQL's log.
-    const fn default_postgres_connections() -> u32 {
+    #[must_use]
+    pub const fn default_postgres_connections() -> u32 {
         32
     }
 }

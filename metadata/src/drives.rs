@@ -49,9 +49,9 @@ pub struct DriveRecord {
 /// nobody acts on what was before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Running {
-    /// The oldest that had not ended; `next` if all had.
+    /// All transactions below this one had ended.
     pub(crate) oldest: u64,
-    /// The first that had not begun.
+    /// The query's own transaction: all that had begun are below it.
     pub(crate) next: u64,
 }
 

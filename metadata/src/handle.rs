@@ -178,6 +178,15 @@ impl Metadata {
         self.inner.engine.writable()
     }
 
+    /// Settings of PostgreSQL that an operator should correct, although writes continue.
+    #[must_use]
+    pub fn database_warnings(&self) -> Vec<String> {
+        match &self.inner.engine {
+            Engine::Sqlite(_) => Vec::new(),
+            Engine::Postgres(engine) => engine.warnings(),
+        }
+    }
+
     async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         self.inner.engine.run(command, term).await

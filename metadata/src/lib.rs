@@ -49,7 +49,7 @@ mod tables;
 pub mod transfer;
 pub mod walk;
 
-pub use config::MetadataConfig;
+pub use config::{Failover, MetadataConfig};
 pub use engine::sole_server::SoleServer;
 pub use error::{MetadataError, OpenError};
 pub use handle::{ImageStream, LocalView, Metadata, UploadEntry, UploadPage};

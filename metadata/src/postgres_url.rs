@@ -1,9 +1,16 @@
 //! The address of a PostgreSQL database, which may have a password in it.
 
+mod parameters;
+mod tls;
+
 use std::fmt;
 use std::str::FromStr;
 
 use sqlx::postgres::PgConnectOptions;
+
+use self::parameters::Parameters;
+use self::tls::Tls;
+pub(crate) use self::tls::explain_certificate;
 
 /// `postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE?OPTIONS`, with as many hosts as there are servers
 /// that may lead. Shown, it has no password.
@@ -22,6 +29,14 @@ impl PostgresUrl {
     #[must_use]
     pub fn secret(&self) -> &str {
         &self.0
+    }
+
+    /// Checks its parameters as a start does.
+    ///
+    /// # Errors
+    /// What to correct, in words for an operator.
+    pub fn check(&self) -> Result<(), String> {
+        with_tls(&self.0, options(&self.0).unwrap_or_default()).map(drop)
     }
 }
 
@@ -68,7 +83,7 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
     let lengths = lists.map(|(_, list)| list.split(',').count());
     let count = lengths.chain([hosts.split(',').count()]).max()?;
     if count == 1 {
-        return Some(vec![url.parse().ok()?]);
+        return Some(vec![parse_one(url)?]);
     }
     let one = |index: usize| {
         let host = nth(hosts, index, count)?;
@@ -82,11 +97,35 @@ pub(crate) fn options(url: &str) -> Option<Vec<PgConnectOptions>> {
             };
             one = one + name + "=" + value + "&";
         }
-        one.trim_end_matches(['&', '?']).parse().ok()
+        parse_one(one.trim_end_matches(['&', '?']))
     };
     (count <= MOST_HOSTS)
         .then(|| (0..count).map(one).collect())
         .flatten()
+}
+
+fn parse_one(url: &str) -> Option<PgConnectOptions> {
+    let options: PgConnectOptions = url.parse().ok()?;
+    // sqlx would look up `[::1]` as a name.
+    let host = without_brackets(options.get_host()).to_owned();
+    Some(options.host(&host))
+}
+
+/// A host as it is connected to: URLs write an IPv6 address in brackets.
+pub(crate) fn without_brackets(host: &str) -> &str {
+    let inner = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'));
+    inner.unwrap_or(host)
+}
+
+/// Gives the `hosts` of `url` the TLS settings that libpq would use, or says which parameter is refused.
+pub(crate) fn with_tls(
+    url: &str,
+    hosts: Vec<PgConnectOptions>,
+) -> Result<Vec<PgConnectOptions>, String> {
+    let tls = Tls::of(&Parameters::of(url)?, &|name| std::env::var(name).ok())?;
+    hosts.into_iter().map(|host| tls.apply(host)).collect()
 }
 
 /// More servers than any cluster has.
@@ -176,7 +215,7 @@ mod tests {
             ),
             (
                 "postgresql://me@[::1]:1,[::2]:2/h",
-                of(&["me@[::1]:1", "me@[::2]:2"]),
+                of(&["me@::1:1", "me@::2:2"]),
             ),
             (
                 "postgres://me@db/h?host=a%2Cb",

@@ -4,7 +4,7 @@ use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnectOptions;
 
-use crate::postgres_url::{self, PostgresUrl};
+use crate::postgres_url::{self, PostgresUrl, without_brackets};
 
 /// One PostgreSQL server, leader or standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl DatabaseServer {
     /// Whether `options` connect to this server.
     pub(crate) fn is_at(&self, options: &PgConnectOptions) -> bool {
         let (host, port) = self.address();
-        host.eq_ignore_ascii_case(&host_of(options))
+        without_brackets(host).eq_ignore_ascii_case(&host_of(options))
             && port.is_none_or(|port| port == options.get_port())
     }
 
@@ -54,7 +54,10 @@ impl DatabaseServer {
             return Some(options.socket(host));
         }
         // A socket can't be unset, and would win over the host.
-        options.get_socket().is_none().then(|| options.host(host))
+        options
+            .get_socket()
+            .is_none()
+            .then(|| options.host(without_brackets(host)))
     }
 }
 

@@ -87,6 +87,9 @@ pub(super) fn status(view: &StatusView) -> String {
             ),
         );
     }
+    for warning in &view.database_warnings {
+        line(&mut text, &format!("! {warning}"));
+    }
     if let Some(doubt) = view.clock.as_ref().and_then(super::clock::doubt) {
         line(&mut text, &format!("! {doubt}"));
     }
@@ -452,6 +455,7 @@ mod tests {
                 not_whole_since_ms: Some(1),
             }),
             reconcile_pending_since_ms: Some(951_782_400_000),
+            database_warnings: Vec::new(),
             clock: Some(ClockView {
                 trusted: false,
                 doubt: Some(ClockDoubt::Unsynchronised),

@@ -286,9 +286,12 @@ fn state(webhook: &WebhookView) -> String {
     match &webhook.delivery {
         None => "starting".to_owned(),
         Some(delivery) if delivery.paused => "paused".to_owned(),
-        Some(delivery) => match delivery.failing_since_ms {
-            Some(since_ms) => format!("failing for {}", age(since_ms)),
-            None => "good".to_owned(),
+        Some(delivery) => match (delivery.failing_since_ms, delivery.blocked_since_ms) {
+            (Some(since_ms), _) => format!("failing for {}", age(since_ms)),
+            (None, Some(since_ms)) => {
+                format!("blocked for {} by an open transaction", age(since_ms))
+            }
+            (None, None) => "good".to_owned(),
         },
     }
 }

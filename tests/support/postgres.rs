@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 pub(crate) struct Server {
     folder: PathBuf,
     programs: PathBuf,
+    port: u16,
     _shell: Child,
 }
 
@@ -26,6 +27,16 @@ impl Server {
 
     /// The same in this new folder, with variables in its environment.
     pub(crate) fn start_in(folder: PathBuf, environment: &[(&str, String)]) -> Option<Self> {
+        Self::start_with(folder, environment, 5432, "")
+    }
+
+    /// The same on this port, with further arguments for `postgres`.
+    pub(crate) fn start_with(
+        folder: PathBuf,
+        environment: &[(&str, String)],
+        port: u16,
+        arguments: &str,
+    ) -> Option<Self> {
         let programs = programs()?;
         let as_user = as_user(&folder);
         let made = command(&as_user, &programs.join("initdb"))
@@ -46,8 +57,8 @@ impl Server {
         // Without autovacuum what the planner knows does not depend on when it came by.
         let start = format!(
             "{} env {} {}/postgres -D {dir}/data -k {dir} -c listen_addresses= -c max_connections=300 \
-             -c autovacuum=off -c shared_buffers=64MB -c deadlock_timeout=100ms -c log_min_messages=fatal & \
-             server=$!; cat >/dev/null; kill -INT $server; wait $server; rm -rf {dir}",
+             -c autovacuum=off -c shared_buffers=64MB -c deadlock_timeout=100ms -c log_min_messages=fatal \
+             -p {port} {arguments} & server=$!; cat >/dev/null; kill -INT $server; wait $server; rm -rf {dir}",
             as_user.join(" "),
             variables.collect::<Vec<_>>().join(" "),
             programs.display(),
@@ -63,6 +74,7 @@ impl Server {
         let server = Self {
             folder,
             programs,
+            port,
             _shell: shell,
         };
         server.wait_until_ready();
@@ -82,16 +94,20 @@ impl Server {
 
     /// Runs one of PostgreSQL's programs against it; whether it succeeded.
     pub(crate) fn run(&self, program: &str, arguments: &[&str]) -> bool {
-        Command::new(self.programs.join(program))
+        let mut command = self.client(program);
+        let status = command.args(arguments).stdout(Stdio::null()).status();
+        status.unwrap().success()
+    }
+
+    /// One of PostgreSQL's programs, set to connect to it.
+    pub(crate) fn client(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command
             .arg("-h")
             .arg(&self.folder)
-            .args(["-U", "holdfast"])
-            .args(arguments)
-            .env("PGOPTIONS", "--client-min-messages=warning")
-            .stdout(Stdio::null())
-            .status()
-            .unwrap()
-            .success()
+            .args(["-U", "holdfast", "-p", &self.port.to_string()])
+            .env("PGOPTIONS", "--client-min-messages=warning");
+        command
     }
 
     /// Its socket.

@@ -10,7 +10,7 @@ use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::model::ChangeCursor;
 use crate::notification::{ChangeConsumer, LogBounds, Trimmed};
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Row, Tx, oldest_running, values};
 
 /// Remembers how far a consumer has come. It never goes back.
 pub(crate) struct PassChanges {
@@ -77,10 +77,12 @@ impl TrimChanges {
              (SELECT transaction_id, change_number FROM change_consumers \
              UNION ALL SELECT 0, 9223372036854775807) AS floors \
              ORDER BY transaction_id, change_number LIMIT 1",
-            "SELECT transaction_id, change_number FROM \
-             (SELECT transaction_id, change_number FROM change_consumers UNION ALL \
-             SELECT CAST(CAST(pg_snapshot_xmin(pg_current_snapshot()) AS TEXT) AS BIGINT), 0) \
-             AS floors ORDER BY transaction_id, change_number LIMIT 1",
+            concat!(
+                "SELECT transaction_id, change_number FROM \
+                 (SELECT transaction_id, change_number FROM change_consumers UNION ALL SELECT ",
+                oldest_running!(),
+                ", 0) AS floors ORDER BY transaction_id, change_number LIMIT 1"
+            ),
         );
         let row = tx.fetch_one(sql, values![]).await?;
         let row = row.ok_or_else(|| MetadataError::Corrupt("no floor of changes".to_owned()))?;
@@ -110,9 +112,11 @@ impl TrimChanges {
         let sql = tx.dialect().pick(
             "SELECT transaction_id, change_number, at_ms FROM changes \
              ORDER BY transaction_id, change_number LIMIT $1",
-            "SELECT transaction_id, change_number, at_ms FROM changes WHERE transaction_id < \
-             CAST(CAST(pg_snapshot_xmin(pg_current_snapshot()) AS TEXT) AS BIGINT) \
-             ORDER BY transaction_id, change_number LIMIT $1",
+            concat!(
+                "SELECT transaction_id, change_number, at_ms FROM changes WHERE transaction_id < ",
+                oldest_running!(),
+                " ORDER BY transaction_id, change_number LIMIT $1"
+            ),
         );
         let rows = tx.fetch(sql, values![self.limit]).await?;
         let rows: Vec<Aged> = rows.iter().map(read_aged).collect::<Result<_, _>>()?;

@@ -13,7 +13,7 @@ use crate::commands::buckets;
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::notification::{NotificationRule, Webhook, webhook_consumer};
-use crate::sql::{Tx, values};
+use crate::sql::{Tx, oldest_running, values};
 
 /// Makes a webhook, which reads the change log from now on.
 pub(crate) struct CreateWebhook(pub(crate) Webhook);
@@ -45,9 +45,11 @@ async fn register(tx: &mut Tx<'_>, name: &str) -> Result<(), MetadataError> {
         "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) \
          SELECT $1, 0, COALESCE(MAX(change_number), 0), 0 FROM changes \
          WHERE true ON CONFLICT (name) DO NOTHING",
-        "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) \
-         VALUES ($1, CAST(CAST(pg_snapshot_xmin(pg_current_snapshot()) AS TEXT) AS BIGINT), 0, 0) \
-         ON CONFLICT (name) DO NOTHING",
+        concat!(
+            "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) VALUES ($1, ",
+            oldest_running!(),
+            ", 0, 0) ON CONFLICT (name) DO NOTHING"
+        ),
     );
     tx.execute(sql, values![name]).await?;
     Ok(())

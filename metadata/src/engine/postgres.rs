@@ -8,15 +8,18 @@
 //! says what happened.
 
 mod hosts;
+mod imported;
 mod leader;
 mod local;
 mod notices;
+mod pooler;
 mod progress;
 mod read_lease;
 mod replica;
 mod sessions;
 mod settings;
 mod standby_rule;
+mod warnings;
 mod watch;
 
 use std::sync::Arc;
@@ -32,6 +35,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use self::hosts::NoLeader;
 use self::leader::{Lapse, Need, Seen};
 use self::notices::hearing;
 use self::settings::Look;
@@ -112,8 +116,12 @@ impl PostgresEngine {
         surroundings: Surroundings,
     ) -> Result<Self, OpenError> {
         let hosts = Hosts::parse(&config.url)?.with_settings();
+        let hosts = hosts.with_failover(config.failover)?;
         let hosts = Arc::new(hosts.with_servers(&config.servers)?);
         let mut found = hosts.wait_for_leader().await?;
+        if pooler::shares_backends(&mut found.connection, &found.options).await? {
+            return Err(NoLeader::Pooler.into());
+        }
         let asked = std::time::Instant::now();
         let look = Look::at(&mut found.connection).await?;
         // This machine's clock may be wrong: nothing shall go by it, not even at first.
@@ -124,8 +132,10 @@ impl PostgresEngine {
             return Err(OpenError::Unsafe(trouble));
         }
         schema::migrate_postgres(&mut found.connection).await?;
+        // The watch does this too, but on a large database it takes longer than a start waits for the watch.
+        imported::adopt(&mut found.connection).await?;
         let max_connections = config.postgres_connections.max(1);
-        let seen = Arc::new(Seen::new(hosts.are_several(), max_connections));
+        let seen = Arc::new(Seen::new(hosts.failover(), max_connections));
         let (asks, asked) = mpsc::channel(1);
         let closed = CancellationToken::new();
         let watch = Watch {
@@ -159,6 +169,11 @@ impl PostgresEngine {
     /// See [`crate::Metadata::leader_region`].
     pub(crate) fn leader_region(&self) -> Option<Region> {
         self.shared.seen.leader_region()
+    }
+
+    /// See [`crate::Metadata::database_warnings`].
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.shared.seen.warnings()
     }
 
     pub(super) fn has_servers(&self) -> bool {
@@ -259,7 +274,8 @@ impl PostgresEngine {
     pub(super) async fn asks_again(&self, error: &MetadataError, tries: &mut Tries) -> bool {
         let seen = &self.shared.seen;
         let is_away = matches!(error, MetadataError::Unavailable(_));
-        if !is_away || !seen.are_several() || tries.are_spent() {
+        let may_return = seen.waits_for_leader() && seen.refusal(Need::Reads).is_ok();
+        if !is_away || !may_return || tries.are_spent() {
             return false;
         }
         seen.look_again(tries.deadline).await;
@@ -325,7 +341,9 @@ impl Shared {
             let leader = self.seen.leader(need, tries.deadline).await?;
             match self.seen.connection(&leader, tries.deadline).await {
                 Ok(connection) => return Ok((leader, connection)),
-                Err(error) if !self.seen.are_several() || tries.are_spent() => return Err(error),
+                Err(error) if !self.seen.waits_for_leader() || tries.are_spent() => {
+                    return Err(error);
+                }
                 Err(_) => self.seen.look_again(tries.deadline).await,
             }
         }
@@ -431,7 +449,7 @@ impl Shared {
 
     /// What to make of a COMMIT that took long: see [`PROMPT_COMMIT`].
     async fn late_commit(&self, leader: &Leader, deadline: Instant) -> Attempt {
-        if self.seen.are_several() || leader.has_standby_rule() {
+        if self.seen.needs_standby() || leader.has_standby_rule() {
             self.seen.look_again(deadline).await;
             if self.seen.refusal(Need::Writes).is_err() {
                 return Attempt::Unknown;

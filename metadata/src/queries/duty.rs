@@ -2,9 +2,10 @@
 
 use holdfast_types::DriveId;
 
+use crate::commands::locks::transaction_id;
 use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
 use crate::error::MetadataError;
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Row, Tx, oldest_running, values};
 
 /// All drives that ever were, in the order of their ids.
 pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>, MetadataError> {
@@ -37,9 +38,7 @@ fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
 pub(crate) async fn running(tx: &mut Tx<'_>) -> Result<Running, MetadataError> {
     let sql = tx.dialect().pick(
         "SELECT 0, 0",
-        "SELECT CAST(CAST(pg_snapshot_xmin(now) AS TEXT) AS BIGINT), \
-         CAST(CAST(pg_snapshot_xmax(now) AS TEXT) AS BIGINT) \
-         FROM (SELECT pg_current_snapshot() AS now) AS snapshot",
+        concat!("SELECT ", oldest_running!(), ", ", transaction_id!()),
     );
     let row = tx.fetch_one(sql, values![]).await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no snapshot".to_owned()))?;

@@ -10,7 +10,7 @@ use crate::model::{
     BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Totals, Usage, VersionId,
 };
 use crate::repair::Stray;
-use crate::sql::{Row, Tx, values};
+use crate::sql::{Row, Tx, oldest_running, values};
 use crate::tables::placements::concerns_region;
 use crate::tables::strays;
 
@@ -187,11 +187,13 @@ pub(crate) async fn changes(
          ORDER BY transaction_id, change_number LIMIT $3";
     let sql = tx.dialect().pick(
         numbers_alone,
-        "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, event, version_id, \
-         size, etag, principal, source_address, request_id, at_ms, notification \
-         FROM changes WHERE (transaction_id, change_number) > ($1, $2) AND transaction_id < \
-         CAST(CAST(pg_snapshot_xmin(pg_current_snapshot()) AS TEXT) AS BIGINT) \
-         ORDER BY transaction_id, change_number LIMIT $3",
+        concat!(
+            "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, event, version_id, \
+             size, etag, principal, source_address, request_id, at_ms, notification \
+             FROM changes WHERE (transaction_id, change_number) > ($1, $2) AND transaction_id < ",
+            oldest_running!(),
+            " ORDER BY transaction_id, change_number LIMIT $3"
+        ),
     );
     let sql = if mutant::active(Mutant::SequenceCursor) {
         numbers_alone

@@ -9,6 +9,7 @@ mod begin;
 pub(crate) mod embedded;
 mod row;
 mod statement;
+mod transactions;
 mod value;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 pub(crate) use row::Row;
 pub(crate) use statement::Statement;
+pub(crate) use transactions::oldest_running;
 pub(crate) use value::Value;
 pub(crate) use value::values;
 

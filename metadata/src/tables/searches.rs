@@ -6,6 +6,7 @@
 
 use holdfast_types::Region;
 
+use crate::commands::locks::transaction_id;
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId};
@@ -38,9 +39,11 @@ pub(crate) async fn note(tx: &mut Tx<'_>, region: &Region) -> Result<(), Metadat
         "UPDATE region_searches SET begins_after = 0 \
          WHERE region = $1 AND (begins_after IS NULL OR begins_after > 0)",
         // One above all numbers is of another server, from which the metadata came.
-        "UPDATE region_searches SET begins_after = now.next \
-         FROM (SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS TEXT) AS BIGINT) AS next) \
-         AS now WHERE region = $1 AND (begins_after IS NULL OR begins_after > now.next)",
+        concat!(
+            "UPDATE region_searches SET begins_after = now.next FROM (SELECT ",
+            transaction_id!(),
+            " AS next) AS now WHERE region = $1 AND (begins_after IS NULL OR begins_after > now.next)"
+        ),
     );
     tx.execute(number, values![region.as_str()]).await?;
     macro_rules! new {

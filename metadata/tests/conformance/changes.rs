@@ -6,7 +6,8 @@ use holdfast_metadata::model::{
     Change, ChangeCause, ChangeEvent, ChangeKind, Origin, VersionId, VersionSelector,
 };
 
-use super::world::{World, complete_of, copy_of, delete_of, if_match};
+use super::shared_locks::monitor;
+use super::world::{World, complete_of, copy_of, delete_of, if_match, on_postgres};
 
 super::on_both! {
     each_operation_is_in_the_log_with_its_version,
@@ -205,4 +206,42 @@ async fn a_null_version_is_logged_as_what_replaced_it(world: World) {
             (ChangeKind::Delete, true, 2),
         ]
     );
+}
+
+/// The newest transaction is above a snapshot's `xmax` until a later one ends.
+#[test]
+fn the_newest_transaction_counts_as_running() {
+    on_postgres(|world| async move {
+        let mut open = monitor(&world).await;
+        // Other tests end transactions on this server, which can hide the fault in one round.
+        for _ in 0..20 {
+            let begin = sqlx::raw_sql("BEGIN; SELECT pg_current_xact_id()");
+            begin.execute(&mut open).await.unwrap();
+            let then = world.metadata.running().await.unwrap();
+            let now = async || world.metadata.running().await.unwrap();
+            assert!(!now().await.are_later_than(then));
+            sqlx::raw_sql("COMMIT").execute(&mut open).await.unwrap();
+            while !now().await.are_later_than(then) {}
+        }
+    });
+}
+
+/// After a dump of a store without webhooks, only the keys still name transactions of the former server.
+#[test]
+fn a_key_that_was_last_written_on_another_server_is_logged_again() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        world.put("b", "k", 1, "before").await;
+        let dumped = "DELETE FROM changes; UPDATE heads SET last_transaction = 1000000000000; \
+             UPDATE meta SET value = value";
+        let mut connection = monitor(&world).await;
+        sqlx::raw_sql(dumped)
+            .execute(&mut connection)
+            .await
+            .unwrap();
+        let restarted = world.handle("restarted", None).await;
+        let put = world.put_of("b", "k", 1, "after");
+        restarted.put_object(put).await.unwrap();
+        assert_eq!(world.changes_with("k").await[0].etag, "after");
+    });
 }

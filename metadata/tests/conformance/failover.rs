@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_metadata::command::Published;
 use holdfast_metadata::model::{Bucket, Version, Versioning};
-use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
+use holdfast_metadata::{Failover, Metadata, MetadataConfig, MetadataError};
 use holdfast_types::SystemClock;
 use tokio::task::JoinHandle;
 
@@ -414,5 +414,70 @@ fn a_standby_answers_no_listing_whatever_the_address_leads_to() {
         }
         pair.lead_to_leader();
         assert_eq!(listed.await.unwrap(), ["new"]);
+    });
+}
+
+/// Nothing says that the name stands for several servers.
+#[test]
+fn requests_wait_for_a_new_leader_behind_one_name() {
+    on_a_pair(|stage| async move {
+        let pair = stage.pair;
+        pair.lead_to_leader();
+        let mut config = MetadataConfig::new(pair.balanced_url(&stage.database, "balanced"));
+        let open = async |config| Metadata::open(&config, region(), Arc::new(SystemClock)).await;
+        let waiting = open(config.clone()).await.unwrap();
+        config.failover = Some(Failover::None);
+        let refusing = open(config).await.unwrap();
+        while !waiting
+            .database_warnings()
+            .concat()
+            .contains("names one host")
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+
+        pair.kill_leader();
+        while refusing.healthy().is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let put = stage.world.put_of("b", "k", 10, "e");
+        let mut put = tokio::spawn(async move { waiting.put_object(put).await });
+        let early = tokio::time::timeout(Duration::from_millis(1500), &mut put).await;
+        assert!(early.is_err(), "{early:?}");
+        pair.promote();
+        pair.copy_leader();
+        pair.lead_to_leader();
+        // A slow machine may take longer than a request waits.
+        if let Err(error) = put.await.unwrap() {
+            assert!(matches!(error, MetadataError::Unavailable(_)), "{error}");
+        }
+    });
+}
+
+#[test]
+fn a_former_leader_is_not_followed_when_the_new_one_is_lost() {
+    on_a_pair(|stage| async move {
+        stage.pair.usurp();
+        let config = MetadataConfig::new(stage.pair.url(&stage.database));
+        let opened = Metadata::open(&config, region(), Arc::new(SystemClock)).await;
+        let metadata = opened.unwrap();
+        let put = stage.world.put_of("b", "new", 10, "e");
+        metadata.put_object(put).await.unwrap();
+        let database = &stage.database;
+        let close = format!("ALTER DATABASE {database} ALLOW_CONNECTIONS false");
+        let cut = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{database}'"
+        );
+        for statement in [close, cut] {
+            stage.pair.sql("postgres", &statement);
+        }
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        while !metadata
+            .healthy()
+            .is_err_and(|why| why.contains("has used timeline"))
+        {
+            assert!(tokio::time::Instant::now() < deadline, "it is followed");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     });
 }

@@ -514,12 +514,11 @@ impl<L: Log, T: Target> Delivery<L, T> {
             return Ok(());
         }
         self.look_at = now + SHOW_EVERY;
-        let behind = if self.more || self.window.len() >= WINDOW {
-            let after = self.window.read_to();
-            self.log.backlog(after, COUNTED).await?
-        } else {
-            Default::default()
-        };
+        let behind = self.log.backlog(self.window.read_to(), COUNTED).await?;
+        // After a short page, the only old rows that remain are those behind an open transaction.
+        let has_read_all = !self.more && self.window.len() < WINDOW;
+        let is_old = |at_ms: &u64| self.clock.now_ms().saturating_sub(*at_ms) > BLOCKED_AFTER_MS;
+        let blocked_since_ms = behind.oldest_ms.filter(is_old).filter(|_| has_read_all);
         let letters = self.log.letter_count().await?;
         self.letters.counted(letters);
         self.telling.count_letters(letters);
@@ -531,6 +530,14 @@ impl<L: Log, T: Target> Delivery<L, T> {
             status.backlog_is_more = behind.more;
             status.oldest_unsent_ms = oldest.or(behind.oldest_ms);
             status.skipped = skipped;
+            if blocked_since_ms.is_some() && status.blocked_since_ms.is_none() {
+                tracing::warn!(
+                    webhook = status.name,
+                    "events wait for an open transaction in the metadata's database: find it in \
+                     pg_stat_activity or pg_prepared_xacts"
+                );
+            }
+            status.blocked_since_ms = blocked_since_ms;
         });
         Ok(())
     }
@@ -564,6 +571,8 @@ const MESSAGES_EVERY: Duration = Duration::from_secs(1);
 const MESSAGE_KEPT_MS: u64 = 24 * 3600 * 1000;
 /// How old what operators see may be.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
+/// Longer than a transaction of a request takes.
+const BLOCKED_AFTER_MS: u64 = 5000;
 /// Rows that are counted behind the window.
 const COUNTED: usize = 10_000;
 

@@ -45,6 +45,9 @@ pub struct WebhookStatus {
     pub backlog_is_more: bool,
     /// When the oldest event that waits happened.
     pub oldest_unsent_ms: Option<u64>,
+    /// Since when an open transaction in the metadata's database has kept changes from being read.
+    #[serde(default)]
+    pub blocked_since_ms: Option<u64>,
     /// When the last one was acknowledged.
     pub last_sent_ms: Option<u64>,
     /// Since when nothing is acknowledged, while something is tried.

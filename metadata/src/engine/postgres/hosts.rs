@@ -1,6 +1,7 @@
 //! The servers that an address names, and which of them leads.
 
-use std::sync::OnceLock;
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
@@ -8,11 +9,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{ConnectOptions as _, PgConnection};
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::pooler;
 use super::settings::Look;
 use super::standby_rule::StandbyRule;
+use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::OpenError;
 use crate::postgres_url;
@@ -36,13 +39,17 @@ pub(crate) struct Hosts {
     each: Vec<PgConnectOptions>,
     /// Where they and their standbys are, if the configuration says so.
     servers: Vec<DatabaseServer>,
-    /// What the first leader and its standbys have in common.
+    /// What the first leader and its standbys have in common, where several hosts are named.
     system: OnceLock<i64>,
+    /// `None`: one host is named, and the configuration does not say what is behind it.
+    failover: Option<Failover>,
+    /// The highest timeline that this process has used, by system.
+    timelines: Mutex<HashMap<i64, i64>>,
 }
 
-/// What a leader says of itself. Both are 0 where one host was named.
+/// What a leader says of itself. Both are 0 where the only host does not report them.
 #[derive(Debug, Clone, Copy)]
-struct Leads {
+pub(super) struct Leads {
     /// Rises whenever a standby becomes the leader.
     timeline: i64,
     /// The same for a server and its standbys, and no others.
@@ -55,7 +62,7 @@ pub(super) struct Found {
     pub(super) options: PgConnectOptions,
     /// Which of the hosts it is.
     host: usize,
-    leads: Leads,
+    pub(super) leads: Leads,
 }
 
 /// Why there is no leader to ask.
@@ -63,7 +70,25 @@ pub(super) struct Found {
 pub(crate) enum NoLeader {
     /// The only server, or the last of several, said this.
     #[error(transparent)]
-    Failed(#[from] sqlx::Error),
+    Failed(sqlx::Error),
+    /// Replace the certificate, or correct the address.
+    #[error("{0}")]
+    Certificate(String),
+    /// Correct the address.
+    #[error("{}", pooler::UNSUPPORTED)]
+    Pooler,
+    /// The server lacks what was committed on a later timeline.
+    #[error(
+        "PostgreSQL's leader is on timeline {found}, but this process has used timeline {used}, so the \
+         server lacks acknowledged writes. Bring back the server that led last. If you restored an older \
+         state on purpose, restart this process"
+    )]
+    OlderTimeline {
+        /// The server's.
+        found: i64,
+        /// The highest that this process has used.
+        used: i64,
+    },
     /// Nobody answered in time.
     #[error("PostgreSQL does not answer")]
     Silent,
@@ -76,6 +101,15 @@ pub(crate) enum NoLeader {
     /// Correct the address.
     #[error("the address names PostgreSQL servers that are no standbys of one another")]
     Strangers,
+}
+
+impl From<sqlx::Error> for NoLeader {
+    fn from(error: sqlx::Error) -> Self {
+        if pooler::is_cause_of(&error) {
+            return Self::Pooler;
+        }
+        postgres_url::explain_certificate(&error).map_or(Self::Failed(error), Self::Certificate)
+    }
 }
 
 impl From<NoLeader> for OpenError {
@@ -94,8 +128,8 @@ const WHO: &str = "SELECT pg_is_in_recovery(), \
      CASE WHEN $1 THEN (SELECT system_identifier FROM pg_control_system()) ELSE 0 END";
 
 /// Asks a server who it is; `None` for a standby.
-async fn who(connection: &mut PgConnection, several: bool) -> Result<Option<Leads>, NoLeader> {
-    let asked = sqlx::query_as(WHO).bind(several).fetch_one(connection);
+async fn who(connection: &mut PgConnection, in_full: bool) -> Result<Option<Leads>, NoLeader> {
+    let asked = sqlx::query_as(WHO).bind(in_full).fetch_one(connection);
     let answer = timeout(PATIENCE, asked).await;
     let (is_standby, timeline, system): (bool, i64, i64) =
         answer.map_err(|_| NoLeader::Silent)??;
@@ -107,8 +141,11 @@ impl Hosts {
     pub(crate) fn parse(url: &str) -> Result<Self, OpenError> {
         let options = postgres_url::options(url);
         let each = options.ok_or_else(|| OpenError::Address(postgres_url::shown(url)))?;
+        let each = postgres_url::with_tls(url, each).map_err(OpenError::Unsafe)?;
         let each = each.into_iter().map(|one| one.disable_statement_logging());
         Ok(Self {
+            failover: (each.len() > 1).then_some(Failover::Standbys),
+            timelines: Mutex::default(),
             each: each.collect(),
             servers: Vec::new(),
             system: OnceLock::new(),
@@ -121,6 +158,41 @@ impl Hosts {
         let each = self.each.into_iter();
         self.each = each.map(|one| with_settings(one, &deadline_ms)).collect();
         self
+    }
+
+    /// The same, with the operator's setting if there is one.
+    pub(super) fn with_failover(mut self, failover: Option<Failover>) -> Result<Self, OpenError> {
+        if failover == Some(Failover::None) && self.are_several() {
+            return Err(OpenError::Unsafe(
+                "[metadata] failover is \"none\", but the URL names several hosts: name one host, or \
+                 remove the setting"
+                    .to_owned(),
+            ));
+        }
+        self.failover = failover.or(self.failover);
+        Ok(self)
+    }
+
+    pub(super) const fn failover(&self) -> Option<Failover> {
+        self.failover
+    }
+
+    /// Whether a standby may take the leader's place, and so must have every commit.
+    pub(super) fn needs_standby(&self) -> bool {
+        self.failover == Some(Failover::Standbys)
+    }
+
+    /// Records that requests may use this leader: from now on no earlier timeline is followed.
+    pub(super) fn record_use(&self, leads: Leads) {
+        let mut timelines = self.timelines();
+        let used = timelines.entry(leads.system).or_default();
+        *used = leads.timeline.max(*used);
+    }
+
+    fn timelines(&self) -> MutexGuard<'_, HashMap<i64, i64>> {
+        self.timelines
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The same, knowing in which region each server is.
@@ -159,12 +231,11 @@ impl Hosts {
 
     /// Why commits of `leader` may be lost under its settings, if they may.
     pub(super) fn trouble(&self, look: &Look, leader: &PgConnectOptions) -> Option<String> {
-        look.trouble(self.are_several())
+        look.trouble(self.needs_standby())
             .or_else(|| self.standby_rule(leader)?.violation(look.standbys()))
     }
 
-    /// Whether one may take another's place.
-    pub(crate) const fn are_several(&self) -> bool {
+    const fn are_several(&self) -> bool {
         self.each.len() > 1
     }
 
@@ -193,11 +264,32 @@ impl Hosts {
                 .code()
                 .is_some_and(|code| ["57P03", "53300"].contains(&&*code)),
             NoLeader::Failed(sqlx::Error::Io(error)) => {
-                self.are_several() || error.kind() == std::io::ErrorKind::ConnectionRefused
+                // A proxy without a leader accepts connections and closes them.
+                use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, UnexpectedEof};
+                self.are_several()
+                    || matches!(
+                        error.kind(),
+                        ConnectionRefused | ConnectionReset | UnexpectedEof
+                    )
             }
-            NoLeader::Silent | NoLeader::Standbys => self.are_several(),
-            NoLeader::Failed(_) | NoLeader::Two | NoLeader::Strangers => false,
+            NoLeader::Silent | NoLeader::Standbys => self.failover != Some(Failover::None),
+            _ => false,
         }
+    }
+
+    /// Whether the only server runs and refuses this process, which no failover changes.
+    pub(super) fn is_refusal(&self, error: &NoLeader) -> bool {
+        let is_refusal = match error {
+            // The password, or the database is missing or closed.
+            NoLeader::Failed(sqlx::Error::Database(error)) => error.code().is_some_and(|code| {
+                ["28", "3D", "55"]
+                    .iter()
+                    .any(|class| code.starts_with(class))
+            }),
+            NoLeader::Certificate(_) | NoLeader::Pooler => true,
+            _ => false,
+        };
+        is_refusal && !self.are_several()
     }
 
     /// Connects to the leader: of two, to the one that was promoted last.
@@ -216,15 +308,20 @@ impl Hosts {
             }
         }
         leaders.sort_by_key(|found| found.leads.timeline);
-        let system = leaders.last().map(|found| found.leads.system);
-        let system = system.map(|system| self.system.get_or_init(|| system));
-        if leaders
-            .iter()
-            .any(|found| Some(&found.leads.system) != system)
-        {
-            return Err(NoLeader::Strangers);
-        }
         let leader = leaders.pop().ok_or(failed)?;
+        // Behind one name the system changes with a major upgrade.
+        if self.are_several() {
+            let system = *self.system.get_or_init(|| leader.leads.system);
+            let mut all = leaders.iter().chain([&leader]);
+            if all.any(|found| found.leads.system != system) {
+                return Err(NoLeader::Strangers);
+            }
+        }
+        let used = self.timelines().get(&leader.leads.system).copied();
+        let found = leader.leads.timeline;
+        if let Some(used) = used.filter(|used| *used > found) {
+            return Err(NoLeader::OlderTimeline { found, used });
+        }
         match leaders.pop() {
             Some(other) if other.leads.timeline == leader.leads.timeline => Err(NoLeader::Two),
             // Another process may read from the former leader until it has looked.
@@ -240,7 +337,15 @@ impl Hosts {
         let options = &self.each[host];
         let connecting = timeout(PATIENCE, options.connect()).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
-        let leads = who(&mut connection, self.are_several()).await?;
+        let leads = match who(&mut connection, true).await {
+            // A server with storage of its own kind may have no log positions.
+            Err(NoLeader::Failed(sqlx::Error::Database(error)))
+                if !self.needs_standby() && error.code().as_deref() == Some("0A000") =>
+            {
+                who(&mut connection, false).await?
+            }
+            leads => leads?,
+        };
         Ok(Found {
             leads: leads.ok_or(NoLeader::Standbys)?,
             connection,
@@ -254,9 +359,13 @@ impl Hosts {
         let ours = leader.leads.timeline;
         let others = self.each.iter().enumerate();
         let others = others.filter(|(host, _)| *host != leader.host);
-        let rivals: Vec<BoxFuture<'static, ()>> = others
+        let mut rivals: Vec<BoxFuture<'static, ()>> = others
             .map(|(_, options)| Box::pin(until_it_leads(options.clone(), ours)) as _)
             .collect();
+        if self.needs_standby() && !self.are_several() {
+            let moved = until_the_name_moves(leader.options.clone(), ours);
+            rivals.push(Box::pin(moved));
+        }
         if rivals.is_empty() || mutant::active(Mutant::StaleLease) {
             return Box::pin(std::future::pending());
         }
@@ -278,6 +387,20 @@ async fn until_it_leads(options: PgConnectOptions, after: i64) {
             }
         }
         sleep(EVERY).await;
+    }
+}
+
+/// Asks over a new connection each time: a proxy leaves existing ones at the former leader.
+async fn until_the_name_moves(options: PgConnectOptions, ours: i64) {
+    loop {
+        sleep(EVERY).await;
+        if let Ok(Ok(mut connection)) = timeout(PATIENCE, options.connect()).await {
+            let leads = who(&mut connection, true).await;
+            if matches!(leads, Ok(Some(leads)) if leads.timeline > ours) {
+                return;
+            }
+            let _ = timeout(PATIENCE, connection.close()).await;
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::hosts::PATIENCE;
 use super::late;
 use super::standby_rule::StandbyRule;
+use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::MetadataError;
 use crate::sql::Tx;
@@ -82,6 +83,8 @@ struct View {
     absence: Option<(Absence, Instant)>,
     /// Why commits could be lost.
     trouble: Option<String>,
+    /// What an operator should correct.
+    warnings: Vec<String>,
     /// How many commits there were that no standby may have.
     doubts: u64,
     /// Whether one of them can be seen by everybody.
@@ -107,8 +110,10 @@ impl View {
 }
 
 /// Why nobody can be asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Absence {
+    /// Waiting does not help, for this reason.
+    Unusable(String),
     /// No server leads, as far as can be seen.
     Away,
     /// No standby has confirmed what the leader shows.
@@ -120,7 +125,7 @@ pub(super) struct Seen {
     view: watch::Sender<View>,
     wake: Notify,
     suspicion: AtomicBool,
-    several: bool,
+    failover: Option<Failover>,
     max_connections: u32,
     waiting: Semaphore,
 }
@@ -168,13 +173,13 @@ impl Leader {
 
 /// What requests ask.
 impl Seen {
-    /// `several`: whether another server may take the leader's place.
-    pub(super) fn new(several: bool, max_connections: u32) -> Self {
+    pub(super) fn new(failover: Option<Failover>, max_connections: u32) -> Self {
         let view = View {
             leader: None,
             is_confirmed: false,
             absence: None,
             trouble: None,
+            warnings: Vec::new(),
             doubts: 0,
             is_exposed: false,
             is_stalled: false,
@@ -186,21 +191,36 @@ impl Seen {
             view: watch::Sender::new(view),
             wake: Notify::new(),
             suspicion: AtomicBool::new(false),
-            several,
+            failover,
             max_connections,
             waiting: Semaphore::new(WAITING),
         }
     }
 
-    pub(super) const fn are_several(&self) -> bool {
-        self.several
+    /// Whether a standby may take the leader's place, and so must have every commit.
+    pub(super) fn needs_standby(&self) -> bool {
+        self.failover == Some(Failover::Standbys)
+    }
+
+    /// One host name may stand for several servers, so only the operator can rule a new leader out.
+    pub(super) fn waits_for_leader(&self) -> bool {
+        self.failover != Some(Failover::None)
+    }
+
+    pub(super) const fn pool_size(&self) -> u32 {
+        self.max_connections
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.view.borrow().warnings.clone()
     }
 
     fn advise(&self, need: Need) -> Advice {
         let view = self.view.borrow();
-        if let Some((absence, since)) = view.absence {
+        if let Some((absence, since)) = &view.absence {
             let (why, may_end) = match absence {
-                Absence::Away => (AWAY, self.several),
+                Absence::Unusable(why) => return Advice::Refuse(why.clone()),
+                Absence::Away => (AWAY, self.waits_for_leader()),
                 Absence::Unconfirmed => (UNCONFIRMED, true),
             };
             return if may_end && since.elapsed() < CHOOSING {
@@ -346,9 +366,11 @@ const PIN: &str = "SELECT current_setting('synchronous_commit'), set_config('syn
 /// Fixes what the commits of a connection wait for; what it was before.
 pub(super) async fn pin(
     connection: &mut PgConnection,
-    several: bool,
+    needs_standby: bool,
 ) -> Result<String, sqlx::Error> {
-    let pinned = sqlx::query_as(PIN).bind(several).fetch_one(connection);
+    let pinned = sqlx::query_as(PIN)
+        .bind(needs_standby)
+        .fetch_one(connection);
     let (before, _): (String, String) = pinned.await?;
     Ok(before)
 }
@@ -398,7 +420,8 @@ impl Seen {
         };
         let mut former = None;
         self.view.send_modify(|view| {
-            view.lease_until = (self.several && leader.has_standby_rule()).then(Instant::now);
+            view.lease_until =
+                (self.needs_standby() && leader.has_standby_rule()).then(Instant::now);
             former = view.leader.replace(Arc::new(leader));
             view.is_confirmed = false;
             view.absence = Some((Absence::Unconfirmed, Instant::now()));
@@ -458,7 +481,7 @@ impl Seen {
             let _ = timeout(PATIENCE, over.cancelled()).await;
             return Err(sqlx::Error::PoolClosed);
         }
-        let synchronous = pin(connection, self.several).await?;
+        let synchronous = pin(connection, self.needs_standby()).await?;
         if !["on", "remote_apply"].contains(&synchronous.as_str()) {
             self.suspicion.store(true, Ordering::Relaxed);
             self.wake.notify_one();
@@ -498,6 +521,32 @@ impl Seen {
                 view.absence = Some((Absence::Away, Instant::now()));
             }
             view.looks += 1;
+        });
+    }
+
+    /// Refuses requests at once until a leader is found. `why` is for the log, `shown` for clients.
+    pub(super) fn unusable(&self, why: &str, shown: Option<String>) {
+        let absence = Absence::Unusable(shown.unwrap_or_else(|| AWAY.to_owned()));
+        self.view.send_modify(|view| {
+            if view
+                .absence
+                .as_ref()
+                .is_none_or(|(known, _)| *known != absence)
+            {
+                tracing::error!("PostgreSQL can't be used: {why}");
+                view.absence = Some((absence, Instant::now()));
+            }
+            view.looks += 1;
+        });
+    }
+
+    /// Replaces the warnings, and logs those that are new.
+    pub(super) fn warn(&self, warnings: Vec<String>) {
+        self.view.send_modify(|view| {
+            for warning in warnings.iter().filter(|it| !view.warnings.contains(it)) {
+                tracing::warn!("{warning}");
+            }
+            view.warnings = warnings;
         });
     }
 

@@ -29,9 +29,9 @@ impl Look {
         &self.0.5
     }
 
-    /// Why commits may be lost, if they may; with `several` hosts one can die at any time, and another
-    /// must have them.
-    pub(super) fn trouble(&self, several: bool) -> Option<String> {
+    /// Why commits may be lost, if they may; with `needs_standby` the leader can die at any time, and a
+    /// standby must have them.
+    pub(super) fn trouble(&self, needs_standby: bool) -> Option<String> {
         let (version, fsync, full_page_writes, synchronous_commit, encoding, standbys, _) = &self.0;
         if version.parse::<i64>().unwrap_or(0) < OLDEST_SERVER {
             return Some(format!(
@@ -55,7 +55,7 @@ impl Look {
                 ));
             }
         }
-        (several && standbys.trim().is_empty()).then(|| {
+        (needs_standby && standbys.trim().is_empty()).then(|| {
             "PostgreSQL's synchronous_standby_names is empty: the loss of the leader would lose what \
              was acknowledged"
                 .to_owned()

@@ -15,17 +15,17 @@ use holdfast_types::mutant::{self, Mutant};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use super::hosts::{Found, Hosts, PATIENCE};
+use super::hosts::{Found, Hosts, Leads, NoLeader, PATIENCE};
 use super::leader::{SHARE, Seen, pin};
 use super::notices::hearing;
 use super::progress::RECORD_TIMELINE;
-use super::read_lease;
 use super::settings::Look;
+use super::{imported, read_lease, warnings};
 use crate::commands::outcomes::BARRIER;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::database_clock::DatabaseClock;
@@ -34,6 +34,9 @@ use crate::error::OpenError;
 
 /// How often the leader is looked at.
 const EVERY: Duration = Duration::from_secs(1);
+
+/// How often the warnings are brought up to date.
+const WARN_EVERY: Duration = Duration::from_secs(5);
 
 /// A process that wants to serve, and where the answer goes.
 pub(super) struct Ask {
@@ -79,12 +82,21 @@ impl Watch {
             match self.hosts.find().await {
                 Ok(leader) => found = Some(leader),
                 Err(error) => {
-                    self.seen.away(&error.to_string());
+                    self.report(&error);
                     let woken = self.seen.woken();
                     // Nobody waits longer because somebody asks often.
                     let _ = timeout(EVERY, async { tokio::join!(woken, sleep(EVERY / 5)) }).await;
                 }
             }
+        }
+    }
+
+    fn report(&self, error: &NoLeader) {
+        let why = error.to_string();
+        match error {
+            NoLeader::OlderTimeline { .. } => self.seen.unusable(&why, Some(why.clone())),
+            _ if self.hosts.is_refusal(error) => self.seen.unusable(&why, None),
+            _ => self.seen.away(&why),
         }
     }
 
@@ -98,6 +110,7 @@ impl Watch {
         let Found {
             mut connection,
             options,
+            leads,
             ..
         } = found;
         let marked = timeout(PATIENCE, self.mark(&mut connection)).await;
@@ -121,14 +134,15 @@ impl Watch {
         {
             return End::Gone;
         }
-        let mut barrier = self.barrier(&options, marker, is_new);
+        let mut barrier = self.barrier(&options, marker, leads, is_new);
         // A task of its own: it must go on while this one waits for the leader.
         let lease = read_lease::keep(Arc::clone(&self.seen), options.clone(), marker, lease_slot);
         let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
-        let mut ticks = interval(EVERY);
+        let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
+        warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
-                self.seen.away("others have the metadata now");
+                self.seen.unusable("others have the metadata now", None);
                 return End::Closed;
             }
             tokio::select! {
@@ -159,12 +173,21 @@ impl Watch {
                         return End::Gone;
                     }
                 }
+                _ = warning_ticks.tick() => {
+                    let check = warnings::check(&mut connection, self.hosts.failover());
+                    match timeout(PATIENCE, check).await {
+                        Ok(Ok(warnings)) => self.seen.warn(warnings),
+                        // The next look finds out whether the connection broke.
+                        Ok(Err(error)) => tracing::debug!(%error, "PostgreSQL's settings were not checked"),
+                        Err(_) => return End::Gone,
+                    }
+                }
                 () = async { tokio::select! { _ = ticks.tick() => {} () = self.seen.woken() => {} } } => {
                     if !self.look(&mut connection, &options).await {
                         return End::Gone;
                     }
                     if barrier.is_due(&self.seen) {
-                        barrier = self.barrier(&options, marker, is_new);
+                        barrier = self.barrier(&options, marker, leads, is_new);
                     }
                 }
             }
@@ -173,6 +196,7 @@ impl Watch {
 
     /// Takes a share in the server's marker, or gives it one; whether it is new.
     async fn mark(&self, connection: &mut PgConnection) -> Result<(i64, bool), sqlx::Error> {
+        warnings::announce_limit(connection, self.seen.pool_size()).await?;
         let known = self.seen.marker();
         let share = sqlx::query_scalar(SHARE).bind(known);
         if share.fetch_one(&mut *connection).await? {
@@ -207,15 +231,22 @@ impl Watch {
         true
     }
 
-    fn barrier(&self, options: &PgConnectOptions, marker: i64, is_new: bool) -> Barrier {
+    fn barrier(
+        &self,
+        options: &PgConnectOptions,
+        marker: i64,
+        leads: Leads,
+        is_new: bool,
+    ) -> Barrier {
         let (options, drives) = (options.clone(), is_new.then(|| Arc::clone(&self.drives)));
         let hosts = Arc::clone(&self.hosts);
         Barrier {
             // It waits for as long as no standby confirms: one connection, not one after the other.
             under_way: Box::pin(async move {
                 let confirmed = confirm(&options, marker, &hosts, drives.as_deref()).await;
-                if let Err(why) = &confirmed {
-                    tracing::warn!("PostgreSQL did not confirm what it shows: {why}");
+                match &confirmed {
+                    Ok(()) => hosts.record_use(leads),
+                    Err(why) => tracing::warn!("PostgreSQL did not confirm what it shows: {why}"),
                 }
                 confirmed.is_ok()
             }),
@@ -323,8 +354,9 @@ async fn confirm(
     if !is_marked {
         return Err("the address leads to another server by now".to_owned());
     }
+    imported::adopt(&mut connection).await.map_err(said)?;
     if !mutant::active(Mutant::SkipBarrier) {
-        pin(&mut connection, hosts.are_several())
+        pin(&mut connection, hosts.needs_standby())
             .await
             .map_err(said)?;
         if hosts.has_servers() {

@@ -2,6 +2,7 @@
 //! at least, each key in its order, through `kill -9` and a receiver that fails.
 
 mod letters;
+mod postgres;
 mod receiver;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,64 @@
+//! Settings of PostgreSQL that an operator should correct, although they do not stop writes.
+
+use sqlx::PgConnection;
+
+use crate::config::Failover;
+
+/// The first half of the advisory lock by which a process shows its limit on connections, which is the second half.
+/// The lock ends with the process, and is visible from every database of the server.
+const LIMIT_LOCK: i32 = 0x6866_636e;
+
+/// Connections of a process beside its pool: the watch, and a barrier or read lease.
+const BESIDE_POOL: u32 = 2;
+
+/// Every role may read these. Logical replication has a database, and backups can't be promoted.
+const FACTS: &str = "SELECT (SELECT COUNT(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) \
+     WHERE datid IS NULL AND pg_stat_replication.application_name NOT IN ('pg_basebackup', 'pg_receivewal')) \
+     AS standbys, btrim(current_setting('synchronous_standby_names')) <> '' AS are_synchronous, \
+     COUNT(*) AS processes, CAST(COALESCE(SUM(CAST(objid AS BIGINT)), 0) AS BIGINT) AS wanted, \
+     CAST(current_setting('max_connections') AS BIGINT) \
+     - CAST(current_setting('superuser_reserved_connections') AS BIGINT) \
+     - COALESCE(CAST(current_setting('reserved_connections', true) AS BIGINT), 0) AS allowed \
+     FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 2 AND CAST(classid AS BIGINT) = $1";
+
+/// Shows other processes how many connections this one may open, for as long as `connection` lasts.
+pub(super) async fn announce_limit(
+    connection: &mut PgConnection,
+    pool_size: u32,
+) -> Result<(), sqlx::Error> {
+    let limit = i32::try_from(pool_size.saturating_add(BESIDE_POOL)).unwrap_or(i32::MAX);
+    let lock = sqlx::query("SELECT pg_try_advisory_lock_shared($1, $2)");
+    let locked = lock.bind(LIMIT_LOCK).bind(limit).execute(connection);
+    locked.await.map(drop)
+}
+
+/// What to correct. `failover` is `None` if neither the configuration nor the URL says it.
+pub(super) async fn check(
+    connection: &mut PgConnection,
+    failover: Option<Failover>,
+) -> Result<Vec<String>, sqlx::Error> {
+    let facts = sqlx::query_as(FACTS).bind(i64::from(LIMIT_LOCK));
+    let (standbys, are_synchronous, processes, wanted, allowed): (i64, bool, i64, i64, i64) =
+        facts.fetch_one(connection).await?;
+    let mut warnings = Vec::new();
+    if standbys > 0 && !are_synchronous {
+        warnings.push(
+            "PostgreSQL has standbys, but none is synchronous: promoting one loses acknowledged writes. \
+             Set synchronous_standby_names, and [metadata] failover = \"standbys\""
+                .to_owned(),
+        );
+    } else if standbys > 0 && failover.is_none() {
+        warnings.push(
+            "PostgreSQL has standbys, but the URL names one host, so writes continue if synchronous \
+             replication is switched off. Set [metadata] failover = \"standbys\""
+                .to_owned(),
+        );
+    }
+    if wanted > allowed {
+        warnings.push(format!(
+            "Holdfast's processes ({processes}) may open {wanted} connections, but PostgreSQL accepts \
+             {allowed}: requests may fail under load. Raise max_connections, or lower [metadata] connections"
+        ));
+    }
+    Ok(warnings)
+}

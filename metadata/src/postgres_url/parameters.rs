@@ -1,0 +1,108 @@
+//! The parameters of a URL. sqlx ignores those that it does not know, which turns a typing error or an
+//! unsupported protection into a weaker connection than libpq would make. They are refused here.
+
+use percent_encoding::percent_decode_str;
+
+/// Parameters that sqlx applies, and its other names for them.
+const APPLIED: &str = "host hostaddr port dbname user password application_name options sslmode sslrootcert \
+     sslcert sslkey ssl-mode ssl-root-cert ssl-ca ssl-cert ssl-key statement-cache-capacity";
+
+/// Parameters of libpq that have no effect here, and protect nothing.
+const IGNORED: &str = "target_session_attrs load_balance_hosts connect_timeout client_encoding \
+     fallback_application_name keepalives keepalives_idle keepalives_interval keepalives_count \
+     tcp_user_timeout passfile sslcompression sslsni sslpassword ssl_max_protocol_version krbsrvname gsslib \
+     gssdelegation";
+
+/// Protections of libpq that are not implemented: the parameter, its variable, and the values that need nothing.
+const UNSUPPORTED: [(&str, &str, &[&str]); 11] = [
+    (
+        "channel_binding",
+        "PGCHANNELBINDING",
+        &["disable", "prefer"],
+    ),
+    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"]),
+    ("require_auth", "PGREQUIREAUTH", &[]),
+    ("requirepeer", "PGREQUIREPEER", &[]),
+    ("requiressl", "PGREQUIRESSL", &["0"]),
+    ("service", "PGSERVICE", &[]),
+    ("sslcertmode", "PGSSLCERTMODE", &["allow"]),
+    ("sslcrl", "PGSSLCRL", &[]),
+    ("sslcrldir", "PGSSLCRLDIR", &[]),
+    ("sslnegotiation", "PGSSLNEGOTIATION", &["postgres"]),
+    (
+        "ssl_min_protocol_version",
+        "PGSSLMINPROTOCOLVERSION",
+        &["TLSv1", "TLSv1.1", "TLSv1.2"],
+    ),
+];
+
+/// Reads a variable of the environment.
+pub(super) type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
+
+/// Names and values, decoded as sqlx does.
+pub(super) struct Parameters(Vec<(String, String)>);
+
+impl Parameters {
+    /// Refuses a parameter that libpq does not have.
+    pub(super) fn of(url: &str) -> Result<Self, String> {
+        let query = url.trim().split_once('?').map_or("", |(_, query)| query);
+        let decode = |text: &str| {
+            let text = text.replace('+', " ");
+            percent_decode_str(&text).decode_utf8_lossy().into_owned()
+        };
+        if query.contains('#') {
+            return Err("the parameters of the URL contain `#`: write it as %23".to_owned());
+        }
+        let mut parameters = Vec::new();
+        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+            // Not repeated in the message: it may be the rest of a password.
+            let (name, value) = parameter.split_once('=').ok_or(
+                "a parameter of the URL has no `=`: write NAME=VALUE, and `&` in a value as %26",
+            )?;
+            let name = decode(name);
+            if !is_known(&name) {
+                return Err(format!(
+                    "the URL has the unknown parameter `{name}`: correct or remove it. TLS is \
+                     configured with sslmode, sslrootcert, sslcert and sslkey"
+                ));
+            }
+            parameters.push((name, decode(value)));
+        }
+        Ok(Self(parameters))
+    }
+
+    /// The last value under any of `names`, or else that of `variable`. An empty one counts as not set.
+    pub(super) fn get(
+        &self,
+        names: &[&str],
+        variable: &str,
+        environment: Environment<'_>,
+    ) -> Option<String> {
+        let mut parameters = self.0.iter();
+        let found = parameters.rfind(|(name, _)| names.contains(&name.as_str()));
+        let value = found.map(|(_, value)| value.clone());
+        value
+            .or_else(|| environment(variable))
+            .filter(|value| !value.is_empty())
+    }
+
+    /// Refuses a protection that libpq would apply and sqlx does not.
+    pub(super) fn refuse_unsupported(&self, environment: Environment<'_>) -> Result<(), String> {
+        for (name, variable, harmless) in UNSUPPORTED {
+            let value = self.get(&[name], variable, environment);
+            if let Some(value) = value.filter(|value| !harmless.contains(&value.as_str())) {
+                return Err(format!(
+                    "{name}={value} is not supported: remove it from the URL, or unset {variable}. \
+                     sslmode=verify-full authenticates the server"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    let names = APPLIED.split(' ').chain(IGNORED.split(' '));
+    let mut names = names.chain(UNSUPPORTED.iter().map(|(name, ..)| *name));
+    names.any(|known| known == name) || name.starts_with("options[")
+}
