@@ -74,7 +74,7 @@ pub struct AloneView {
     pub next: Option<String>,
 }
 
-/// An object version of which one region alone has bytes.
+/// An object version with bytes that no other region has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AloneVersionView {
     /// The key. What is no UTF-8 in it is replaced.
@@ -83,6 +83,9 @@ pub struct AloneVersionView {
     pub version_id: String,
     /// Its length.
     pub size: u64,
+    /// Whether it can't be read even now: no region has enough fragments of some of its bytes.
+    #[serde(default)]
+    pub is_lost: bool,
 }
 
 /// `POST /admin/v1/regions/{name}/forget`: a stretch of what was there.
@@ -112,6 +115,9 @@ pub struct ReplicationView {
     /// By region that is down: the buckets whose writes go on without it.
     #[serde(default)]
     pub going_on_without: BTreeMap<String, Vec<String>>,
+    /// Object versions that were lost with regions that were given up. No region is waiting for them.
+    #[serde(default)]
+    pub lost_versions: u64,
 }
 
 /// What a region does not have yet of a bucket.
@@ -356,6 +362,7 @@ async fn replication(admin: &Admin, _: &Asked) -> Answered {
     }
     ok(&ReplicationView {
         missed: lags.missed,
+        lost_versions: lags.lost_versions,
         going_on_without,
         as_of_ms: lags.as_of_ms,
         owed,
@@ -395,10 +402,8 @@ async fn lost(admin: &Admin, asked: &Asked) -> Answered {
 async fn restore(admin: &Admin, asked: &Asked) -> Answered {
     let bucket = asked.parameter("bucket");
     let after = listed(asked)?;
-    let mut found = admin.metadata.lost_versions(after.as_ref(), FEW).await?;
+    let found = admin.metadata.lost_versions(after.as_ref(), FEW).await?;
     let next = next_place(&found, FEW);
-    // One for each lost part.
-    found.dedup_by_key(|version| version.place.1);
     let (mut restored, mut failed) = (0, Vec::new());
     for version in found {
         let is_meant = bucket
@@ -438,9 +443,8 @@ fn listed(asked: &Asked) -> Result<Option<PendingPlace>, AdminError> {
     })
 }
 
-fn page(mut found: Vec<PendingVersion>, limit: usize) -> Answered {
+fn page(found: Vec<PendingVersion>, limit: usize) -> Answered {
     let next = next_place(&found, limit);
-    found.dedup_by_key(|version| version.place);
     let versions = found.into_iter().map(shown).collect();
     ok(&PendingView { versions, next })
 }
@@ -473,8 +477,7 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
             "this worker is in {name}: ask one of another region"
         )));
     }
-    let added = admin.metadata.regions().await?;
-    if region != admin.facts.first_region && added.iter().all(|it| it.name != region) {
+    if !exists_or_existed(admin, &region).await? {
         return Err(AdminError::not_found(format!("there is no region {name}")));
     }
     check_unnamed(admin, &region).await?;
@@ -510,6 +513,7 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
     let after = after.transpose()?;
     if after.is_none() {
         tracing::warn!(region = name, "a region is given up");
+        admin.metadata.mark_forgotten(&region).await?;
         remove_drives(admin, &region).await?;
         // A new region of this name must not inherit the outage.
         admin.metadata.region_up(&region).await?;
@@ -520,6 +524,15 @@ async fn forget(admin: &Admin, asked: &Asked) -> Answered {
         lost: forgotten.lost,
         next: forgotten.next.map(|blob| blob.to_string()),
     })
+}
+
+/// A region that was given up can be given up again: the reply may have been lost, or placements left behind.
+async fn exists_or_existed(admin: &Admin, region: &Region) -> Result<bool, AdminError> {
+    let records = admin.metadata.drive_records().await?;
+    let mut drives = records.iter().filter_map(|record| record.drive.as_ref());
+    Ok(drives.any(|drive| drive.region == *region)
+        || admin.regions().await?.contains(region)
+        || admin.metadata.forgotten_mark(region).await?.is_some())
 }
 
 /// Refuses to do away with a region that objects are still sent to.
@@ -596,6 +609,7 @@ async fn alone(admin: &Admin, asked: &Asked) -> Answered {
                 key: String::from_utf8_lossy(&version.key).into_owned(),
                 version_id: version.version_id,
                 size: version.size,
+                is_lost: version.is_lost,
             })
             .collect(),
         next: found

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_types::BlobLocation;
+use holdfast_types::{BlobLocation, Region};
 
 use crate::blobs::Blobs;
 use crate::health::Use;
@@ -21,15 +21,23 @@ impl Blobs {
         drives.iter().filter(|it| it.state.readable()).count()
     }
 
+    /// The measured round trip to a region; the longest possible if there is no measurement.
+    #[must_use]
+    pub fn round_trip(&self, region: &Region) -> Duration {
+        self.shared
+            .store
+            .round_trip(region)
+            .unwrap_or(Duration::MAX)
+    }
+
     /// Sorts the places of a blob by the measured round trip to their regions. Those whose drives have just failed reads
     /// come after the others, and those that are out of reach last.
     pub fn sort_nearest_first(&self, places: &mut [BlobLocation]) {
         places.sort_by_cached_key(|place| {
-            let round_trip = self.shared.store.round_trip(&place.placement.region);
             (
                 !self.is_in_reach(place),
                 self.is_failing(place),
-                round_trip.unwrap_or(Duration::MAX),
+                self.round_trip(&place.placement.region),
             )
         });
     }

@@ -149,6 +149,8 @@ pub struct BlobAudit {
     pub is_denied: bool,
     /// Whether other regions have it, or it was lost with one.
     pub is_elsewhere: bool,
+    /// Whether it was lost with a region and a version still refers to it.
+    pub is_lost: bool,
     /// Its placements, oldest generation first.
     pub placements: Vec<PlacementAudit>,
     /// Its debts.

@@ -32,14 +32,14 @@ pub struct OwedCopy {
     pub len: u64,
     /// The bucket whose versions need it there.
     pub bucket: BucketId,
-    /// The policy that says so.
+    /// The policy that says how it is stored.
     pub policy: String,
     /// Since when.
     pub since_ms: u64,
-    /// Whether a version still has it: else it is about to die.
+    /// Whether a version has it, or the replaced version of its key that is to be copied next.
     pub is_needed: bool,
-    /// Whether a replication rule of its bucket names the region.
-    pub is_named_by_rules: bool,
+    /// Whether its bucket's policy or one of its replication rules names the region.
+    pub is_named_by_bucket: bool,
     /// The key of one of the objects or uploads that have it.
     pub key: Vec<u8>,
     /// The checksum from its upload, if it is a whole object or part and not encrypted.

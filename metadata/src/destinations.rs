@@ -1,6 +1,7 @@
 //! Which regions get an object's bytes, and by when.
 //!
-//! An object goes to the regions of its policy if it passes the policy's filters, and to the region of each
+//! An object goes to the regions of its bucket's policy and of its storage class's, as far as it passes each one's
+//! filters: a class never takes a region away. It also goes to the region of each
 //! replication rule of its bucket that it matches; never outside the regions that the bucket is confined to.
 //! [`destinations`] is the one place that decides this, for gateways, transactions and backfills alike.
 
@@ -74,9 +75,13 @@ pub struct Destination {
 }
 
 /// The regions that get an object, by name. Of a bucket's rules for one region the first that matches counts;
-/// where the policy has an objective too, the shorter one holds.
+/// where policies have an objective too, the shortest holds.
 #[must_use]
-pub fn destinations(policy: &Policy, bucket: &Bucket, object: &Candidate<'_>) -> Vec<Destination> {
+pub fn destinations<'p>(
+    policies: impl IntoIterator<Item = &'p Policy>,
+    bucket: &Bucket,
+    object: &Candidate<'_>,
+) -> Vec<Destination> {
     let mut objectives = BTreeMap::new();
     for rule in &bucket.replication.rules {
         if rule.matches(object) {
@@ -85,7 +90,10 @@ pub fn destinations(policy: &Policy, bucket: &Bucket, object: &Candidate<'_>) ->
                 .or_insert(rule.objective_seconds);
         }
     }
-    if policy.filters.is_empty() || policy.filters.iter().any(|it| it.matches(object)) {
+    let selects = |policy: &&Policy| {
+        policy.filters.is_empty() || policy.filters.iter().any(|it| it.matches(object))
+    };
+    for policy in policies.into_iter().filter(selects) {
         for named in &policy.regions {
             let objective = objectives.entry(&named.region).or_default();
             *objective = [*objective, policy.objective_seconds]

@@ -181,6 +181,8 @@ pub struct Lags {
     pub unsearched: Vec<Unsearched>,
     /// Where an objective was ever missed.
     pub missed: Vec<MissedObjective>,
+    /// How many versions were lost with regions that were given up.
+    pub lost_versions: u64,
 }
 
 /// Where a list of what a region lacks goes on: behind a blob of a version.
@@ -221,7 +223,7 @@ pub struct Forgotten {
 pub struct OnlyThere {
     /// How many were looked at.
     pub looked_at: u64,
-    /// Those of which it alone has some bytes.
+    /// Those with bytes that no other region has.
     pub versions: Vec<StoredVersion>,
     /// Behind which key and sequence the bucket goes on, if it does.
     pub next: Option<(Vec<u8>, u64)>,
@@ -236,6 +238,8 @@ pub struct StoredVersion {
     pub version_id: String,
     /// The version's length.
     pub size: u64,
+    /// Whether some of its bytes are in no region at all.
+    pub is_lost: bool,
 }
 
 /// A bucket that was not yet searched to its end for what a region is to get, from before its policy said so.

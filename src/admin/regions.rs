@@ -84,6 +84,8 @@ struct Plan {
 struct PlanOfBucket {
     bucket: String,
     count: u64,
+    /// How many of them can't be read even now.
+    already_lost: u64,
     bytes: u64,
     /// With `--list`.
     versions: Vec<AloneVersionView>,
@@ -202,6 +204,7 @@ impl Admin {
             let mut lost = PlanOfBucket {
                 bucket: bucket.name,
                 count: 0,
+                already_lost: 0,
                 bytes: 0,
                 versions: Vec::new(),
             };
@@ -212,6 +215,7 @@ impl Admin {
                 let page: AloneView = get(path).await?.json()?;
                 plan.looked_at += page.looked_at;
                 lost.count += page.versions.len() as u64;
+                lost.already_lost += page.versions.iter().filter(|it| it.is_lost).count() as u64;
                 lost.bytes += page.versions.iter().map(|it| it.size).sum::<u64>();
                 if list {
                     lost.versions.extend(page.versions);
@@ -411,6 +415,10 @@ fn planned(plan: &Plan) -> String {
                 bytes(version.size)
             );
         }
+    }
+    let already_lost: u64 = plan.buckets.iter().map(|it| it.already_lost).sum();
+    if already_lost > 0 {
+        let _infallible = writeln!(listed, "{already_lost} of them can't be read even now");
     }
     format!(
         "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",

@@ -48,8 +48,7 @@ pub struct RegionDown {
 
 pub(super) async fn show(admin: &Admin, asked: &Asked) -> Answered {
     let region = known(admin, asked).await?;
-    let mut policies = admin.metadata.policies().await?;
-    policies.retain(|policy| policy.commit != CommitMode::Async);
+    let policies = admin.metadata.policies().await?;
     let (mut buckets, mut after) = (Vec::new(), None);
     loop {
         let page = admin.metadata.buckets("", after.as_deref(), PAGE).await?;
@@ -104,12 +103,16 @@ pub(super) async fn up(admin: &Admin, asked: &Asked) -> Answered {
     ))
 }
 
-/// `synchronous`: the policies whose writes wait for other regions. Each can be an object's storage class.
-fn promise(bucket: &Bucket, synchronous: &[Policy], region: &Region) -> Option<PromiseView> {
-    let waits = |policy: &&Policy| {
-        bucket.admits(region) && (policy.names(region) || bucket.replication.names(region))
+/// Each of the `policies` can be an object's storage class, which adds its regions and commit mode to the bucket's.
+fn promise(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<PromiseView> {
+    let of_bucket = policies.iter().find(|policy| policy.name == bucket.policy);
+    let waits = |class: &&Policy| {
+        let both = || of_bucket.into_iter().chain([*class]);
+        bucket.admits(region)
+            && both().any(|policy| policy.commit != CommitMode::Async)
+            && (both().any(|policy| policy.names(region)) || bucket.replication.names(region))
     };
-    let waiting: Vec<&Policy> = synchronous.iter().filter(waits).collect();
+    let waiting: Vec<&Policy> = policies.iter().filter(waits).collect();
     let own = waiting.iter().find(|policy| policy.name == bucket.policy);
     let is_waived = bucket.replication.waived.contains(region);
     (is_waived || !waiting.is_empty()).then(|| PromiseView {

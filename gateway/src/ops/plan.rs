@@ -1,6 +1,7 @@
 //! The plan of a write: how its bytes are stored, and which regions must have them before the answer.
 //!
-//! The commit mode is the policy's, unless the request raises it. An operator may let a bucket go on without a
+//! A storage class chooses the layout, and may add regions or a stronger commit mode to those of the bucket's policy.
+//! The request may raise the commit mode too. An operator may let a bucket go on without a
 //! region that is down; that never weakens what a request itself asks for.
 
 use std::ops::RangeInclusive;
@@ -10,10 +11,12 @@ use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
 use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 
+use super::error::{Target, corrupt};
 use super::{Gateway, convert};
 use crate::s3::error::S3Error;
 use crate::s3::header;
 use crate::s3::name::BucketName;
+use crate::s3::op::StorageClass;
 
 /// See the module.
 #[derive(Debug)]
@@ -25,17 +28,70 @@ pub(super) struct WritePlan {
     commit: CommitMode,
 }
 
+/// The policies that a write follows.
+#[derive(Debug, Clone)]
+pub(super) struct WritePolicies {
+    of_bucket: Policy,
+    /// If the storage class names another one.
+    of_class: Option<Policy>,
+}
+
 impl Gateway {
-    /// Plans the write of an object by its [policy](Gateway::policy).
+    /// The policies that new bytes of a bucket follow. The bytes must be allowed in this region.
+    pub(super) async fn policy(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        class: Option<&StorageClass>,
+    ) -> Result<WritePolicies, S3Error> {
+        self.check_region(bucket)?;
+        let of_bucket = match self.policy_called(name, &bucket.policy).await? {
+            Some(policy) => policy,
+            None => {
+                // The bucket was given another since it was read, and this one was deleted.
+                let now = self.bucket(name).await?.policy;
+                let found = self.policy_called(name, &now).await?;
+                found.ok_or_else(|| corrupt(NoPolicy(now)))?
+            }
+        };
+        let mut of_class = None;
+        if let Some(class) = class.filter(|class| !class.is_standard()) {
+            let called = Policy::name_of_class(class.as_str());
+            if called != of_bucket.name {
+                let found = self.policy_called(name, &called).await?;
+                of_class = Some(found.ok_or_else(|| StorageClass::invalid(class.as_str()))?);
+            }
+        }
+        Ok(WritePolicies {
+            of_bucket,
+            of_class,
+        })
+    }
+
+    async fn policy_called(
+        &self,
+        bucket: &BucketName,
+        policy: &str,
+    ) -> Result<Option<Policy>, S3Error> {
+        let found = self.metadata.policy(policy).await;
+        found.map_err(|error| Target::bucket(bucket).error(error))
+    }
+
+    /// Plans the write of an object by its [policies](Gateway::policy).
     pub(super) fn plan(
         &self,
-        policy: Policy,
+        WritePolicies {
+            of_bucket,
+            of_class,
+        }: WritePolicies,
         bucket: &Bucket,
         object: &Candidate<'_>,
     ) -> Result<WritePlan, S3Error> {
         let here = self.metadata.region();
         let count_others = |all: &[Destination]| all.iter().filter(|to| to.region != *here).count();
-        let all = destinations(&policy, bucket, object);
+        let all = destinations(of_class.iter().chain([&of_bucket]), bucket, object);
+        let least_commit = of_bucket.commit.max(self.commit);
+        let policy = of_class.unwrap_or(of_bucket);
         let others = count_others(&all);
         let requested = match self.commit {
             CommitMode::Async => 0,
@@ -61,7 +117,7 @@ impl Gateway {
             } else {
                 all
             },
-            commit: policy.commit.max(self.commit),
+            commit: policy.commit.max(least_commit),
             policy: policy.for_key(object.key),
         })
     }
@@ -123,3 +179,8 @@ impl WritePlan {
         self.promised.iter().map(|to| to.region.clone())
     }
 }
+
+/// A bucket names a policy that is not there.
+#[derive(Debug, thiserror::Error)]
+#[error("the bucket's policy `{0}` does not exist")]
+struct NoPolicy(String);

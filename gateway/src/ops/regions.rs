@@ -58,8 +58,11 @@ impl Gateway {
                 ..own.clone()
             }
         };
-        // Those first that can take it now.
-        others.sort_by_key(|region| self.blobs.choose(&in_region(region)).is_err());
+        // Those first that can take it now, and of these the nearest.
+        others.sort_by_cached_key(|region| {
+            let is_unable = self.blobs.choose(&in_region(region)).is_err();
+            (is_unable, self.blobs.round_trip(region))
+        });
         let others = others.iter().take(least).map(in_region);
         let specs = std::iter::once(own.clone()).chain(others).collect();
         match self.blobs.put_together(specs, body).await {

@@ -14,18 +14,17 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_erasure::{PutSpec, QuorumLost, Receipt};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CondemnOutcome, NewBlob, NewCopy};
-use holdfast_metadata::model::{Bucket, OpId, Policy};
+use holdfast_metadata::model::{OpId, Policy};
 use holdfast_sealing::{Seal, sealed_len};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Generation};
 
 use super::Gateway;
 use super::encryption::Chosen;
-use super::error::{Target, commit_failure, corrupt, unavailable};
+use super::error::{commit_failure, corrupt, unavailable};
 use super::plan::WritePlan;
 use crate::metrics::PutFailure;
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{BodyDigests, MAX_SINGLE_BODY_LEN, ObjectBody, StorageClass};
+use crate::s3::op::{BodyDigests, MAX_SINGLE_BODY_LEN, ObjectBody};
 
 /// A body that is durable and visible to nobody.
 pub(super) struct Written {
@@ -92,40 +91,6 @@ impl Unpublished {
 }
 
 impl Gateway {
-    /// The policy that new bytes of a bucket follow: the storage class's, or its own. They must be allowed here.
-    pub(super) async fn policy(
-        &self,
-        name: &BucketName,
-        bucket: &Bucket,
-        class: Option<&StorageClass>,
-    ) -> Result<Policy, S3Error> {
-        self.check_region(bucket)?;
-        let class = class.filter(|class| !class.is_standard());
-        let policy = class.map_or_else(
-            || bucket.policy.clone(),
-            |class| Policy::name_of_class(class.as_str()),
-        );
-        match (self.policy_called(name, &policy).await?, class) {
-            (Some(policy), _) => Ok(policy),
-            (None, Some(class)) => Err(StorageClass::invalid(class.as_str())),
-            (None, None) => {
-                // The bucket was given another since it was read, and this one was deleted.
-                let now = self.bucket(name).await?.policy;
-                let found = self.policy_called(name, &now).await?;
-                found.ok_or_else(|| corrupt(NoPolicy(now)))
-            }
-        }
-    }
-
-    async fn policy_called(
-        &self,
-        bucket: &BucketName,
-        policy: &str,
-    ) -> Result<Option<Policy>, S3Error> {
-        let found = self.metadata.policy(policy).await;
-        found.map_err(|error| Target::bucket(bucket).error(error))
-    }
-
     /// Reads a body to its end and makes it durable on its write quorum.
     #[tracing::instrument(level = "debug", skip_all, fields(len = body.len))]
     pub(super) async fn write(
@@ -342,11 +307,6 @@ fn too_large(len: u64) -> S3Error {
         .with("MaxSizeAllowed", MAX_SINGLE_BODY_LEN.to_string())
         .closing()
 }
-
-/// A bucket names a policy that is not there.
-#[derive(Debug, thiserror::Error)]
-#[error("the bucket's policy `{0}` does not exist")]
-struct NoPolicy(String);
 
 /// The reader of a body broke its contract.
 #[derive(Debug, thiserror::Error)]

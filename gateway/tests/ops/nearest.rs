@@ -46,9 +46,15 @@ async fn a_read_goes_to_the_nearest_region_in_reach_and_says_so() {
         });
     }
     policy.generation += 1;
+    policy.commit = CommitMode::SemiSync(1);
+    lab.metadata.update_policy(policy.clone()).await.unwrap();
+    assert_eq!(read().await, ["us-east-1", "us-east-1"]);
+    // `semi-sync` waits for the nearest region, not the first by name.
+    lab.put("a", &body).await.unwrap();
+    assert_eq!(read().await, ["us-east-1", "near,us-east-1"]);
+    policy.generation += 1;
     policy.commit = CommitMode::Sync;
     lab.metadata.update_policy(policy).await.unwrap();
-    assert_eq!(read().await, ["us-east-1", "us-east-1"]);
     lab.put("a", &body).await.unwrap();
     assert_eq!(read().await, ["us-east-1", "far,near,us-east-1"]);
     lose("us-east-1");

@@ -67,16 +67,10 @@ impl Apply for ReviewFallback {
             values![bucket.0, key],
         )
         .await?;
-        let now_ms = tx.now_ms();
-        if fallbacks::is_needed(tx, uid).await? {
-            let next_ms = fallbacks::next_look_ms(now_ms, *replaced_ms);
-            tx.execute(
-                "UPDATE fallbacks SET due_ms = $2 WHERE uid = $1",
-                values![uid, next_ms],
-            )
-            .await?;
-            return Ok(());
+        if let Some(need) = fallbacks::need(tx, uid).await? {
+            return fallbacks::postpone(tx, uid, need, *replaced_ms).await;
         }
+        fallbacks::pass_on_age(tx, uid).await?;
         let gone = tx
             .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])
             .await?;

@@ -1,8 +1,8 @@
 //! A region that is gone for good: what was there is forgotten, and what was there alone is lost.
 //!
-//! A blob is *lost* when its last placement goes. It stays a live blob without bytes, and a row says so: versions
+//! A blob is *lost* when its last intact placement goes. It stays a live blob, and a row says so: versions
 //! that have it are listed and answer with an error of their own until they are deleted, and no other version can
-//! take it over.
+//! take it over. A damaged placement in another region is kept, because repair may still find its fragments.
 
 use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
@@ -10,7 +10,28 @@ use holdfast_types::{BlobId, Region};
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::regions::Forgotten;
-use crate::sql::{Tx, values};
+use crate::sql::{Dialect, Tx, values};
+use crate::tables::intact::is_held;
+
+/// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
+/// before this, so no placement can appear behind [`ForgetRegion`].
+pub(crate) struct AwaitPublishers;
+
+#[async_trait]
+impl Apply for AwaitPublishers {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        if tx.dialect() == Dialect::Postgres {
+            // New writes queue behind the lock, so it is not waited for long.
+            tx.execute("SET LOCAL lock_timeout = '3s'", values![])
+                .await?;
+            tx.execute("LOCK TABLE placements IN SHARE MODE", values![])
+                .await?;
+        }
+        Ok(())
+    }
+}
 
 /// Forgets some blobs' placements in a region, after one of them. That nobody is left there is the caller's care.
 pub(crate) struct ForgetRegion {
@@ -49,13 +70,15 @@ impl Apply for ForgetRegion {
         let now_ms = tx.now_ms();
         let lost = tx
             .execute(
-                "INSERT INTO lost_blobs (blob_id, region, lost_ms) \
+                concat!(
+                    "INSERT INTO lost_blobs (blob_id, region, lost_ms) \
                  SELECT DISTINCT placements.blob_id, placements.region, $2 FROM placements \
                  JOIN blobs ON blobs.blob_id = placements.blob_id AND blobs.state = 'live' \
                  WHERE placements.region = $1 AND placements.blob_id > $3 \
-                 AND placements.blob_id <= $4 AND NOT EXISTS (SELECT 1 FROM placements AS others \
-                 WHERE others.blob_id = placements.blob_id AND others.region <> $1) \
-                 ON CONFLICT (blob_id) DO NOTHING",
+                 AND placements.blob_id <= $4 AND NOT ",
+                    is_held!("placements.blob_id", "<> $1"),
+                    " ON CONFLICT (blob_id) DO NOTHING"
+                ),
                 values![region, now_ms, after, &end],
             )
             .await?;

@@ -70,7 +70,8 @@ impl<'c> KeyChange<'c> {
             };
             let unlocked = object_lock::release_replaced(tx, bucket, old)?;
             dropping = Some(Dropping::new(tx, unlocked, disposal));
-            if new.is_marker && tx.has_regions() {
+            // Nor are its own fallbacks, which are older than the version that stays.
+            if (new.is_marker || !old.is_current) && tx.has_regions() {
                 updates.push(fallbacks::end(bucket.id, key));
             }
         }

@@ -118,6 +118,7 @@ impl<'p> Publishing<'p> {
             Some(blob) => {
                 let mut writes = vec![blob.publish(self.now_ms)];
                 writes.extend(self.is_recorded_apart().then_some(record));
+                writes.extend(blob.debts_of_removed(self.now_ms));
                 blob.add_writes(&mut writes, self.now_ms);
                 writes
             }
@@ -145,7 +146,18 @@ impl<'p> Publishing<'p> {
         if self.is_recorded_apart() {
             check_fence(&changed[1..])?;
         }
-        Ok(())
+        let removed = &changed[1 + usize::from(self.is_recorded_apart())..];
+        let placed = self
+            .blob
+            .iter()
+            .flat_map(PublishedBlob::checked_for_removed);
+        match placed
+            .zip(removed)
+            .all(|(it, removed)| it.keeps_quorum(*removed))
+        {
+            true => Ok(()),
+            false => Err(MetadataError::DrivesRemoved),
+        }
     }
 }
 
@@ -172,6 +184,22 @@ impl<'p> PublishedBlob<'p> {
         blobs::publish(id, *len, seal.as_ref(), now_ms)
     }
 
+    /// A drive that was removed after the write had chosen it has its fragment no more: it is owed from the
+    /// start, because nobody will look for it. One statement for each of [`Self::checked_for_removed`].
+    fn debts_of_removed(&self, now_ms: u64) -> impl Iterator<Item = Statement<'_>> {
+        self.checked_for_removed().iter().map(move |placed| {
+            let (blob, numbers) = (&self.new.id, &placed.numbers);
+            debts::insert_of_removed(self.dialect, blob, placed.placement, numbers, now_ms)
+        })
+    }
+
+    fn checked_for_removed(&self) -> &[Placed<'p>] {
+        match mutant::active(Mutant::RemovedUnowed) {
+            true => &[],
+            false => &self.placed,
+        }
+    }
+
     fn add_writes<'w>(&'w self, writes: &mut Vec<Statement<'w>>, now_ms: u64) {
         let blob = &self.new.id;
         writes.push(Statement::new(
@@ -182,22 +210,12 @@ impl<'p> PublishedBlob<'p> {
         let sample = self.sample_due_ms;
         writes.extend(sample.map(|due_ms| samples::first(blob, due_ms, now_ms)));
         for placed in &self.placed {
-            let Placed {
-                placement, numbers, ..
-            } = placed;
             writes.push(placements::publish(
                 blob,
-                placement,
+                placed.placement,
                 &placed.layout,
                 &placed.packed,
             ));
-            // A drive that was removed after the write had chosen it has its fragment no more: it is owed
-            // from the start, because nobody will look for it.
-            if !mutant::active(Mutant::RemovedUnowed) {
-                let removed =
-                    debts::insert_of_removed(self.dialect, blob, placement, numbers, now_ms);
-                writes.push(removed);
-            }
             for (fragment, drive) in &placed.debts {
                 let kind = DebtKind::Unwritten;
                 writes.push(debts::insertion(fragment, *drive, kind, now_ms));
@@ -210,6 +228,13 @@ impl<'p> PublishedBlob<'p> {
 }
 
 impl<'p> Placed<'p> {
+    /// Whether the layout's write quorum is left when so many of its drives are removed.
+    fn keeps_quorum(&self, removed: u64) -> bool {
+        let written = self.placement.drives.iter().flatten().count() as u64;
+        removed == 0
+            || written.saturating_sub(removed) >= self.placement.layout.write_quorum().into()
+    }
+
     fn new(
         tx: &Tx<'_>,
         blob: BlobId,

@@ -6,9 +6,9 @@ use holdfast_types::{BlobId, Region};
 use crate::commands::{Apply, locks, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::BucketId;
-use crate::queries::{buckets, duty as duty_queries};
+use crate::queries::{access, buckets, cluster, duty as duty_queries};
 use crate::regions::{BytesOf, Turn};
-use crate::schema::OLDEST_WITH_REGIONS;
+use crate::schema::{OLDEST_WITH_REGIONS, at_least};
 use crate::sql::{Tx, values};
 use crate::tables::copies::{self, Owed};
 use crate::tables::{blobs, searches};
@@ -120,8 +120,28 @@ impl Apply for NoteSearches {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        search_again_after_upgrade(tx).await?;
         searches::note(tx, &self.0).await
     }
+}
+
+/// Before 0.5.0 an object with a storage class was not sent to the regions of its bucket's policy. So all buckets are
+/// searched once more when the last older process has gone.
+async fn search_again_after_upgrade(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+    const SETTING: &str = "searched_for_classes";
+    if access::setting(tx, SETTING).await?.is_some() {
+        return Ok(());
+    }
+    for seen in cluster::processes(tx).await? {
+        if seen.may_serve() && !at_least(&seen.process.version, "0.5.0") {
+            return Ok(());
+        }
+    }
+    let sql = "INSERT INTO settings (name, value) VALUES ($1, 'yes') ON CONFLICT (name) DO NOTHING";
+    if tx.execute(sql, values![SETTING]).await? > 0 {
+        searches::begin_anew(tx).await?;
+    }
+    Ok(())
 }
 
 /// Searches some more versions for what a region is to get; in which bucket, if there was one to search.

@@ -15,7 +15,7 @@ use crate::error::MetadataError;
 use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
 use crate::sql::{Tx, values};
 use crate::tables::placements::numbers;
-use crate::tables::{blobs, debts, placements, strays};
+use crate::tables::{blobs, copies, debts, placements, strays};
 
 #[async_trait]
 impl Apply for ReserveTargets {
@@ -67,6 +67,9 @@ impl Apply for SettleDebts {
         }
         if drives != before {
             placements::set_drives(tx, &self.blob, &self.region, self.generation, &drives).await?;
+        }
+        if tx.has_regions() {
+            copies::revive(tx, &self.blob).await?;
         }
         Ok(Settlement::Made(made))
     }

@@ -121,6 +121,7 @@ impl Metadata {
             is_garbage: packed.is_garbage,
             is_denied: packed.is_denied,
             is_elsewhere: packed.is_elsewhere,
+            is_lost: packed.is_lost,
             placements: placements.collect(),
             debts: debts.collect(),
         }

@@ -28,6 +28,10 @@ impl Metadata {
         from: &[DriveDuty],
         to: DriveDuty,
     ) -> Result<bool> {
+        if self.inner.drives.number(drive).is_none() {
+            // Another process has recorded it, such as a worker of another region.
+            self.learn_drives().await?;
+        }
         let had = self
             .run(SetDuty {
                 drive,

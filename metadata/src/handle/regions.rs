@@ -6,7 +6,7 @@ use holdfast_types::{BlobId, BlobLocation, Region};
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::commands::buckets::Confine;
 use crate::commands::fallbacks::{self, FallBack, ReviewFallback};
-use crate::commands::forget_region::ForgetRegion;
+use crate::commands::forget_region::{AwaitPublishers, ForgetRegion};
 use crate::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
@@ -122,7 +122,7 @@ impl Metadata {
         query!(self.reader, lag::lags())
     }
 
-    /// Versions of which a region does not have all bytes, by the blobs that it lacks, behind one of these.
+    /// Versions of which a region does not have all bytes, each once, behind one of these.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -142,10 +142,30 @@ impl Metadata {
     /// # Errors
     /// See above: it may be repeated.
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
+        if after.is_none() {
+            self.run(AwaitPublishers).await?;
+        }
         self.run(ForgetRegion { region, after }).await
     }
 
-    /// Versions that have lost bytes with a region, by their blobs, behind one of these.
+    /// Records that a region is being given up, which stops its gateways and workers.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn mark_forgotten(&self, region: &Region) -> Result<()> {
+        let now_ms = self.now_ms().to_string();
+        self.put_setting(&forgotten_setting(region), &now_ms).await
+    }
+
+    /// A value that changes whenever a region of this name is given up; `None` if that never happened.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
+        self.setting(&forgotten_setting(region)).await
+    }
+
+    /// Versions that have lost bytes with a region, each once, behind one of these.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -192,7 +212,7 @@ impl Metadata {
         self.run(FallBack { bucket, key }).await
     }
 
-    /// Looks at some versions of a bucket behind a key and sequence, for those of which a region alone has bytes.
+    /// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -227,6 +247,10 @@ impl Metadata {
         let region = self.inner.region.clone();
         self.run(SearchOn { region, limit }).await
     }
+}
+
+fn forgotten_setting(region: &Region) -> String {
+    format!("region_forgotten_ms:{region}")
 }
 
 /// Transactions at once: they share commits, and another region's database may be far.

@@ -208,6 +208,7 @@ pub(crate) struct PackedBlobAudit {
     pub(crate) is_garbage: bool,
     pub(crate) is_denied: bool,
     pub(crate) is_elsewhere: bool,
+    pub(crate) is_lost: bool,
     pub(crate) placements: Vec<PackedPlacementAudit>,
     pub(crate) debts: Vec<PackedDebtAudit>,
 }
@@ -236,6 +237,7 @@ impl PackedBlobAudit {
             is_garbage: false,
             is_denied: false,
             is_elsewhere: false,
+            is_lost: false,
             placements: Vec::new(),
             debts: Vec::new(),
         }
@@ -275,7 +277,9 @@ pub(crate) async fn blobs(
              AND o.state = 'aborted') THEN 1 ELSE 0 END AS BIGINT), \
              CAST(CASE WHEN EXISTS (SELECT 1 FROM placements p WHERE p.blob_id = b.blob_id \
              AND p.region <> $4) OR EXISTS (SELECT 1 FROM lost_blobs l WHERE l.blob_id = b.blob_id) \
-             THEN 1 ELSE 0 END AS BIGINT) \
+             THEN 1 ELSE 0 END AS BIGINT), \
+             CAST(CASE WHEN EXISTS (SELECT 1 FROM lost_blobs l JOIN slices s ON s.blob_id = l.blob_id \
+             JOIN versions v ON v.uid = s.owner WHERE l.blob_id = b.blob_id) THEN 1 ELSE 0 END AS BIGINT) \
              FROM blobs b WHERE b.blob_id >= $1 AND b.blob_id <= $2 ORDER BY b.blob_id LIMIT $3",
             values![&from, &to, limit, region.as_str()],
         )
@@ -289,6 +293,7 @@ pub(crate) async fn blobs(
             is_garbage: row.truth(4)?,
             is_denied: row.truth(5)?,
             is_elsewhere: row.truth(6)?,
+            is_lost: row.truth(7)?,
             ..PackedBlobAudit::orphan(row.blob(0)?)
         });
     }

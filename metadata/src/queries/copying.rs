@@ -6,11 +6,11 @@ use crate::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::copying::{OwedCopy, OwedList, OwedPage};
 use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
-use crate::model::{Attributes, BucketId, StoredChecksum};
+use crate::model::{Attributes, BucketId, Policy, StoredChecksum};
 use crate::queries::regions::region as read_region;
 use crate::regions::Turn;
 use crate::sql::{Dialect, Row, Statement, Tx, values};
-use crate::tables::fallbacks::is_in_use;
+use crate::tables::fallbacks::{is_in_use, is_next_to_copy, is_of_fallback};
 use crate::tables::placements::{self, PackedBlob};
 
 /// An owed copy, and its `places` still packed.
@@ -49,8 +49,8 @@ pub(crate) async fn pages(
 ) -> Result<Vec<Vec<PackedOwed>>, MetadataError> {
     let mut statements = Vec::new();
     for wanted in pages {
-        let sql =
-            "SELECT replication FROM buckets WHERE bucket_id = $1 AND replication IS NOT NULL";
+        let sql = "SELECT buckets.replication, policies.detail FROM buckets \
+                   LEFT JOIN policies ON policies.name = buckets.policy WHERE buckets.bucket_id = $1";
         statements.extend([
             Statement::new(sql, values![wanted.list.0.0]),
             page(tx, region, wanted, limit),
@@ -59,11 +59,18 @@ pub(crate) async fn pages(
     let answers = tx.fetch_in_turn(&statements).await?;
     let answers = pages.iter().zip(answers.as_chunks().0);
     answers
-        .map(|(page, [rules, rows])| {
-            let rules = rules.first().and_then(|row| row.json(0).ok());
-            read_page(page.list.0, &rules.unwrap_or_default(), region, rows)
+        .map(|(page, [bucket, rows])| {
+            let is_named = bucket.first().is_some_and(|row| names(row, region));
+            read_page(page.list.0, is_named, rows)
         })
         .collect()
+}
+
+/// Whether a bucket's rules or its policy name a region. What can't be read names none.
+fn names(bucket: &Row, region: &Region) -> bool {
+    let rules: Option<BucketReplication> = bucket.optional_json(0).ok().flatten();
+    let policy: Option<Policy> = bucket.optional_json(1).ok().flatten();
+    rules.is_some_and(|it| it.names(region)) || policy.is_some_and(|it| it.names(region))
 }
 
 /// Gives a row for each placement of each blob. The newest blobs are left for the next time: a transaction that dated
@@ -91,17 +98,23 @@ fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -
         concat!(
             "SELECT owed.blob_id, owed.len, owed.policy, owed.since_ms, CAST(CASE WHEN ",
             is_in_use!("owed.blob_id"),
+            " THEN 1 WHEN ",
+            is_of_fallback!("owed.blob_id", is_next_to_copy!("$1")),
             " THEN 1 ELSE 0 END AS BIGINT), \
              COALESCE((SELECT versions.key FROM slices JOIN versions ON versions.uid = slices.owner \
+             WHERE slices.blob_id = owed.blob_id LIMIT 1), \
+             (SELECT fallbacks.key FROM slices JOIN fallbacks ON fallbacks.uid = slices.owner \
              WHERE slices.blob_id = owed.blob_id LIMIT 1), \
              (SELECT staged.key FROM slices JOIN group_writes AS staged ON staged.uid = slices.owner \
              WHERE slices.blob_id = owed.blob_id LIMIT 1), \
              (SELECT uploads.key FROM slices JOIN parts ON parts.uid = slices.owner \
              JOIN uploads ON uploads.upload_id = parts.upload_id \
              WHERE slices.blob_id = owed.blob_id LIMIT 1)), \
-             (SELECT whole.attributes FROM slices JOIN versions AS whole ON whole.uid = slices.owner",
+             COALESCE((SELECT whole.attributes FROM slices JOIN versions AS whole ON whole.uid = slices.owner",
             is_whole_blob!(),
-            ", COALESCE((SELECT whole.checksum FROM slices JOIN object_parts AS whole \
+            ", (SELECT whole.attributes FROM slices JOIN fallbacks AS whole ON whole.uid = slices.owner",
+            is_whole_blob!(),
+            "), COALESCE((SELECT whole.checksum FROM slices JOIN object_parts AS whole \
              ON whole.owner = slices.owner AND whole.part_number = slices.part_number",
             is_whole_blob!(),
             ", (SELECT whole.checksum FROM slices JOIN parts AS whole ON whole.uid = slices.owner",
@@ -130,8 +143,7 @@ fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -
 /// A damaged placement or checksum is left out, so that it does not hold up the other blobs of its list.
 fn read_page(
     bucket: BucketId,
-    rules: &BucketReplication,
-    to: &Region,
+    is_named_by_bucket: bool,
     rows: &[Row],
 ) -> Result<Vec<PackedOwed>, MetadataError> {
     let mut page: Vec<PackedOwed> = Vec::new();
@@ -145,7 +157,7 @@ fn read_page(
                 policy: row.text(2)?,
                 since_ms: row.number(3)?,
                 is_needed: row.truth(4)?,
-                is_named_by_rules: rules.names(to),
+                is_named_by_bucket,
                 key: row.optional_bytes(5)?.unwrap_or_default(),
                 checksum: checksum(row),
                 places: Vec::new(),

@@ -8,6 +8,7 @@ use crate::queries::regions::region;
 use crate::regions::{Backfill, Lag, Lags, MissedObjective, Unsearched};
 use crate::sql::{Row, Tx, values};
 use crate::tables::copies::Policies;
+use crate::tables::intact::is_damaged_copy;
 use crate::tables::objectives;
 
 /// What all regions are owed. It reads all that is owed: for operators and meters, not for requests.
@@ -24,25 +25,42 @@ pub(crate) async fn lags(tx: &mut Tx<'_>) -> Result<Lags, MetadataError> {
         missed: missed(tx, &owed, as_of_ms).await?,
         owed,
         unsearched,
+        lost_versions: lost_versions(tx).await?,
     })
 }
 
+async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+    let sql = "SELECT COUNT(DISTINCT versions.uid) FROM lost_blobs \
+               JOIN slices ON slices.blob_id = lost_blobs.blob_id \
+               JOIN versions ON versions.uid = slices.owner";
+    let row = tx.fetch_one(sql, values![]).await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
+/// The backlog also has the copies that are damaged beyond their parity, as missing since they were written.
 async fn owed(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<Lag>, MetadataError> {
     let rows = tx
         .fetch(
-            "SELECT owed.region, buckets.name, owed.blobs, owed.bytes, owed.older, owed.oldest_ms, \
+            concat!("SELECT owed.region, buckets.name, owed.blobs, owed.bytes, owed.older, owed.oldest_ms, \
              owed.due_ms, owed.older_bytes, search.found_bytes, search.began_ms, search.is_done, \
              search.versions, usage.versions \
              FROM (SELECT region, bucket_id, COUNT(*) AS blobs, CAST(SUM(len) AS BIGINT) AS bytes, \
              CAST(SUM(CASE WHEN turn = 2 THEN 1 ELSE 0 END) AS BIGINT) AS older, \
              CAST(SUM(CASE WHEN turn = 2 THEN len ELSE 0 END) AS BIGINT) AS older_bytes, \
              MIN(CASE WHEN turn < 2 THEN since_ms END) AS oldest_ms, MIN(due_ms) AS due_ms \
-             FROM owed_copies GROUP BY region, bucket_id) AS owed \
+             FROM (SELECT region, bucket_id, turn, len, since_ms, due_ms FROM owed_copies UNION ALL \
+             SELECT hurt.region, versions.bucket_id, 1, blobs.len, blobs.since_ms, CAST(NULL AS BIGINT) \
+             FROM (SELECT DISTINCT blob_id, region FROM debts) AS hurt \
+             JOIN blobs ON blobs.blob_id = hurt.blob_id JOIN slices ON slices.blob_id = hurt.blob_id \
+             JOIN versions ON versions.uid = slices.owner WHERE ",
+             is_damaged_copy!("hurt.blob_id", "hurt.region"),
+             " GROUP BY hurt.blob_id, hurt.region, versions.bucket_id, blobs.len, blobs.since_ms) AS backlog \
+             GROUP BY region, bucket_id) AS owed \
              JOIN buckets ON buckets.bucket_id = owed.bucket_id \
              LEFT JOIN region_searches AS search \
              ON search.region = owed.region AND search.bucket_id = owed.bucket_id \
              LEFT JOIN usage ON usage.bucket_id = owed.bucket_id AND usage.versions > 0 \
-             ORDER BY owed.region, buckets.name",
+             ORDER BY owed.region, buckets.name"),
             values![],
         )
         .await?;

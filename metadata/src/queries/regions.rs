@@ -10,6 +10,7 @@ use crate::regions::{
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::copies;
 use crate::tables::fallbacks::can_replace_lost;
+use crate::tables::intact::{is_damaged_copy, is_held, is_intact};
 use crate::tables::placements::{self, PackedBlob};
 
 pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
@@ -90,8 +91,9 @@ fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
                 "SELECT 1 FROM slices WHERE slices.owner ",
                 $owners,
                 " AND (SELECT COUNT(DISTINCT placements.region) FROM placements \
-                 WHERE placements.blob_id = slices.blob_id \
-                 AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1"
+                 WHERE placements.blob_id = slices.blob_id AND ",
+                is_intact!("placements"),
+                " AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1"
             )
         };
     }
@@ -114,32 +116,77 @@ pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>, Metadata
         .collect()
 }
 
-/// Versions of which a region does not have all bytes, by the blobs that it lacks, behind one of these. A
-/// version that several blobs are owed of comes with each, and may come several times with one.
+/// Whether `slices` is the row by which a list names its version: of the slices `other` that meet a condition, the
+/// one with the lowest blob.
+macro_rules! is_first_slice {
+    ($($condition:expr),+) => {
+        concat!(
+            "NOT EXISTS (SELECT 1 FROM slices AS other WHERE other.owner = slices.owner \
+             AND (other.blob_id, other.start) < (slices.blob_id, slices.start) AND (",
+            $($condition,)+
+            "))"
+        )
+    };
+}
+
+/// Versions of which a region does not have all bytes, each once, by the first blob that it lacks, behind one of these.
 pub(crate) async fn pending(
     tx: &mut Tx<'_>,
     of: &Region,
     after: Option<&PendingPlace>,
     limit: usize,
 ) -> Result<Vec<PendingVersion>, MetadataError> {
+    macro_rules! is_first_lacking {
+        () => {
+            is_first_slice!(
+                "EXISTS (SELECT 1 FROM owed_copies AS too WHERE too.blob_id = other.blob_id \
+                 AND too.region = $1 AND too.bucket_id = versions.bucket_id) OR ",
+                is_damaged_copy!("other.blob_id", "$1")
+            )
+        };
+    }
+    let owed = concat!(
+        "SELECT owed_copies.blob_id, versions.uid, buckets.name, versions.key, \
+         versions.version_id, versions.size, owed_copies.since_ms, CAST(NULL AS BIGINT) \
+         FROM owed_copies \
+         JOIN slices ON slices.blob_id = owed_copies.blob_id \
+         JOIN versions ON versions.uid = slices.owner \
+         AND versions.bucket_id = owed_copies.bucket_id \
+         JOIN buckets ON buckets.bucket_id = owed_copies.bucket_id \
+         WHERE owed_copies.region = $1 AND owed_copies.blob_id >= $2 \
+         AND (owed_copies.blob_id > $2 OR versions.uid > $3) AND ",
+        is_first_lacking!(),
+        " ORDER BY owed_copies.blob_id, versions.uid LIMIT $4"
+    );
+    let damaged = concat!(
+        "SELECT hurt.blob_id, versions.uid, buckets.name, versions.key, \
+         versions.version_id, versions.size, hurt.since_ms, CAST(NULL AS BIGINT) \
+         FROM (SELECT blob_id, MAX(created_ms) AS since_ms FROM debts \
+         WHERE region = $1 AND blob_id >= $2 GROUP BY blob_id) AS hurt \
+         JOIN slices ON slices.blob_id = hurt.blob_id \
+         JOIN versions ON versions.uid = slices.owner \
+         JOIN buckets ON buckets.bucket_id = versions.bucket_id \
+         WHERE (hurt.blob_id > $2 OR versions.uid > $3) AND ",
+        is_damaged_copy!("hurt.blob_id", "$1"),
+        " AND ",
+        is_first_lacking!(),
+        " ORDER BY hurt.blob_id, versions.uid LIMIT $4"
+    );
     let (blob, uid): (&[u8], &[u8]) =
         after.map_or((&[], &[]), |(blob, uid)| (blob.as_bytes(), uid.as_bytes()));
-    let rows = tx
-        .fetch(
-            "SELECT owed_copies.blob_id, versions.uid, buckets.name, versions.key, \
-             versions.version_id, versions.size, owed_copies.since_ms, CAST(NULL AS BIGINT) \
-             FROM owed_copies \
-             JOIN slices ON slices.blob_id = owed_copies.blob_id \
-             JOIN versions ON versions.uid = slices.owner \
-             AND versions.bucket_id = owed_copies.bucket_id \
-             JOIN buckets ON buckets.bucket_id = owed_copies.bucket_id \
-             WHERE owed_copies.region = $1 AND owed_copies.blob_id >= $2 \
-             AND (owed_copies.blob_id > $2 OR versions.uid > $3) \
-             ORDER BY owed_copies.blob_id, versions.uid LIMIT $4",
-            values![of.as_str(), blob, uid, limit],
-        )
-        .await?;
-    rows.iter().map(listed).collect()
+    let mut found = Vec::new();
+    for sql in [owed, damaged] {
+        for row in tx
+            .fetch(sql, values![of.as_str(), blob, uid, limit])
+            .await?
+        {
+            found.push(listed(&row)?);
+        }
+    }
+    found.sort_by_key(|version| version.place);
+    found.dedup_by_key(|version| version.place);
+    found.truncate(limit);
+    Ok(found)
 }
 
 fn listed(row: &Row) -> Result<PendingVersion, MetadataError> {
@@ -154,7 +201,7 @@ fn listed(row: &Row) -> Result<PendingVersion, MetadataError> {
     })
 }
 
-/// Versions that have lost bytes with a region, by their blobs, behind one of these.
+/// Versions that have lost bytes with a region, each once, by their first lost blob, behind one of these.
 pub(crate) async fn lost(
     tx: &mut Tx<'_>,
     after: Option<&PendingPlace>,
@@ -172,8 +219,9 @@ pub(crate) async fn lost(
                 ") FROM lost_blobs JOIN slices ON slices.blob_id = lost_blobs.blob_id \
                  JOIN versions ON versions.uid = slices.owner \
                  JOIN buckets ON buckets.bucket_id = versions.bucket_id \
-                 WHERE lost_blobs.blob_id >= $1 AND (lost_blobs.blob_id > $1 OR versions.uid > $2) \
-                 ORDER BY lost_blobs.blob_id, versions.uid LIMIT $3"
+                 WHERE lost_blobs.blob_id >= $1 AND (lost_blobs.blob_id > $1 OR versions.uid > $2) AND ",
+                is_first_slice!("EXISTS (SELECT 1 FROM lost_blobs AS too WHERE too.blob_id = other.blob_id)"),
+                " ORDER BY lost_blobs.blob_id, versions.uid LIMIT $3"
             ),
             values![blob, uid, limit],
         )
@@ -181,7 +229,7 @@ pub(crate) async fn lost(
     rows.iter().map(listed).collect()
 }
 
-/// Looks at some versions of a bucket behind a key and sequence, for those of which a region alone has bytes.
+/// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
 pub(crate) async fn only_in(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -191,24 +239,29 @@ pub(crate) async fn only_in(
 ) -> Result<OnlyThere, MetadataError> {
     let rows = tx
         .fetch(
-            "SELECT versions.key, versions.sequence, versions.version_id, versions.size, \
-             CAST(CASE WHEN EXISTS (SELECT 1 FROM slices \
-             JOIN placements ON placements.blob_id = slices.blob_id AND placements.region = $1 \
-             WHERE slices.owner = versions.uid AND NOT EXISTS (SELECT 1 FROM placements AS others \
-             WHERE others.blob_id = slices.blob_id AND others.region <> $1)) \
-             THEN 1 ELSE 0 END AS BIGINT) FROM versions \
-             WHERE bucket_id = $2 AND key >= $3 AND (key > $3 OR sequence < $4) \
-             ORDER BY key, sequence DESC LIMIT $5",
+            concat!(
+                "SELECT versions.key, versions.sequence, versions.version_id, versions.size, \
+                 CAST(CASE WHEN NOT EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
+                is_held!("slices.blob_id", "<> $1"),
+                ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
+                is_held!("slices.blob_id", "IS NOT NULL"),
+                ") THEN 2 ELSE 1 END AS BIGINT) FROM versions \
+                 WHERE bucket_id = $2 AND key >= $3 AND (key > $3 OR sequence < $4) \
+                 ORDER BY key, sequence DESC LIMIT $5"
+            ),
             values![region.as_str(), bucket.0, &after.0, after.1, limit],
         )
         .await?;
     let mut versions = Vec::new();
     for row in &rows {
-        if row.truth(4)? {
+        // 0: safe elsewhere; 1: in this region only; 2: in none.
+        let exposure = row.number(4)?;
+        if exposure > 0 {
             versions.push(StoredVersion {
                 key: row.bytes(0)?,
                 version_id: row.text(2)?,
                 size: row.number(3)?,
+                is_lost: exposure == 2,
             });
         }
     }

@@ -19,22 +19,22 @@ macro_rules! status_columns {
     };
     ($class:literal) => {
         concat!(
-            // The policy of its storage class, or else of its bucket.
-            "COALESCE((SELECT detail FROM policies WHERE policies.name = NULLIF(LOWER(REPLACE(",
+            // The policy of its storage class.
+            "(SELECT detail FROM policies WHERE policies.name = NULLIF(LOWER(REPLACE(",
             $class,
-            ", '_', '-')), 'standard')), (SELECT detail FROM policies WHERE policies.name = buckets.policy)), ",
+            ", '_', '-')), 'standard')), ",
             // The regions that have all its bytes. This looks at every slice, so it is NULL for a read from the middle
             // ($3) of an object of many parts: a download by ranges would cost the square of their number.
             "CASE WHEN COALESCE($3, 0) = 0 OR COALESCE(versions.parts, 0) <= 100 THEN \
              (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
-             WHERE opening.owner = versions.uid AND opening.start = 0 \
-             AND NOT EXISTS (SELECT 1 FROM slices AS later \
-             WHERE later.owner = versions.uid AND later.start > 0 \
-             AND NOT EXISTS (SELECT 1 FROM placements AS there \
-             WHERE there.blob_id = later.blob_id AND there.region = held.region))) END, ",
+             WHERE opening.owner = versions.uid AND opening.start = 0 AND ",
+            $crate::tables::intact::is_complete!("versions.uid", "held.region"),
+            ") END, ",
             // Its atomic group.
-            "(SELECT group_id FROM group_writes WHERE group_writes.uid = versions.uid LIMIT 1)"
+            "(SELECT group_id FROM group_writes WHERE group_writes.uid = versions.uid LIMIT 1), ",
+            // The policy of its bucket.
+            "(SELECT detail FROM policies WHERE policies.name = buckets.policy)"
         )
     };
 }
@@ -55,13 +55,11 @@ pub(crate) async fn read(
     bucket: &Bucket,
     version: &Version,
 ) -> Result<Option<Replication>, MetadataError> {
-    let Some(policy) = row.optional_json::<Policy>(0)? else {
-        return Ok(None);
-    };
+    let policies: [Option<Policy>; 2] = [row.optional_json(0)?, row.optional_json(3)?];
     let durable_in = durable_in(row)?;
     let object = Candidate::new(&version.key, &version.attributes, version.size);
     let wanted = destinations(
-        &policy,
+        policies.iter().flatten(),
         bucket,
         &object.written_at(version.last_modified_ms),
     );

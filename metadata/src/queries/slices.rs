@@ -55,12 +55,13 @@ macro_rules! placed_here {
 }
 pub(super) use placed_here;
 
-/// The same, or to the newest one in another region where that one has none.
+/// The same, or to the newest one in another region where that one has none. The remains of a lost blob don't count.
 macro_rules! placed_anywhere {
     () => {
         "LEFT JOIN placements ON placements.blob_id = slices.blob_id \
          AND placements.region = (SELECT nearest.region FROM placements AS nearest \
          WHERE nearest.blob_id = slices.blob_id \
+         AND NOT EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = slices.blob_id) \
          ORDER BY CASE WHEN nearest.region = $4 THEN 0 ELSE 1 END, nearest.region LIMIT 1) \
          AND placements.generation = (SELECT MAX(newest.generation) FROM placements AS newest \
          WHERE newest.blob_id = slices.blob_id AND newest.region = placements.region) "

@@ -4,7 +4,8 @@
 //!   has read of the policy before does not count. What was there before a policy named a region is owed by
 //!   a search of the bucket (`searches.rs`).
 //! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
-//! - A blob that dies or is lost is owed to nobody.
+//! - A blob that dies or is lost is owed to nobody. One that was overwritten stays owed as long as its fallback is
+//!   pending (`fallbacks.rs`), so neither the copier nor the sweeper can move the watermark by forgetting it.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,9 @@ use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, Value, values};
-use crate::tables::fallbacks::is_in_use;
-use crate::tables::objectives;
+use crate::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
+use crate::tables::intact::is_intact;
+use crate::tables::{objectives, searches};
 
 /// Policies as a transaction has read them, after it took its bucket's lock.
 #[derive(Default)]
@@ -67,16 +69,15 @@ impl Policies {
         named.map(|it| &it.region).collect()
     }
 
-    /// Who is owed an object: by the policy of its storage class or, where there is none, of its bucket.
+    /// Who is owed an object, by the policies of its storage class and of its bucket. The first says how it is stored.
     pub(crate) fn owed(&self, bucket: &Bucket, object: &Candidate<'_>) -> Owed {
-        let policy = self.named(&class_of(object.attributes));
-        let policy = policy.or_else(|| self.named(&bucket.policy));
+        let of_class = self.named(&class_of(object.attributes));
+        let of_bucket = self.named(&bucket.policy);
+        let stored_by = of_class.or(of_bucket);
         Owed {
             bucket: bucket.id,
-            policy: policy.map(|it| it.name.clone()).unwrap_or_default(),
-            to: policy
-                .map(|it| destinations(it, bucket, object))
-                .unwrap_or_default(),
+            policy: stored_by.map(|it| it.name.clone()).unwrap_or_default(),
+            to: destinations(of_class.into_iter().chain(of_bucket), bucket, object),
         }
     }
 }
@@ -291,6 +292,21 @@ pub(crate) async fn forget_dead(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), Me
     Ok(())
 }
 
+/// Ends the loss of a blob if repair has found enough of its fragments after all. The caller has locked its row.
+pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
+    let sql = concat!(
+        "DELETE FROM lost_blobs WHERE blob_id = $1 AND EXISTS (SELECT 1 FROM placements \
+         WHERE placements.blob_id = $1 AND ",
+        is_intact!("placements"),
+        ")"
+    );
+    if tx.execute(sql, values![blob]).await? > 0 {
+        // Other regions were owed nothing of it while it was lost.
+        searches::begin_anew(tx).await?;
+    }
+    Ok(())
+}
+
 /// Whether a blob's last bytes were in a region that was given up.
 pub(crate) async fn is_lost(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, MetadataError> {
     let row = tx
@@ -323,9 +339,11 @@ pub(crate) async fn forget_needless(
         concat!(
             "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (EXISTS (SELECT 1 \
              FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) \
-             OR EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = $1) OR NOT ",
+             OR EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = $1) OR NOT (",
             is_in_use!("$1"),
-            ")"
+            " OR ",
+            is_of_fallback!("$1", is_pending!("$2")),
+            "))"
         ),
         values![blob, region.as_str()],
     );
@@ -369,18 +387,21 @@ async fn forget_unwanted_between(
 ) -> Result<(), MetadataError> {
     let reasons = tx
         .fetch(
-            "SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication \
+            "SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication, of_bucket.detail \
              FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
              WHERE region = $1 AND blob_id BETWEEN $2 AND $3) AS owed \
              LEFT JOIN policies ON policies.name = owed.policy \
-             LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id",
+             LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id \
+             LEFT JOIN policies AS of_bucket ON of_bucket.name = buckets.policy",
             values![region.as_str(), first, last],
         )
         .await?;
     for row in reasons {
         let policy: Option<Policy> = row.optional_json(2)?;
         let rules: BucketReplication = row.optional_json(3)?.unwrap_or_default();
-        if policy.is_some_and(|policy| policy.names(region) || rules.names(region)) {
+        let of_bucket: Option<Policy> = row.optional_json(4)?;
+        let by_bucket = rules.names(region) || of_bucket.is_some_and(|it| it.names(region));
+        if policy.is_some_and(|policy| policy.names(region) || by_bucket) {
             continue;
         }
         let (bucket, policy) = (row.signed(0)?, row.text(1)?);

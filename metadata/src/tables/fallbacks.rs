@@ -6,14 +6,20 @@
 //!
 //! To give up a region an operator first takes it out of the policies, and then nothing may be owed any more. So a
 //! fallback also stays, for some days, while one region alone has the new version.
+//!
+//! **The backlog belongs to the key.** A key may be overwritten faster than it is copied. So the oldest fallback that
+//! a region is still owed stays and is copied like a version. Those between it and the current version are skipped:
+//! each passes its age and deadline to the next pending one ([`pass_on_age`]), and only then may its debts go.
 
+use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::sql::{Statement, Tx, values};
+use crate::tables::intact::{is_complete, is_held};
 
-/// Whether a blob belongs to anything but fallbacks, which are copied nowhere.
+/// Whether a blob belongs to anything but fallbacks.
 macro_rules! is_in_use {
     ($blob:literal) => {
         concat!(
@@ -24,26 +30,72 @@ macro_rules! is_in_use {
     };
 }
 
-/// Whether a row of `fallbacks` has all its bytes in a region.
-macro_rules! is_whole {
-    ($fallback:literal, $region:literal) => {
+/// Whether a region has a fallback of the same key that is later than the row `kept`.
+macro_rules! has_later {
+    ($region:literal) => {
         concat!(
-            "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
-            $fallback,
-            ".uid AND NOT EXISTS (SELECT 1 FROM placements AS there \
-             WHERE there.blob_id = own.blob_id AND there.region = ",
-            $region,
-            "))"
+            "EXISTS (SELECT 1 FROM fallbacks AS later WHERE later.bucket_id = kept.bucket_id \
+             AND later.key = kept.key AND later.sequence > kept.sequence AND later.ended = 0 AND ",
+            $crate::tables::intact::is_complete!("later.uid", $region),
+            ")"
         )
     };
 }
 
-/// The newest fallback of a version's key, if no region that was given up had bytes of it: a condition on the row
-/// `fallbacks` beside the row `versions`.
+/// Whether the fallback `kept` counts for a region's backlog: its key exists, and the region has nothing newer of it.
+macro_rules! is_pending {
+    ($region:literal) => {
+        concat!(
+            "kept.ended = 0 AND EXISTS (SELECT 1 FROM versions AS newest \
+             WHERE newest.bucket_id = kept.bucket_id AND newest.key = kept.key \
+             AND newest.version_id = 'null' AND NOT ",
+            $crate::tables::intact::is_complete!("newest.uid", $region),
+            ") AND NOT ",
+            $crate::tables::fallbacks::has_later!($region)
+        )
+    };
+}
+
+/// Whether the fallback `kept` is pending, and the oldest of its key that the region is owed.
+macro_rules! is_next_to_copy {
+    ($region:literal) => {
+        concat!(
+            "NOT EXISTS (SELECT 1 FROM fallbacks AS earlier \
+             JOIN slices AS piece ON piece.owner = earlier.uid \
+             JOIN owed_copies AS ahead ON ahead.blob_id = piece.blob_id \
+             WHERE earlier.bucket_id = kept.bucket_id AND earlier.key = kept.key \
+             AND earlier.sequence < kept.sequence AND earlier.ended = 0 \
+             AND ahead.bucket_id = kept.bucket_id AND ahead.region = ",
+            $region,
+            ") AND ",
+            $crate::tables::fallbacks::is_pending!($region)
+        )
+    };
+}
+
+/// Whether a blob belongs to a fallback `kept` that meets a condition.
+macro_rules! is_of_fallback {
+    ($blob:literal, $condition:expr) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM slices JOIN fallbacks AS kept ON kept.uid = slices.owner \
+             WHERE slices.blob_id = ",
+            $blob,
+            " AND ",
+            $condition,
+            ")"
+        )
+    };
+}
+
+/// The newest fallback of a version's key, if no region that was given up had bytes of it and no other version
+/// of the key is newer: a condition on the row `fallbacks` beside the row `versions`.
 macro_rules! can_replace_lost {
     () => {
         "fallbacks.bucket_id = versions.bucket_id AND fallbacks.key = versions.key \
          AND versions.version_id = 'null' AND versions.is_current = 1 AND fallbacks.ended = 0 \
+         AND NOT EXISTS (SELECT 1 FROM versions AS newer WHERE newer.bucket_id = fallbacks.bucket_id \
+         AND newer.key = fallbacks.key AND newer.sequence > fallbacks.sequence \
+         AND newer.uid <> versions.uid) \
          AND NOT EXISTS (SELECT 1 FROM slices AS own JOIN lost_blobs AS gone \
          ON gone.blob_id = own.blob_id WHERE own.owner = fallbacks.uid) \
          AND NOT EXISTS (SELECT 1 FROM fallbacks AS later WHERE later.bucket_id = fallbacks.bucket_id \
@@ -52,7 +104,9 @@ macro_rules! can_replace_lost {
          ON gone.blob_id = own.blob_id WHERE own.owner = later.uid))"
     };
 }
-pub(crate) use {can_replace_lost, is_in_use};
+pub(crate) use {
+    can_replace_lost, has_later, is_in_use, is_next_to_copy, is_of_fallback, is_pending,
+};
 
 /// Keeps a version that the same transaction removes.
 pub(crate) fn keep(uid: &Uuid, now_ms: u64) -> Statement<'_> {
@@ -72,47 +126,164 @@ pub(crate) fn end(bucket: BucketId, key: &[u8]) -> Statement<'_> {
     )
 }
 
-/// Whether some region still needs a fallback: it has all bytes of this one, of none that came later, and may be left
-/// without the version that has replaced them. The caller has the key's lock.
-pub(crate) async fn is_needed(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool, MetadataError> {
+/// Why a fallback stays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// A region is still owed its key, or its successor is lost.
+    Backlog,
+    /// Nothing is owed, but its successor is in one region only. This lasts [`KEPT_MS`].
+    SingleCopy,
+}
+
+/// Whether the fallback `kept` is the latest that a region has.
+macro_rules! is_latest_in {
+    ($region:literal) => {
+        concat!(
+            is_complete!("kept.uid", $region),
+            " AND NOT ",
+            has_later!($region)
+        )
+    };
+}
+
+/// Why some region still needs a fallback, if one does. The caller has the key's lock.
+pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>, MetadataError> {
     let lately_ms = tx.now_ms().saturating_sub(KEPT_MS);
     let row = tx
         .fetch_one(
             concat!(
-                "SELECT 1 FROM fallbacks AS kept JOIN versions AS successor \
+                "SELECT CAST(CASE WHEN EXISTS (SELECT 1 FROM slices \
+                 JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
+                 WHERE slices.owner = successor.uid) \
+                 OR EXISTS (SELECT 1 FROM (SELECT DISTINCT owed_copies.region FROM slices \
+                 JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
+                 WHERE slices.owner = kept.uid AND owed_copies.bucket_id = kept.bucket_id) AS lacking \
+                 WHERE ",
+                is_next_to_copy!("lacking.region"),
+                // A region that is owed the successor.
+                ") OR EXISTS (SELECT 1 FROM (SELECT DISTINCT owed_copies.region FROM slices \
+                 JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
+                 WHERE slices.owner = successor.uid) AS lacking WHERE ",
+                is_latest_in!("lacking.region"),
+                // A region that would be left if the only one with some bytes of the successor were lost.
+                ") THEN 1 WHEN (kept.unowed_ms IS NULL OR kept.unowed_ms > $2) \
+                 AND EXISTS (SELECT 1 FROM slices AS opening \
+                 JOIN placements AS spare ON spare.blob_id = opening.blob_id \
+                 WHERE opening.owner = kept.uid AND opening.start = 0 \
+                 AND EXISTS (SELECT 1 FROM slices JOIN placements AS alone \
+                 ON alone.blob_id = slices.blob_id AND alone.region <> spare.region \
+                 WHERE slices.owner = successor.uid AND NOT ",
+                is_held!("alone.blob_id", "<> alone.region"),
+                ") AND ",
+                is_latest_in!("spare.region"),
+                ") THEN 2 ELSE 0 END AS BIGINT) FROM fallbacks AS kept JOIN versions AS successor \
                  ON successor.bucket_id = kept.bucket_id AND successor.key = kept.key \
                  AND successor.version_id = 'null' AND successor.is_marker = 0 \
-                 WHERE kept.uid = $1 AND kept.ended = 0 AND (EXISTS (SELECT 1 FROM slices \
-                 JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
-                 WHERE slices.owner = successor.uid) OR EXISTS (SELECT 1 FROM (",
-                // Those that are owed the successor.
-                "SELECT owed_copies.region FROM slices \
-                 JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
-                 WHERE slices.owner = successor.uid UNION ",
-                // Those that would be left if the only region with some of its bytes were lost.
-                "SELECT there.region FROM slices AS own \
-                 JOIN placements AS there ON there.blob_id = own.blob_id \
-                 WHERE own.owner = kept.uid AND own.start = 0 AND kept.replaced_ms > $2 \
-                 AND EXISTS (SELECT 1 FROM slices JOIN placements AS alone \
-                 ON alone.blob_id = slices.blob_id AND alone.region <> there.region \
-                 WHERE slices.owner = successor.uid AND NOT EXISTS (SELECT 1 FROM placements AS others \
-                 WHERE others.blob_id = alone.blob_id AND others.region <> alone.region))",
-                ") AS lacking WHERE ",
-                is_whole!("kept", "lacking.region"),
-                " AND NOT EXISTS (SELECT 1 FROM fallbacks AS later \
-                 WHERE later.bucket_id = kept.bucket_id AND later.key = kept.key \
-                 AND later.sequence > kept.sequence AND later.ended = 0 AND ",
-                is_whole!("later", "lacking.region"),
-                ")))"
+                 WHERE kept.uid = $1 AND kept.ended = 0"
             ),
             values![uid, lately_ms],
         )
         .await?;
-    Ok(row.is_some())
+    Ok(match row.map(|row| row.number(0)).transpose()? {
+        Some(1) => Some(Need::Backlog),
+        Some(2) => Some(Need::SingleCopy),
+        _ => None,
+    })
+}
+
+/// Schedules the next review of a fallback that stays.
+pub(crate) async fn postpone(
+    tx: &mut Tx<'_>,
+    uid: &Uuid,
+    need: Need,
+    replaced_ms: u64,
+) -> Result<(), MetadataError> {
+    let now_ms = tx.now_ms();
+    tx.execute(
+        "UPDATE fallbacks SET due_ms = $2, \
+         unowed_ms = CASE WHEN $3 = 1 THEN COALESCE(unowed_ms, $4) END WHERE uid = $1",
+        values![
+            uid,
+            next_look_ms(now_ms, replaced_ms),
+            u32::from(need == Need::SingleCopy),
+            now_ms
+        ],
+    )
+    .await?;
+    Ok(())
+}
+
+/// Gives the age and deadline of a fallback's pending copies to the next version of its key that each region is owed.
+/// The caller has the key's lock, and removes the fallback afterwards.
+///
+/// The next version, not the newest: on a hot key the age would otherwise move ahead of the copier for ever.
+pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), MetadataError> {
+    if mutant::active(Mutant::ForgetBacklogAge) {
+        return Ok(());
+    }
+    /// Whether the region of `debt` is owed bytes of the row `heir`.
+    macro_rules! is_owed_too {
+        () => {
+            "heir.bucket_id = kept.bucket_id AND heir.key = kept.key AND EXISTS (SELECT 1 FROM slices \
+             JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE slices.owner = heir.uid \
+             AND owed_copies.region = debt.region AND owed_copies.bucket_id = kept.bucket_id)"
+        };
+    }
+    let debts = tx
+        .fetch(
+            concat!(
+                "SELECT COALESCE((SELECT heir.uid FROM fallbacks AS heir \
+                 WHERE heir.sequence > kept.sequence AND heir.ended = 0 AND ",
+                is_owed_too!(),
+                " ORDER BY heir.sequence LIMIT 1), \
+                 (SELECT heir.uid FROM versions AS heir WHERE heir.version_id = 'null' AND ",
+                is_owed_too!(),
+                ")), debt.region, kept.bucket_id, debt.since_ms, debt.due_ms FROM fallbacks AS kept \
+                 JOIN (SELECT owed_copies.region, owed_copies.bucket_id, \
+                 MIN(owed_copies.since_ms) AS since_ms, MIN(owed_copies.due_ms) AS due_ms FROM slices \
+                 JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE slices.owner = $1 \
+                 GROUP BY owed_copies.region, owed_copies.bucket_id) AS debt \
+                 ON debt.bucket_id = kept.bucket_id WHERE kept.uid = $1 AND ",
+                is_pending!("debt.region"),
+                " ORDER BY debt.region"
+            ),
+            values![uid],
+        )
+        .await?;
+    macro_rules! of_heir {
+        () => {
+            " WHERE blob_id IN (SELECT blob_id FROM slices WHERE owner = $1) \
+             AND region = $2 AND bucket_id = $3"
+        };
+    }
+    for debt in debts {
+        if debt.optional_bytes(0)?.is_none() {
+            continue;
+        }
+        let (heir, region, bucket) = (debt.uuid(0)?, debt.text(1)?, debt.signed(2)?);
+        // In the order in which a batch of copies settles them, so that neither waits for the other.
+        let lock = concat!(
+            "SELECT 1 FROM owed_copies",
+            of_heir!(),
+            " ORDER BY blob_id FOR UPDATE"
+        );
+        tx.fetch(lock, values![&heir, &region, bucket]).await?;
+        let (since_ms, due_ms) = (debt.number(3)?, debt.optional_number(4)?);
+        tx.execute(
+            concat!(
+                "UPDATE owed_copies SET since_ms = CASE WHEN $4 < since_ms THEN $4 ELSE since_ms END, \
+                 due_ms = CASE WHEN $5 < due_ms THEN $5 ELSE COALESCE(due_ms, $5) END",
+                of_heir!()
+            ),
+            values![&heir, &region, bucket, since_ms, due_ms],
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// When a fallback that is still needed is looked at again: the longer it was needed, the later.
-pub(crate) fn next_look_ms(now_ms: u64, replaced_ms: u64) -> u64 {
+fn next_look_ms(now_ms: u64, replaced_ms: u64) -> u64 {
     let kept_ms = now_ms.saturating_sub(replaced_ms);
     now_ms + (kept_ms / 4).clamp(SOONEST_MS, LATEST_MS)
 }

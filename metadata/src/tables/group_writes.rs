@@ -10,6 +10,7 @@ use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
 use crate::model::BucketId;
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::copies;
+use crate::tables::intact::is_intact;
 
 /// Reads how a group of a bucket stands, for [`read_state`].
 pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
@@ -116,11 +117,15 @@ pub(crate) async fn group(
     id: &Uuid,
 ) -> Result<Group, MetadataError> {
     let regions = Statement::new(
-        "WITH own AS (SELECT DISTINCT slices.blob_id FROM group_writes \
+        concat!(
+            "WITH own AS (SELECT DISTINCT slices.blob_id FROM group_writes \
          JOIN slices ON slices.owner = group_writes.uid WHERE group_writes.group_id = $1) \
          SELECT placements.region FROM own JOIN placements ON placements.blob_id = own.blob_id \
-         GROUP BY placements.region HAVING COUNT(DISTINCT own.blob_id) = (SELECT COUNT(*) FROM own) \
-         ORDER BY placements.region",
+         WHERE ",
+            is_intact!("placements"),
+            " GROUP BY placements.region HAVING COUNT(DISTINCT own.blob_id) = (SELECT COUNT(*) FROM own) \
+         ORDER BY placements.region"
+        ),
         values![id],
     );
     let answers = tx

@@ -1,5 +1,8 @@
 //! What another region is owed: by a policy's filters and a bucket's rules, by when, and while it is down.
 
+#[path = "destinations/reports.rs"]
+mod reports;
+
 use std::time::Duration;
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
@@ -9,7 +12,7 @@ use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{FragmentIndex, Placement, Region};
+use holdfast_types::{BlobLocation, FragmentIndex, Placement, Region};
 
 use super::world::{World, complete_of, on_postgres, policy, region};
 
@@ -62,6 +65,10 @@ impl West {
             .0
             .find("b", key.as_bytes(), &VersionSelector::Current, Some(0));
         let from = found.await.unwrap().first.unwrap().blob;
+        self.receive_blob(world, from).await;
+    }
+
+    async fn receive_blob(&self, world: &World, from: BlobLocation) {
         let begin = BeginCopy {
             blob: from.blob,
             len: from.len,
@@ -70,7 +77,7 @@ impl West {
         };
         let Begun::Generation(generation) = self.0.begin_copies(vec![begin]).await.unwrap()[0]
         else {
-            panic!("{key} is not owed");
+            panic!("{} is not owed", from.blob);
         };
         let settle = SettleCopy {
             blob: from.blob,

@@ -63,7 +63,7 @@ impl Copying {
             .iter()
             .find(|it| it.name == owed.policy)
             .cloned();
-        let names_region = |policy: &Policy| policy.names(region) || owed.is_named_by_rules;
+        let names_region = |policy: &Policy| policy.names(region) || owed.is_named_by_bucket;
         let Some(policy) = policy.filter(names_region) else {
             return self.forget(owed).await;
         };

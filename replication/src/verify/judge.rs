@@ -116,6 +116,12 @@ fn live(blob: &BlobAudit, held: &[Held], found: &mut Vec<Judgement>) {
             "nothing refers to the blob, and no garbage row will ever remove it",
         ));
     }
+    if blob.is_lost {
+        found.push(broken(
+            Invariant::I1,
+            "it was lost with a region: see `holdfast admin replication lost`",
+        ));
+    }
     if blob.placements.is_empty() && blob.len > 0 && !blob.is_elsewhere {
         found.push(broken(Invariant::I6, "the blob is live and placed nowhere"));
     }

@@ -10,8 +10,14 @@ pub(super) fn describe(view: &ReplicationView) -> String {
     if !view.owed.is_empty() {
         lines.push(table(view));
         lines.push("`holdfast admin replication pending REGION` lists the objects.".to_owned());
-    } else if view.unsearched.is_empty() {
+    } else if view.unsearched.is_empty() && view.lost_versions == 0 {
         lines.push("every region has all that it is to get".to_owned());
+    }
+    if view.lost_versions > 0 {
+        lines.push(format!(
+            "{} object versions were lost with a region: `holdfast admin replication lost` lists them",
+            view.lost_versions
+        ));
     }
     lines.extend(view.owed.iter().filter_map(backfill));
     lines.extend(view.unsearched.iter().map(|search| {

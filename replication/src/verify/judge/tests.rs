@@ -26,6 +26,7 @@ fn blob() -> BlobAudit {
         is_garbage: false,
         is_denied: false,
         is_elsewhere: false,
+        is_lost: false,
         placements: vec![placement()],
         debts: Vec::new(),
     }

@@ -355,8 +355,8 @@ fn loses_a_region(mut server: Server, before: &[u8]) {
     same_in(&east, "drafts", "kept", &body);
     let regions = server.admin_json(&["region", "list"]);
     assert_eq!(regions["regions"].as_array().unwrap().len(), 1);
-    mend(&mut server);
     east.expect(204, &Call::object("DELETE", "drafts", "lost"));
+    mend(&mut server);
     let lost = server.admin_json(&["replication", "lost"]);
     assert_eq!(lost["versions"].as_array().unwrap().len(), 0);
 }

@@ -1,0 +1,75 @@
+//! The one definition of "a region has a blob": its placement there has at least K fragments without a debt.
+//!
+//! Every report, promise and decision about copies in regions builds its SQL from these conditions. A placement
+//! alone only says that the region needs no *new* copy: repair rebuilds a damaged one from another region.
+
+use crate::drive_numbers::NUMBER_LEN;
+
+/// Whether the row of `placements` with the alias `$placed` has enough fragments to be read.
+///
+/// K is the one or two digits before the `+` of an erasure layout, and 1 for copies.
+macro_rules! is_intact {
+    ($placed:literal) => {
+        concat!(
+            "(SELECT COUNT(*) FROM debts AS damage WHERE damage.blob_id = ",
+            $placed,
+            ".blob_id AND damage.region = ",
+            $placed,
+            ".region AND damage.generation = ",
+            $placed,
+            ".generation) <= LENGTH(",
+            $placed,
+            ".drives) / 4 - CASE WHEN ",
+            $placed,
+            ".layout LIKE '%+%' THEN CAST(RTRIM(SUBSTR(",
+            $placed,
+            ".layout, 1, 2), '+') AS BIGINT) ELSE 1 END"
+        )
+    };
+}
+const _: () = assert!(NUMBER_LEN == 4 && holdfast_types::Layout::MAX_K < 100);
+
+/// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or `"<> $1"`.
+macro_rules! is_held {
+    ($blob:literal, $which:expr) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM placements AS holder WHERE holder.blob_id = ",
+            $blob,
+            " AND holder.region ",
+            $which,
+            " AND ",
+            $crate::tables::intact::is_intact!("holder"),
+            ")"
+        )
+    };
+}
+
+/// Whether a region has all bytes of the version or fallback `$owner`.
+macro_rules! is_complete {
+    ($owner:literal, $region:literal) => {
+        concat!(
+            "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
+            $owner,
+            " AND NOT ",
+            $crate::tables::intact::is_held!("own.blob_id", concat!("= ", $region)),
+            ")"
+        )
+    };
+}
+
+/// Whether a region's copy of a blob is damaged beyond its parity, so that it depends on another region.
+macro_rules! is_damaged_copy {
+    ($blob:literal, $region:literal) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM placements AS copied WHERE copied.blob_id = ",
+            $blob,
+            " AND copied.region = ",
+            $region,
+            " AND NOT (",
+            $crate::tables::intact::is_intact!("copied"),
+            ") AND EXISTS (SELECT 1 FROM placements AS another \
+             WHERE another.blob_id = copied.blob_id AND another.region <> copied.region))"
+        )
+    };
+}
+pub(crate) use {is_complete, is_damaged_copy, is_held, is_intact};
