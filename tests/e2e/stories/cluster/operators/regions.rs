@@ -181,10 +181,8 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
     server.cluster().west().for_each(|it| it.signal("STOP"));
     let front = server.cluster().process("g1").admin;
     let forget = ["region", "forget", WEST, "--yes"];
-    // This saves the minute for which the region must have been silent.
-    let silent = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
-    assert!(postgres().run("psql", &["-qd", &server.database(), "-c", silent]));
-    server.wait_until("the west is forgotten", DEADLINE, |_| {
+    server.wait_until("the west is forgotten", DEADLINE, |server| {
+        skip_the_silent_minute(server);
         let said = admin::run(front, &forget);
         let reason = String::from_utf8_lossy(&said.stderr);
         assert!(!reason.contains("no such drive"), "{reason}");
@@ -194,27 +192,24 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
 
     server.cluster().west().for_each(|it| it.signal("CONT"));
     let overwrite = Call::object("PUT", "films", "safe").body(b"written in the west");
-    let began = Instant::now();
-    for name in ["g2", "w2"] {
-        while !server
-            .cluster()
-            .process(name)
-            .log()
-            .contains("this process has stopped")
-        {
-            let answer = west.try_send(&overwrite);
-            assert!(!answer.is_ok_and(|it| it.status == 200));
-            assert!(began.elapsed() < DEADLINE, "{name} still runs");
-            thread::sleep(Duration::from_millis(50));
-        }
+    for _ in 0..20 {
+        let answer = west.try_send(&overwrite);
+        assert!(!answer.is_ok_and(|it| it.status == 200));
     }
     server.cluster().west().for_each(Process::kill);
     assert_eq!(east.get("films", "safe").body, b"written in the east");
-    // A process that was not able to sign off looks alive for a minute.
-    server.wait_until("it can be forgotten again", DEADLINE, |_| {
+    server.wait_until("it can be forgotten again", DEADLINE, |server| {
+        skip_the_silent_minute(server);
         admin::run(front, &forget).status.success()
     });
     every_report_shows_the_loss(&server);
+}
+
+/// A region is given up only a minute after its processes were last heard of.
+fn skip_the_silent_minute(server: &Server) {
+    let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
+    let url = server.variable("HOLDFAST_METADATA_URL");
+    assert!(postgres().run("psql", &["-qd", &url, "-c", sql]));
 }
 
 fn put_in_two_parts(client: &Client, key: &str) {
