@@ -13,8 +13,10 @@ use holdfast_admin::{Admin, Api};
 use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
-use holdfast_replication::ClockWatch;
+use holdfast_replication::{ClockWatch, MarkError, Marker, Marks, RunningMarker};
+use holdfast_storage_node::LocalMarks;
 use holdfast_types::{Clock, ClusterId, Layout, Region};
+use tokio_util::sync::CancellationToken;
 
 use self::admin::Administered;
 use self::gateway::Gateway;
@@ -45,6 +47,7 @@ pub(crate) struct Roles {
     data: DataFolder,
     metadata: Metadata,
     node: StorageNode,
+    marker: Option<RunningMarker>,
     clock_watch: ClockWatch,
     gateway: Gateway,
     worker: Worker,
@@ -65,6 +68,7 @@ impl Roles {
         };
         let (data, drives) = (prepared.data, &settings.store);
         let node = StorageNode::start(&cluster, &prepared.drives, data.drives(), drives).await?;
+        let marker = start_marker(&cluster, &node).await?;
         // Before any worker deletes: it also records from when on the clock is trusted.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
         let master_keys = Arc::new(prepared.master_keys);
@@ -81,6 +85,7 @@ impl Roles {
             fragments: node.fragments(),
             host: &|workers| node.host(&cluster, drives, data.root(), workers),
             keyring: master_keys.keyring(),
+            marks: marker.as_ref().map(RunningMarker::marks),
         };
         let worker = Worker::start(ground, &settings.worker).await?;
         let admin = Administered {
@@ -100,11 +105,19 @@ impl Roles {
             data,
             metadata: cluster.metadata,
             node,
+            marker,
             clock_watch,
             gateway,
             worker,
             admin,
         })
+    }
+
+    /// Cancels `stop` when the drives turn out to belong to another database.
+    pub(crate) fn stop_when_refused(&self, stop: &CancellationToken) {
+        if let Some(marker) = &self.marker {
+            marker.stop_when_refused(stop);
+        }
     }
 
     /// Whether requests wait for the memory that others hold.
@@ -125,16 +138,34 @@ impl Roles {
     }
 
     /// Stops everything, after the listeners have stopped: background work first, then what requests
-    /// left running, then the metadata.
-    pub(crate) async fn stop(self) {
+    /// left running, then the metadata. An error if the drives belong to another database.
+    pub(crate) async fn stop(self) -> Result<(), MarkError> {
         self.admin.verification.close();
         self.worker.stop().await;
         self.gateway.drain().await;
+        let marked = match self.marker {
+            Some(marker) => marker.stop().await,
+            None => Ok(()),
+        };
         self.node.stop().await;
         self.clock_watch.stop().await;
         drop(self.admin);
         self.gateway.stop().await;
         self.metadata.close().await;
         drop(self.data);
+        marked
     }
+}
+
+/// The embedded database keeps no marks: its journal on the drives shows when it went back.
+async fn start_marker(
+    cluster: &Cluster,
+    node: &StorageNode,
+) -> Result<Option<RunningMarker>, MarkError> {
+    if cluster.metadata.is_embedded() {
+        return Ok(None);
+    }
+    let store = Arc::new(LocalMarks::new(Arc::clone(&node.store)));
+    let marks = Marks::new(cluster.metadata.clone(), node.fragments(), store);
+    Marker::of_own_drives(marks).start().await.map(Some)
 }

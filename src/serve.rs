@@ -62,6 +62,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     }
     let banner = Banner::new(&prepared, s3_address, admin_address, tls.is_some()).await;
     let roles = Roles::start(prepared, &settings).await?;
+    roles.stop_when_refused(&stop);
     banner.print();
 
     let renewing = tls.clone().map(|tls| tokio::spawn(tls.watch()));
@@ -93,7 +94,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     if let Some(renewing) = renewing {
         renewing.abort();
     }
-    roles.stop().await;
+    roles.stop().await?;
     if sole.is_some_and(|sole| sole.lost().is_cancelled()) {
         anyhow::bail!("another server has taken the metadata over: this one has stopped");
     }

@@ -72,6 +72,7 @@ impl Admin {
         regions::show(self, &mut page).await;
         checks::show(self, &mut page);
         metadata::show(self, &mut page);
+        metadata::show_rollbacks(self, &mut page).await;
         lifecycle::show(self, &mut page);
         webhooks::show(self, &mut page);
         let nodes = self.nodes.as_ref();

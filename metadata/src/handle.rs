@@ -251,6 +251,7 @@ mod inventory;
 mod journal;
 mod leases;
 mod lifecycle;
+mod marks;
 mod notifications;
 mod objects;
 mod placements;

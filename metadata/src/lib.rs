@@ -30,6 +30,7 @@ pub mod inventory;
 pub mod journal;
 pub mod lease;
 pub mod lifecycle;
+pub mod marks;
 pub mod model;
 pub mod notification;
 mod policy;

@@ -29,6 +29,7 @@ use holdfast_types::{
 use tokio::sync::watch;
 
 use self::lately::Lately;
+use crate::marks::Marks;
 use crate::worker::{Progress, WorkError, Worker};
 
 /// What a whole pass of the census found.
@@ -118,17 +119,20 @@ impl Risk {
 
     fn count(&mut self, placed: &BlobLocation, drives: &Drives, bad: &Bad) {
         let placement = &placed.placement;
-        let in_reach = (0u8..)
-            .zip(&placement.drives)
-            .filter(|(index, drive)| {
-                drive.is_some_and(|drive| drives.readable.contains(&drive))
-                    && !bad.contains(&(placed.blob, placement.generation, FragmentIndex(*index)))
-            })
-            .count();
-        let in_reach = i16::try_from(in_reach).unwrap_or(i16::MAX);
+        let (mut in_reach, mut certain) = (0i16, 0i16);
+        for (index, drive) in (0u8..).zip(&placement.drives) {
+            if let Some(drive) = drive.filter(|drive| drives.readable.contains(drive))
+                && !bad.contains(&(placed.blob, placement.generation, FragmentIndex(index)))
+            {
+                in_reach += 1;
+                certain += i16::from(!drives.behind.contains(&drive));
+            }
+        }
         self.blobs += 1;
-        if in_reach < i16::from(placement.layout.width()) {
-            let spares = in_reach - i16::from(placement.layout.k());
+        if certain < i16::from(placement.layout.width()) {
+            // A fragment on a drive that is behind is no spare, but it is not known to be lost either.
+            let k = i16::from(placement.layout.k());
+            let spares = certain.max(in_reach.min(k)) - k;
             *self.at_risk_by_spares.entry(spares).or_default() += 1;
         }
     }
@@ -146,6 +150,9 @@ pub struct Census {
     last_took: Duration,
     last_ended: tokio::time::Instant,
     lately: Lately,
+    marks: Option<Marks>,
+    /// The drives that the last pass counted as behind.
+    last_behind: HashSet<DriveId>,
 }
 
 impl Census {
@@ -169,6 +176,8 @@ impl Census {
             last_took: Duration::ZERO,
             last_ended: tokio::time::Instant::now(),
             lately: Lately::default(),
+            marks: None,
+            last_behind: HashSet::new(),
         };
         (census, receiver)
     }
@@ -180,20 +189,40 @@ impl Census {
         self
     }
 
-    fn begin(&mut self) -> Pass {
+    /// Has it count the fragments on drives that went back in time as at risk.
+    #[must_use]
+    pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
+        self.marks = marks;
+        self
+    }
+
+    /// Those of `drives` that the database has recorded as behind.
+    fn recorded_behind(&self, drives: &HashSet<DriveId>) -> HashSet<DriveId> {
+        let behind = self.marks.iter().flat_map(|marks| marks.status().behind);
+        let behind = behind.map(|(drive, _)| drive);
+        behind.filter(|drive| drives.contains(drive)).collect()
+    }
+
+    async fn begin(&mut self) -> Result<Pass, WorkError> {
         if let Some(changes) = &mut self.changes {
             changes.mark_unchanged();
         }
-        Pass {
+        let mut drives = Drives::new(&self.store.drives());
+        // Now, and not from the marker's last round: a node that has just come back must not count as intact.
+        if let Some(marks) = &self.marks {
+            let readable = drives.readable.iter().copied().collect();
+            drives.behind.extend(marks.behind_now(readable).await?);
+        }
+        Ok(Pass {
             began: Instant::now(),
             walk: PlacementWalk::of_newest(),
-            drives: Drives::new(&self.store.drives()),
+            drives,
             debts: DebtPages::default(),
             risk: Risk::default(),
             lately_from: lately::first(self.clock.now_ms()),
             before: Misplaced::default(),
             lately: Misplaced::default(),
-        }
+        })
     }
 }
 
@@ -213,8 +242,14 @@ impl Worker for Census {
             return self.look_lately().await;
         }
         let mut pass = match self.pass.take() {
-            Some(pass) => pass,
-            None => self.begin(),
+            Some(pass)
+                if self
+                    .recorded_behind(&pass.drives.readable)
+                    .is_subset(&pass.drives.behind) =>
+            {
+                pass
+            }
+            _ => self.begin().await?,
         };
         let page = self.metadata.next_placements(&pass.walk, PAGE).await?;
         if let Some(page) = page {
@@ -241,6 +276,7 @@ impl Worker for Census {
         self.last_took = pass.began.elapsed();
         self.last_ended = tokio::time::Instant::now();
         self.last_drives = pass.drives.states;
+        self.last_behind = pass.drives.behind;
         self.result.send_replace(Some(pass.risk));
         Ok(Progress::Idle)
     }
@@ -265,7 +301,12 @@ impl Worker for Census {
                 .drives()
                 .iter()
                 .any(|drive| self.last_drives.get(&drive.id) != Some(&drive.state));
-            if changed {
+            let readable = self
+                .last_drives
+                .iter()
+                .filter(|(_, state)| state.readable());
+            let readable = readable.map(|(drive, _)| *drive).collect();
+            if changed || self.recorded_behind(&readable) != self.last_behind {
                 return;
             }
             let now = tokio::time::Instant::now();
@@ -345,6 +386,8 @@ impl DebtPages {
 struct Drives {
     states: HashMap<DriveId, DriveState>,
     readable: HashSet<DriveId>,
+    /// Those of them that went back in time and were not compared yet.
+    behind: HashSet<DriveId>,
     spread: Option<Spread>,
     spread_if_well: Option<Spread>,
 }
@@ -354,6 +397,7 @@ impl Drives {
         let readable = drives.iter().filter(|drive| drive.state.readable());
         Self {
             readable: readable.map(|drive| drive.id).collect(),
+            behind: HashSet::new(),
             states: drives.iter().map(|drive| (drive.id, drive.state)).collect(),
             spread: Spread::over(drives),
             spread_if_well: Spread::if_all_were_well(drives),

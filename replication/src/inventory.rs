@@ -11,9 +11,11 @@
 //! Nothing is concluded from an absence in one list: both are read at different moments. A fragment
 //! that seems missing is asked for by name, and the debt is only taken if the placement still names
 //! the drive. One that seems unknown is judged under its blob's lock. A drive that is not online, or
-//! stops being so, is skipped until it is back. (When a restored metadata can be told from one that
-//! was not, [`Inventory::note`] is the place that must refuse until it is reconciled.)
+//! stops being so, is skipped until it is back. A fragment that its placement lacks is adopted
+//! (`adopt`), and drives that went back in time are compared first (`behind`).
 
+mod adopt;
+mod behind;
 mod walk;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -32,7 +34,9 @@ use holdfast_types::{BlobId, Clock, DriveId, FragmentId, FragmentStore, Region, 
 use tokio::sync::watch;
 
 use crate::config::WorkerConfig;
+use crate::marks::Marks;
 use crate::worker::{Progress, WorkError, Worker};
+use behind::Behind;
 use walk::{Expected, Walk};
 
 /// What a cycle found.
@@ -44,6 +48,8 @@ pub struct InventoryReport {
     pub expected: u64,
     /// Of these, those that the drive did not have.
     pub missing: u64,
+    /// Fragments that were found on another drive than their placement named, and that it names now.
+    pub adopted: u64,
     /// Fragments that nothing needs and that were noted in this cycle: their quarantine began.
     pub noted: u64,
     /// Fragments that nothing needs and that were noted before.
@@ -90,6 +96,9 @@ pub struct Inventory {
     cycle: Option<Cycle>,
     last: watch::Sender<InventoryReport>,
     began: tokio::time::Instant,
+    behind: Option<Behind>,
+    /// Whether a wait was ended for a drive that is behind, and not for the next cycle.
+    is_between_cycles: bool,
 }
 
 /// A cycle that is under way.
@@ -143,8 +152,17 @@ impl Inventory {
             cycle: None,
             last,
             began: tokio::time::Instant::now(),
+            behind: None,
+            is_between_cycles: false,
         };
         (inventory, receiver)
+    }
+
+    /// Has it compare at once when a drive or the database went back in time.
+    #[must_use]
+    pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
+        self.behind = marks.map(Behind::new);
+        self
     }
 
     fn is_online(&self, drive: DriveId) -> bool {
@@ -156,6 +174,9 @@ impl Inventory {
 
     fn begin(&mut self) -> Cycle {
         self.began = tokio::time::Instant::now();
+        if let Some(behind) = &mut self.behind {
+            behind.begin_cycle();
+        }
         let drives = self.store.drives();
         Cycle {
             report: InventoryReport::default(),
@@ -192,7 +213,13 @@ impl Inventory {
             Err(_) => return Ok(skip(walk, page, report)),
         };
         for fragment in &found.fragments {
-            if !page.expected.take(drive, fragment) && !page.hides(fragment.blob) {
+            if page.expected.take(drive, fragment) || page.hides(fragment.blob) {
+                continue;
+            }
+            if self.adopt(page, drive, fragment).await? {
+                tracing::info!(%drive, %fragment, "adopted a fragment that its placement lacked");
+                report.adopted += 1;
+            } else {
                 self.judge(drive, fragment, report).await?;
             }
         }
@@ -344,6 +371,15 @@ impl Worker for Inventory {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
+        if self.compare_behind().await? {
+            return Ok(Progress::Busy);
+        }
+        let is_between_cycles = std::mem::take(&mut self.is_between_cycles);
+        if self.behind.as_ref().is_some_and(Behind::needs_cycle) {
+            self.cycle = None;
+        } else if is_between_cycles {
+            return Ok(Progress::Idle);
+        }
         let mut cycle = match self.cycle.take() {
             Some(cycle) => cycle,
             None => self.begin(),
@@ -359,18 +395,23 @@ impl Worker for Inventory {
         Ok(Progress::Idle)
     }
 
-    /// Until the next cycle is due, or a drive that was skipped is back.
+    /// Until the next cycle is due, a drive that was skipped is back, or the marks call for work.
     async fn wait(&mut self) {
         let due = self.began + self.patience.period;
         loop {
             let left = due.saturating_duration_since(tokio::time::Instant::now());
-            if left.is_zero() {
+            // A drive takes one fragment of a placement, so an adoption may have made room for another.
+            if left.is_zero() || self.last.borrow().adopted > 0 {
                 // Never one after the other without a breath, whatever the period is.
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
             tokio::time::sleep(left.min(LOOK_EVERY)).await;
             let skipped = self.last.borrow().skipped.clone();
             if skipped.into_iter().any(|drive| self.is_online(drive)) {
+                return;
+            }
+            if self.is_called_by_marks() {
+                self.is_between_cycles = true;
                 return;
             }
         }
@@ -449,7 +490,7 @@ const PAGE: usize = 500;
 /// Bytes read at once of a fragment that must be whole.
 const READ_BYTES: u64 = 1 << 20;
 /// How soon a drive that is back is noticed.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Between two cycles at least.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(200);
 

@@ -22,10 +22,12 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{OwedBlob, Stray, StrayVerdict};
+use holdfast_types::mark::Mark;
 use holdfast_types::{Clock, DriveId, DriveState, FragmentStore, StoreError};
 
 use self::one::{Repair, Repaired};
 use self::plan::{InVain, Plan, QUEUE_LEN};
+use crate::marks::Marks;
 use crate::moves::MOVING;
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
@@ -47,6 +49,7 @@ pub struct Repairer {
     walk_took: Duration,
     /// See [`Blobs::yielding`].
     rest_factor: u32,
+    marks: Option<Marks>,
 }
 
 enum Phase {
@@ -88,8 +91,16 @@ impl Repairer {
             queue_len: QUEUE_LEN,
             walk_took: Duration::ZERO,
             rest_factor: 0,
+            marks: None,
         };
         (repairer, handle)
+    }
+
+    /// Has it delete strays only if the database has issued their drive's mark.
+    #[must_use]
+    pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
+        self.marks = marks;
+        self
     }
 
     fn states_now(&self) -> HashMap<DriveId, DriveState> {
@@ -215,12 +226,16 @@ impl Repairer {
             .metadata
             .due_strays(drive, after.as_ref(), STRAYS)
             .await?;
-        let Some(last) = due.last().cloned() else {
+        let mark = match &self.marks {
+            Some(marks) if !due.is_empty() => marks.of(drive).await,
+            _ => Ok(None),
+        };
+        let (Some(last), Ok(mark)) = (due.last().cloned(), mark) else {
             drives.pop();
             return Ok(Some(Phase::Sweeping(drives, None)));
         };
         let outcomes: Vec<Result<(), WorkError>> = stream::iter(due)
-            .map(|stray| self.sweep_one(stray))
+            .map(|stray| self.sweep_one(stray, mark))
             .buffer_unordered(STRAYS_AT_ONCE)
             .collect()
             .await;
@@ -228,9 +243,13 @@ impl Repairer {
         Ok(Some(Phase::Sweeping(drives, Some(last))))
     }
 
-    async fn sweep_one(&self, stray: Stray) -> Result<(), WorkError> {
+    async fn sweep_one(&self, stray: Stray, mark: Option<Mark>) -> Result<(), WorkError> {
         if !self.is_surplus(&stray).await?
-            || self.metadata.judge_stray(stray.clone()).await? != StrayVerdict::Doomed
+            || self
+                .metadata
+                .judge_marked_stray(stray.clone(), mark)
+                .await?
+                != StrayVerdict::Doomed
         {
             return Ok(());
         }

@@ -1,5 +1,7 @@
 //! `holdfast admin metadata`: backups while it is served, and what is done with one while it is not.
 
+mod take_over;
+
 use std::fs::File;
 use std::io::BufReader;
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use holdfast_types::{Clock as _, SystemClock};
 use http::Method;
 use uuid::Uuid;
 
+use self::take_over::TakeOverArgs;
 use super::recover::nodes::{Nodes, NodesArgs};
 use super::recover::{Drives, backup_from_drives};
 use super::relocate::{self, MoveArgs};
@@ -46,6 +49,9 @@ pub(crate) enum MetadataCommand {
     /// Move a stopped store's metadata from DATA to PostgreSQL or back, with all that it has. Into a
     /// cluster too, with --node and --zone.
     Move(MoveArgs),
+    /// Give the drives to a PostgreSQL database that they refuse as older or foreign. Objects that
+    /// only the other database knows become unreachable.
+    TakeOver(TakeOverArgs),
     /// After a restore: compare the metadata with the drives, both ways; `--confirm` accepts what it
     /// said.
     Reconcile(ReconcileArgs),
@@ -140,6 +146,10 @@ pub(super) async fn offline(
         }
         MetadataCommand::Move(args) => {
             relocate::run(args, data, as_json).await?;
+            Ok(None)
+        }
+        MetadataCommand::TakeOver(args) => {
+            take_over::run(args).await?;
             Ok(None)
         }
         online => Ok(Some(online)),
@@ -310,6 +320,7 @@ impl Admin {
             MetadataCommand::Verify(_)
             | MetadataCommand::Restore(_)
             | MetadataCommand::Move(_)
+            | MetadataCommand::TakeOver(_)
             | MetadataCommand::RecoverBackup(_) => bail!("it needs no server"),
         }
     }

@@ -81,7 +81,7 @@ pub(super) fn status(view: &StatusView) -> String {
         line(
             &mut text,
             &format!(
-                "! the metadata was restored on {}: nothing is destroyed until `holdfast admin \
+                "! the metadata was restored or rolled back on {}: nothing is destroyed until `holdfast admin \
                  metadata reconcile --confirm`",
                 day(since)
             ),
@@ -478,7 +478,7 @@ mod tests {
         let text = status(&view);
         for part in [
             "degraded, on 2 of 3 drives, term 5, 2.00 KiB since its last image",
-            "! the metadata was restored on 2000-02-29: nothing is destroyed until",
+            "! the metadata was restored or rolled back on 2000-02-29: nothing is destroyed until",
             "! the clock is not trusted: it shows 2000-02-29 00:00 UTC",
             "0.1.0, up 3 d 2 h",
             "reads only",

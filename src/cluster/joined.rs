@@ -11,6 +11,7 @@ use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::{DatabaseServer, Metadata, MetadataConfig, MetadataError, SoleServer};
 use holdfast_net::peers::PeerRole;
 use holdfast_remote::RemoteStore;
+use holdfast_replication::{Marker, Marks, RunningMarker};
 use holdfast_types::Clock;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -30,6 +31,7 @@ pub(super) struct Joined {
     pub(super) cluster: Cluster,
     pub(super) master_keys: Arc<MasterKeys>,
     pub(super) nodes: Nodes,
+    pub(super) marker: RunningMarker,
     pub(super) facts: AdminFacts,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
@@ -87,6 +89,8 @@ impl Joined {
         })?;
         let nodes = Nodes::start(&metadata, peers, settings.zone.clone());
         let nodes = nodes.await.context("can't read the nodes")?;
+        let marks = Marks::new(metadata.clone(), nodes.fragments(), nodes.store.marks());
+        let marker = Marker::of_nodes(marks).start().await?;
         let process = ClusterProcess {
             id: Uuid::new_v4(),
             role,
@@ -135,14 +139,16 @@ impl Joined {
             cluster,
             master_keys,
             nodes,
+            marker,
             facts,
             sharing,
             presence,
         })
     }
 
-    /// Stops the process when a server has the database that does not share it.
+    /// Stops the process when a server has the database that does not share it, or another database has the drives.
     pub(super) fn stop_when_lost(&self, stop: &CancellationToken) {
+        self.marker.stop_when_refused(stop);
         let Some(sharing) = &self.sharing else {
             return;
         };
@@ -160,9 +166,11 @@ impl Joined {
             .as_ref()
             .is_some_and(|it| it.lost().is_cancelled());
         self.presence.end(&self.cluster.metadata).await;
+        let marked = self.marker.stop().await;
         self.nodes.stop().await;
         self.cluster.metadata.close().await;
         drop((self.sharing, self.data));
+        marked?;
         if is_lost {
             bail!(
                 "a server that does not share the metadata has taken it over: this process has stopped"

@@ -51,6 +51,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
             }) as Arc<dyn DriveHost>
         },
         keyring: joined.master_keys.keyring(),
+        marks: Some(joined.marker.marks()),
     };
     let worker = Worker::start(ground, &settings.worker).await?;
     let admin = Administered {

@@ -9,10 +9,10 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_replication::{
     Census, Chore, DrainHandle, Drainer, EventFacts, Haste, Inventory, InventoryReport, Leases,
-    Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Notifier, ParityReport, ParitySampler,
-    Patience, RebalanceHandle, Rebalancer, ReencodeHandle, Reencoder, RepairHandle, Repairer,
-    Rewrapper, Risk, SampleReport, Sampler, SpreadHandle, Spreader, Sweeper, WebhookBoard,
-    WorkerConfig, Workers,
+    Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, Notifier, ParityReport,
+    ParitySampler, Patience, RebalanceHandle, Rebalancer, ReencodeHandle, Reencoder, RepairHandle,
+    Repairer, Rewrapper, Risk, SampleReport, Sampler, SpreadHandle, Spreader, Sweeper,
+    WebhookBoard, WorkerConfig, Workers,
 };
 use holdfast_sealing::Keyring;
 use holdfast_types::FragmentStore;
@@ -42,6 +42,8 @@ pub(crate) struct Ground<'a> {
     pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
     /// The master keys.
     pub(crate) keyring: Keyring,
+    /// The drives' marks; `None` with the embedded database, which keeps none.
+    pub(crate) marks: Option<Marks>,
 }
 
 /// What is seen of the workers that bring fragments to where they belong.
@@ -145,7 +147,7 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
         Reencoder::new(metadata.clone(), blobs.clone(), cluster.region.clone());
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
-    workers.start(repairer);
+    workers.start(repairer.with_marks(ground.marks.clone()));
     let zone_gone_after = Duration::from_secs(config.zone_gone_seconds);
     let lost = LostDrives::new(metadata.clone(), fragments, gone_after);
     workers.start(lost.with_zones(zone_gone_after));
@@ -183,10 +185,11 @@ fn start_checking(
         cluster.region.clone(),
         Patience::from(config),
     );
+    let census = census.with_marks(ground.marks.clone());
     workers.start(census.again_on(repair.changes()));
     workers.start(sampler);
     workers.start(parity_sampler);
-    workers.start(comparison);
+    workers.start(comparison.with_marks(ground.marks.clone()));
     Checking {
         risk,
         inventory,

@@ -20,6 +20,7 @@ mod drive;
 mod failure;
 mod format;
 mod identity;
+mod marks;
 mod patience;
 mod scrub;
 mod shelf;
@@ -31,6 +32,7 @@ pub use drive::MAX_READ_BYTES;
 pub use identity::{
     DriveIdentity, FormatError, IdentityError, format_disk, format_drive, read_identity,
 };
+pub use marks::LocalMarks;
 pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
 pub use shelf::{ReadShelf, ShelfFolder};
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

@@ -1,4 +1,6 @@
-//! The metadata's journal on the drives, and the clock.
+//! The metadata's journal on the drives, the clock, and rollbacks of the database or of drives.
+
+use std::time::Duration;
 
 use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
@@ -61,6 +63,34 @@ const CLOCK: [Row<ClockStatus>; 1] = [gauge(
     "1 while the clock is trusted; 0: nothing is deleted by time, see `holdfast admin clock`.",
     |clock| u64::from(clock.doubt.is_none()),
 )];
+
+const RECONCILE: [Row<bool>; 1] = [gauge(
+    "holdfast_reconcile_pending",
+    "1 while the database was restored or went back in time and nothing is deleted.",
+    |is_pending| u64::from(*is_pending),
+)];
+
+const BEHIND: [Row<usize>; 1] = [gauge(
+    "holdfast_drives_behind",
+    "Drives that went back in time and were not compared with the metadata yet.",
+    |drives| *drives as u64,
+)];
+
+/// Without values while the database does not answer.
+pub(super) async fn show_rollbacks(admin: &Admin, page: &mut Page) {
+    let read = async {
+        let Some(records) = admin.metadata.mark_records().await.ok()? else {
+            return Some((admin.metadata.reconcile_pending().await.ok()?, 0));
+        };
+        Some((records.reconcile_pending_since_ms, records.behind().count()))
+    };
+    let known = tokio::time::timeout(QUERY_DEADLINE, read).await;
+    let known = known.ok().flatten();
+    page.show_each(&RECONCILE, known.map(|it| (String::new(), it.0.is_some())));
+    page.show_each(&BEHIND, known.map(|it| (String::new(), it.1)));
+}
+
+const QUERY_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(super) fn show(admin: &Admin, page: &mut Page) {
     let now_ms = admin.clock.now_ms();

@@ -41,8 +41,16 @@ groups:
         expr: max(holdfast_sample_failed) > 0
         labels: {severity: page}
         annotations: {summary: A write was damaged within a day}
+      - alert: DatabaseWentBack
+        expr: max(holdfast_reconcile_pending) > 0
+        labels: {severity: page}
+        annotations: {summary: The database was restored or has lost commits. Nothing is deleted until it is reconciled}
   - name: look
     rules:
+      - alert: DriveBehind
+        expr: max(holdfast_drives_behind) > 0
+        labels: {severity: look}
+        annotations: {summary: "{{ $value }} drives went back in time and are being compared"}
       - alert: ProcessDown
         expr: up == 0
         for: 2m

@@ -27,6 +27,24 @@ tests:
       - {eval_time: 15m, alertname: NoSynchronousStandby}
       - {eval_time: 15m, alertname: DriveNotOnline}
       - {eval_time: 15m, alertname: UnreadableObjects}
+  # The database and two drives went back in time.
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_reconcile_pending{instance="worker1:9001"}', values: 0 0 1 1}
+      - {series: 'holdfast_drives_behind{instance="worker1:9001"}', values: 0 0 2 2}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DatabaseWentBack}
+      - {eval_time: 1m, alertname: DriveBehind}
+      - eval_time: 2m
+        alertname: DatabaseWentBack
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations: {summary: The database was restored or has lost commits. Nothing is deleted until it is reconciled}
+      - eval_time: 2m
+        alertname: DriveBehind
+        exp_alerts:
+          - exp_labels: {severity: look}
+            exp_annotations: {summary: 2 drives went back in time and are being compared}
   # A zone is away, with the database's leader.
   - interval: 1m
     input_series:

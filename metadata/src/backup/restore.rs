@@ -15,6 +15,7 @@ use crate::engine::postgres::Hosts;
 use crate::error::OpenError;
 use crate::image::{ImageError, ImageInfo, ImageReader, Target, load};
 use crate::journal::{Position, Shelf, newest_epoch, put_in_place, remove_database};
+use crate::marks::{Claim, EPOCH_ROW};
 use crate::schema;
 
 /// What to restore, and where.
@@ -121,7 +122,7 @@ fn new_epoch(info: &ImageInfo, above: u64) -> u64 {
 }
 
 /// What a restored metadata says beside the backup's rows.
-fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 3] {
+fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static str, String); 4] {
     let position = Position {
         epoch: new_epoch(info, above),
         group: group + 1,
@@ -130,6 +131,7 @@ fn marks(info: &ImageInfo, group: u64, above: u64, now_ms: u64) -> [(&'static st
     [
         ("cluster_epoch", position.epoch.to_string()),
         ("last_group", position.text()),
+        (EPOCH_ROW, Claim::Waiting.row(Uuid::new_v4())),
         ("reconcile_pending", now_ms.to_string()),
     ]
 }

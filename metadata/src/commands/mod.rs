@@ -31,6 +31,7 @@ pub(crate) mod key_change;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
 pub(crate) mod locks;
+pub(crate) mod marks;
 pub(crate) mod multipart;
 pub(crate) mod note_stray;
 pub(crate) mod notifications;

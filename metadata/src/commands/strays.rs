@@ -2,17 +2,18 @@
 //! both have it.
 
 use async_trait::async_trait;
+use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::commands::Apply;
 use crate::error::MetadataError;
-use crate::queries::horizon;
+use crate::queries::{horizon, marks};
 use crate::repair::{Stray, StrayVerdict};
 use crate::sql::Tx;
 use crate::tables::{blobs, debts, placements, strays};
 
-/// Asks whether a stray may be deleted.
-pub(crate) struct JudgeStray(pub(crate) Stray);
+/// Asks whether a stray may be deleted from a drive that has this mark.
+pub(crate) struct JudgeStray(pub(crate) Stray, pub(crate) Option<Mark>);
 
 /// Says that a doomed stray is gone from its drive.
 pub(crate) struct ForgetStray(pub(crate) Stray);
@@ -23,6 +24,11 @@ impl Apply for JudgeStray {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<StrayVerdict, MetadataError> {
         let Stray { drive, fragment } = &self.0;
+        if let Some(mark) = self.1
+            && !marks::is_current(tx, *drive, mark).await?
+        {
+            return Ok(StrayVerdict::Kept);
+        }
         let number = tx.drives().stored_number(Some(*drive))?;
         let state = blobs::lock(tx, &fragment.blob).await?;
         // An id whose row has expired is condemned again, so that nobody can publish it now.

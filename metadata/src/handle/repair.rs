@@ -1,5 +1,6 @@
 //! What a repair asks and tells: see [`crate::repair`] for the order.
 
+use holdfast_types::mark::Mark;
 use holdfast_types::{BlobId, DriveId};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
@@ -96,9 +97,22 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
+        self.judge_marked_stray(stray, None).await
+    }
+
+    /// The same for a drive whose mark was just read. The stray is kept if this database has not issued the
+    /// mark, so no delete can come before a rollback is detected.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn judge_marked_stray(
+        &self,
+        stray: Stray,
+        mark: Option<Mark>,
+    ) -> Result<StrayVerdict> {
         self.number_drives(std::iter::once(Some(stray.drive)))
             .await?;
-        self.run(JudgeStray(stray)).await
+        self.run(JudgeStray(stray, mark)).await
     }
 
     /// Says that a doomed stray is gone from its drive.

@@ -17,6 +17,7 @@ pub(crate) mod lag;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;
+pub(crate) mod marks;
 pub(crate) mod notifications;
 pub(crate) mod rate_limits;
 pub(crate) mod reencode;

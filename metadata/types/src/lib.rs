@@ -10,6 +10,7 @@ pub mod fragment_store;
 pub mod id;
 pub mod layout;
 pub mod location;
+pub mod mark;
 pub mod mutant;
 pub mod shelf;
 pub mod topology;

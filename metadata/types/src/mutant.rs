@@ -62,6 +62,16 @@ pub enum Mutant {
     IgnoreOwed,
     /// Things are destroyed while a restored metadata was not compared with the drives.
     IgnoreEpoch,
+    /// A node serves a process whose database is in an older or foreign epoch.
+    AdmitAnyEpoch,
+    /// A restored database takes the drives while another one is marking them.
+    ClaimDrivesInUse,
+    /// A mark that the database has not issued is overlooked.
+    IgnoreDatabaseRollback,
+    /// A drive with an older mark than it acknowledged is marked like any other.
+    IgnoreDriveRollback,
+    /// A stray is deleted without comparing its drive's mark with the database.
+    DeleteBeforeMarkCheck,
     /// Things are destroyed that a backup knows of.
     IgnoreBackups,
     /// A blob is swept before its grace is over.
@@ -126,6 +136,11 @@ impl Mutant {
             Self::IgnoreDoom => "ignore-doom",
             Self::IgnoreOwed => "ignore-owed",
             Self::IgnoreEpoch => "ignore-epoch",
+            Self::AdmitAnyEpoch => "admit-any-epoch",
+            Self::ClaimDrivesInUse => "claim-drives-in-use",
+            Self::IgnoreDatabaseRollback => "ignore-database-rollback",
+            Self::IgnoreDriveRollback => "ignore-drive-rollback",
+            Self::DeleteBeforeMarkCheck => "delete-before-mark-check",
             Self::IgnoreBackups => "ignore-backups",
             Self::SweepEarly => "sweep-early",
             Self::SweepReferenced => "sweep-referenced",

@@ -282,17 +282,47 @@ async fn a_surplus_fragment_goes_only_if_the_other_drive_has_it_whole() {
         (1, 0),
         "it may be the only good one"
     );
-    assert!(world.store.lose(home, &id));
-    let report = run(&mut inventory).await;
-    assert_eq!(
-        (report.surplus_kept, report.noted, report.missing),
-        (1, 0, 1)
-    );
     assert_eq!(strays(&world).await, 0);
+    assert!(world.store.lose(home, &id));
     copy_to(&world, blob, 2, home).await;
     let report = run(&mut inventory).await;
     assert_eq!((report.surplus_kept, report.noted), (0, 1));
     assert_eq!(strays(&world).await, 1);
+}
+
+#[tokio::test]
+async fn an_intact_fragment_is_adopted_where_its_placement_lacks_it() {
+    let world = world().await;
+    let (intact, damaged) = (world.put("intact").await, world.put("damaged").await);
+    let seventh = seventh_drive(&world).await;
+    for blob in [intact, damaged] {
+        copy_to(&world, blob, 2, seventh).await;
+        let (home, id) = fragment(&world, blob, 2).await;
+        assert!(world.store.lose(home, &id));
+    }
+    let (home, id) = fragment(&world, damaged, 2).await;
+    assert!(world.store.corrupt_block(seventh, &id, 0));
+    let report = run(&mut inventory(&world)).await;
+    assert_eq!(report.adopted, 1, "{report:?}");
+    assert_eq!(fragment(&world, intact, 2).await.0, seventh);
+    assert_eq!(fragment(&world, damaged, 2).await.0, home);
+    assert_eq!(debts(&world).await, [(id, DebtKind::Missing)]);
+}
+
+#[tokio::test]
+async fn an_offline_drive_keeps_its_place_until_the_fragment_has_a_debt() {
+    let world = world().await;
+    let blob = world.put("film").await;
+    let seventh = seventh_drive(&world).await;
+    copy_to(&world, blob, 2, seventh).await;
+    let (home, id) = fragment(&world, blob, 2).await;
+    world.store.set_state(home, DriveState::Missing, "pulled");
+    let mut inventory = inventory(&world);
+    assert_eq!(run(&mut inventory).await.adopted, 0);
+    inventory.report_missing(home, &id).await.unwrap();
+    assert_eq!(run(&mut inventory).await.adopted, 1);
+    assert_eq!(fragment(&world, blob, 2).await.0, seventh);
+    assert_eq!(debts(&world).await, []);
 }
 
 #[tokio::test]

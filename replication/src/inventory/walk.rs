@@ -92,6 +92,15 @@ impl Walk {
         }
     }
 
+    /// A walk that begins after a fragment.
+    pub(super) const fn after(drive: DriveId, fragment: FragmentId) -> Self {
+        Self {
+            drive,
+            after: Some(fragment),
+            skipped: None,
+        }
+    }
+
     pub(super) const fn drive(&self) -> DriveId {
         self.drive
     }

@@ -5,6 +5,7 @@ mod fences;
 mod findings;
 mod folders;
 mod fragments;
+mod marks;
 mod node;
 mod slips;
 
@@ -19,22 +20,29 @@ use serde::de::DeserializeOwned;
 use tracing::Level;
 
 use self::answer::Answer;
+use self::marks::Marks;
 use crate::message::{Failure, PROTOCOL, SLOW_WRITE, SLOW_WRITE_PAUSE, TakeFolders};
 
 pub use self::findings::BadFragment;
+pub(crate) use self::marks::{AdvanceMark, EPOCH};
 pub use self::node::{Node, NodeConfig, NodeError};
 
 /// The protocol of a node as a listener serves it.
 pub struct NodeApi {
     node: Arc<Node>,
     peers: PeerIdentity,
+    marks: Marks,
 }
 
 impl NodeApi {
     /// That of `node`, for the gateways and workers of its cluster. Anybody else learns that it is alive.
     #[must_use]
     pub fn new(node: Arc<Node>, peers: PeerIdentity) -> Self {
-        Self { node, peers }
+        Self {
+            node,
+            peers,
+            marks: Marks::default(),
+        }
     }
 
     async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {
@@ -53,7 +61,24 @@ impl NodeApi {
             )));
         };
         let segments: Vec<&str> = path.split('/').collect();
+        // A process of any epoch may read these two: they tell it that it must stop.
+        let is_open =
+            head.method == Method::GET && matches!(segments[..], ["node"] | ["drives", _, "mark"]);
+        if !is_open && let Some(store) = self.node.store() {
+            self.marks.admit(&store, &head.headers).await?;
+        }
         match (&head.method, &segments[..]) {
+            (&Method::GET, ["drives", drive, "mark"]) => {
+                let drive = drive.parse().map_err(Failure::invalid)?;
+                let store = self.node.opened_store()?;
+                Ok(Answer::json(&self.marks.read(&store, drive).await?))
+            }
+            (&Method::POST, ["drives", drive, "mark"]) => {
+                let drive = drive.parse().map_err(Failure::invalid)?;
+                let store = self.node.opened_store()?;
+                self.marks.advance(&store, drive, read(body).await?).await?;
+                Ok(Answer::json(&()))
+            }
             (&Method::GET, ["node"]) => {
                 let mut view = self.node.view();
                 view.certificate_seconds = self.peers.certificate_seconds_left();

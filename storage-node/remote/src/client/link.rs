@@ -1,5 +1,7 @@
 //! One node: its address, a pool of connections to it, and how it described itself last.
 
+mod marks;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,6 +11,7 @@ use bytes::Bytes;
 use holdfast_net::HttpUrl;
 use holdfast_net::client::Connector;
 use holdfast_net::peers::PeerIdentity;
+use holdfast_types::mark::Epoch;
 use holdfast_types::{Drive, DriveId, StoreError};
 use http::header::CONTENT_LENGTH;
 use http::uri::Scheme;
@@ -29,6 +32,7 @@ use super::{AskError, Member};
 use crate::message::{
     DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
 };
+use crate::server::EPOCH;
 
 /// Where a node is reached: `n1:9100`. Whether that is over TLS follows from how peers prove themselves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +108,8 @@ pub(super) struct Link {
     /// The connections, and the generation of proofs under which they were made.
     pool: Mutex<Option<(u64, Pool)>>,
     seen: Mutex<Seen>,
+    /// The epoch of this process's database, which every request names.
+    epoch: Mutex<Option<HeaderValue>>,
     /// Looks without an answer: whoever waits for the node learns that it has fallen silent.
     silence: watch::Sender<Silence>,
 }
@@ -176,6 +182,7 @@ impl Link {
             peers: peers.clone(),
             pool: Mutex::default(),
             seen: Mutex::default(),
+            epoch: Mutex::default(),
             silence: watch::Sender::default(),
         }
     }
@@ -203,6 +210,15 @@ impl Link {
             .build(connector);
         *pool = Some((generation, made.clone()));
         Ok(made)
+    }
+
+    fn use_epoch(&self, epoch: Epoch) {
+        let value = HeaderValue::from_str(&epoch.to_string());
+        *self.epoch() = Some(value.expect("an epoch is digits and letters"));
+    }
+
+    fn epoch(&self) -> MutexGuard<'_, Option<HeaderValue>> {
+        self.epoch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn name(&self) -> &str {
@@ -400,6 +416,9 @@ impl Link {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         headers(request.headers_mut());
+        if let Some(epoch) = self.epoch().clone() {
+            request.headers_mut().insert(EPOCH, epoch);
+        }
         let len = request.body().size_hint().exact().unwrap_or_default();
         if len > 0 {
             request.headers_mut().insert(CONTENT_LENGTH, len.into());

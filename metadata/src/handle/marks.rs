@@ -1,0 +1,117 @@
+//! The epoch and the drives' marks: see [`crate::marks`].
+
+use holdfast_types::mark::{Epoch, Mark};
+use holdfast_types::{BlobId, DriveId};
+
+use super::{MAX_ROWS, Metadata, Result};
+use crate::commands::marks::{
+    AcknowledgeMarks, DecideClaim, ForceClaim, IssueMarks, NameEpoch, NoteCompared, NoteRollback,
+};
+use crate::marks::{MarkRecords, MarkRequest};
+use crate::queries::marks;
+
+/// Marks.
+impl Metadata {
+    /// The epoch and the records of all drives; `None` before [`Metadata::name_epoch`].
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
+        query!(self.snapshot, marks::records())
+    }
+
+    /// Gives the epoch an id if it has none.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn name_epoch(&self) -> Result<()> {
+        self.run(NameEpoch).await
+    }
+
+    /// Issues the next counters of some drives, and notes those that are behind. Whether each request was
+    /// granted: only then may its counter be written to the drive.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn issue_marks(&self, epoch: Epoch, requests: Vec<MarkRequest>) -> Result<Vec<bool>> {
+        self.run(IssueMarks { epoch, requests }).await
+    }
+
+    /// Records counters that are durable on their drives.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn acknowledge_marks(
+        &self,
+        epoch: Epoch,
+        counters: Vec<(DriveId, u64)>,
+    ) -> Result<()> {
+        self.run(AcknowledgeMarks { epoch, counters }).await
+    }
+
+    /// Enters the reconcile state if `mark` is of this epoch and was never issued. Whether it did.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn note_rollback(&self, drive: DriveId, mark: Mark) -> Result<bool> {
+        self.run(NoteRollback { drive, mark }).await
+    }
+
+    /// Begins a new epoch with this number, unless the claim has changed since `seen`. Whether it did.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn grant_claim(&self, seen: &MarkRecords, number: u64) -> Result<bool> {
+        self.decide_claim(seen, Some(number)).await
+    }
+
+    /// Records that the drives belong to another database, unless the claim has changed since `seen`. Whether
+    /// it did.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn refuse_claim(&self, seen: &MarkRecords) -> Result<bool> {
+        self.decide_claim(seen, None).await
+    }
+
+    async fn decide_claim(&self, seen: &MarkRecords, granted: Option<u64>) -> Result<bool> {
+        self.run(DecideClaim {
+            epoch: seen.epoch,
+            claim: seen.claim,
+            granted,
+        })
+        .await
+    }
+
+    /// Lets the next process take the drives from any other database, and enters the reconcile state.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn force_claim(&self) -> Result<()> {
+        self.run(ForceClaim).await
+    }
+
+    /// Records that a drive that was behind since then has been compared with the placements.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn note_compared(&self, drive: DriveId, behind_since_ms: u64) -> Result<()> {
+        self.run(NoteCompared {
+            drive,
+            behind_since_ms,
+        })
+        .await
+    }
+
+    /// The first of the `count` blobs that this region has before `end`: where a walk from the newest to the
+    /// oldest continues. `None` if it has none.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn first_blob_before(&self, end: BlobId, count: usize) -> Result<Option<BlobId>> {
+        query!(
+            self.reader,
+            marks::first_blob_before(&self.inner.region, end, count.min(MAX_ROWS))
+        )
+    }
+}

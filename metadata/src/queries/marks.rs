@@ -1,0 +1,112 @@
+//! The epoch and the records of the drives' marks.
+
+use holdfast_types::mark::{Epoch, Mark};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{BlobId, DriveId, Region};
+
+use crate::error::MetadataError;
+use crate::journal::FIRST_EPOCH;
+use crate::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
+use crate::sql::{Tx, values};
+
+/// The epoch and the claim, without the drives; `None` before the first process has given the epoch an id.
+pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
+    let row = tx
+        .fetch_one(
+            "SELECT value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
+             (SELECT value FROM meta WHERE name = 'reconcile_pending') FROM meta WHERE name = $1",
+            values![EPOCH_ROW],
+        )
+        .await?;
+    let Some(row) = row else {
+        return Ok(None);
+    };
+    let corrupt = || MetadataError::Corrupt("the epoch in table meta can't be read".to_owned());
+    let number = |column| -> Result<Option<u64>, MetadataError> {
+        let text = row.optional_text(column)?;
+        let parsed = text.map(|text| text.parse().map_err(|_| corrupt()));
+        parsed.transpose()
+    };
+    let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
+    Ok(Some(MarkRecords {
+        epoch: Epoch {
+            number: number(1)?.unwrap_or(FIRST_EPOCH),
+            id,
+        },
+        claim,
+        reconcile_pending_since_ms: number(2)?,
+        drives: std::collections::BTreeMap::new(),
+    }))
+}
+
+/// The same with the drives.
+pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
+    let Some(mut records) = epoch(tx).await? else {
+        return Ok(None);
+    };
+    let rows = tx
+        .fetch(
+            "SELECT marks.drive_id, issued, acknowledged, issued_ms, \
+             CASE WHEN drives.duty = 'removed' THEN 0 ELSE behind_ms END \
+             FROM drive_marks AS marks LEFT JOIN drives ON drives.drive_id = marks.drive_id",
+            values![],
+        )
+        .await?;
+    for row in rows {
+        let record = MarkRecord {
+            issued: row.number(1)?,
+            acknowledged: row.number(2)?,
+            issued_ms: row.number(3)?,
+            behind_since_ms: Some(row.number(4)?).filter(|ms| *ms > 0),
+        };
+        let drive = DriveId::from_bytes(row.uuid(0)?.into_bytes());
+        records.drives.insert(drive, record);
+    }
+    Ok(Some(records))
+}
+
+/// The highest counter that was issued to a drive.
+pub(crate) async fn issued(tx: &mut Tx<'_>, drive: DriveId) -> Result<u64, MetadataError> {
+    let row = tx
+        .fetch_one(
+            "SELECT issued FROM drive_marks WHERE drive_id = $1",
+            values![drive.as_bytes().as_slice()],
+        )
+        .await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
+/// Whether this database may decide what is deleted from a drive that has `mark`: it holds the drives, and
+/// has not gone back to before that mark.
+pub(crate) async fn is_current(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    mark: Mark,
+) -> Result<bool, MetadataError> {
+    if mutant::active(Mutant::DeleteBeforeMarkCheck) {
+        return Ok(true);
+    }
+    let Some(own) = epoch(tx).await? else {
+        return Ok(false);
+    };
+    Ok(own.claim == Claim::Held
+        && own.epoch.may_use(mark.epoch)
+        && (own.epoch.id != mark.epoch.id || mark.counter <= issued(tx, drive).await?))
+}
+
+/// The first of the `count` blobs that a region has before `end`; `None` if it has none.
+pub(crate) async fn first_blob_before(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    end: BlobId,
+    count: usize,
+) -> Result<Option<BlobId>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "SELECT blob_id FROM placements WHERE blob_id < $1 AND region = $2 \
+             ORDER BY blob_id DESC LIMIT $3",
+            values![&end, region.as_str(), count],
+        )
+        .await?;
+    rows.last().map(|row| row.blob(0)).transpose()
+}

@@ -1,0 +1,106 @@
+//! Marks: what a drive records of the database, so that either can tell when the other went back in time.
+//!
+//! The rules are in `docs/adr/0014-marks.md`.
+
+use std::fmt;
+use std::io;
+use std::str::FromStr;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::id::{DriveId, InvalidId};
+
+/// One history of the metadata. A restore or a rollback begins another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// Orders epochs. Two restores of one backup have the same number.
+    pub number: u64,
+    /// Identifies the history. A move of the metadata keeps it and raises the number.
+    pub id: Uuid,
+}
+
+/// A drive's record of the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The epoch of the database that marked the drive last.
+    pub epoch: Epoch,
+    /// Rises with each mark of this drive, across epochs too.
+    pub counter: u64,
+}
+
+/// The marks on a set of drives.
+#[async_trait]
+pub trait MarkStore: Send + Sync + 'static {
+    /// Reads a drive's mark from its disk; `None` if it was never marked. Returns within seconds.
+    ///
+    /// # Errors
+    /// `Unsupported` if the drive's node runs a release without marks.
+    async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>>;
+
+    /// Durably replaces the mark `from` with `to`. Returns within seconds.
+    ///
+    /// # Errors
+    /// If the drive has another mark than `from`: overwriting it would hide that the drive went back.
+    async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()>;
+
+    /// Names this epoch in all later requests to storage nodes.
+    fn use_epoch(&self, _epoch: Epoch) {}
+
+    /// Changes whenever the drive's storage node restarts. `None` for a drive of this process.
+    fn session(&self, _drive: DriveId) -> Option<u64> {
+        None
+    }
+}
+
+impl Epoch {
+    /// Whether a database in this epoch may use a drive that was marked in `marked`.
+    #[must_use]
+    pub fn may_use(self, marked: Self) -> bool {
+        self.id == marked.id || self.number > marked.number
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.number, self.id.simple())
+    }
+}
+
+impl FromStr for Epoch {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        let parse = || {
+            let (number, id) = text.split_once('-')?;
+            Some(Self {
+                number: number.parse().ok()?,
+                id: Uuid::try_parse(id).ok()?,
+            })
+        };
+        parse().ok_or_else(|| InvalidId {
+            what: "epoch",
+            text: text.to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_history_or_a_later_epoch_may_use_a_drive() {
+        let epoch = |number, id| Epoch {
+            number,
+            id: Uuid::from_u128(id),
+        };
+        let marked = epoch(2, 7);
+        assert!(marked.may_use(marked) && epoch(3, 8).may_use(marked));
+        assert!(!epoch(1, 8).may_use(marked), "older");
+        assert!(!epoch(2, 8).may_use(marked), "foreign");
+        assert_eq!(marked.to_string().parse(), Ok(marked));
+        assert!("2".parse::<Epoch>().is_err() && "2-x".parse::<Epoch>().is_err());
+    }
+}

@@ -1,0 +1,104 @@
+//! Takes an intact fragment into its placement when it lies on another drive than the placement names, and that
+//! drive lacks it. A database that went back to before a drain or repair has such placements.
+
+use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
+use holdfast_types::{
+    BlobId, BlobLocation, DriveId, DriveState, FragmentHeader, FragmentId, StoreError,
+};
+
+use super::{Inventory, Page};
+use crate::worker::WorkError;
+
+impl Inventory {
+    /// Whether the placement now names `drive` for a fragment that the page did not expect there.
+    pub(super) async fn adopt(
+        &self,
+        page: &Page,
+        drive: DriveId,
+        fragment: &FragmentId,
+    ) -> Result<bool, WorkError> {
+        let Some(placed) = placement_of(page, fragment) else {
+            return Ok(false);
+        };
+        let index = usize::from(fragment.index.0);
+        let Some(&home) = placed.placement.drives.get(index) else {
+            return Ok(false);
+        };
+        let drives = self.store.known_drives();
+        let mut online = drives.iter().filter(|it| it.state == DriveState::Online);
+        if !online.any(|it| it.id == drive)
+            || !self.is_lacking(home, fragment).await?
+            || !self.is_whole(drive, fragment).await
+        {
+            return Ok(false);
+        }
+        let reserve = ReserveTargets {
+            blob: fragment.blob,
+            region: fragment.region.clone(),
+            generation: fragment.generation,
+            targets: vec![(fragment.index, drive)],
+        };
+        if self.metadata.reserve_targets(reserve).await? != Reservation::Made(vec![true]) {
+            return Ok(false);
+        }
+        // It may have been deleted as a stray before the reservation. After it, a delete fails the settlement.
+        let expected = FragmentHeader {
+            id: fragment.clone(),
+            layout: placed.placement.layout,
+            blob_len: placed.len,
+        };
+        if self.store.stat(drive, fragment).await.ok() != Some(expected) {
+            return Ok(false);
+        }
+        let settle = SettleDebts {
+            blob: fragment.blob,
+            region: fragment.region.clone(),
+            generation: fragment.generation,
+            settled: vec![Settled {
+                index: fragment.index,
+                from: home,
+                to: drive,
+            }],
+        };
+        Ok(self.metadata.settle_debts(settle).await? == Settlement::Made(vec![true]))
+    }
+
+    /// Whether the placement's drive lacks the fragment. A drive that is merely offline keeps its place: the
+    /// other copy is usually what a move left behind, and adopting it would undo the move.
+    async fn is_lacking(
+        &self,
+        home: Option<DriveId>,
+        fragment: &FragmentId,
+    ) -> Result<bool, WorkError> {
+        let Some(home) = home else {
+            return Ok(true);
+        };
+        if self.is_online(home) {
+            let found = self.store.stat(home, fragment).await;
+            if let Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) = found {
+                return Ok(true);
+            }
+        } else if self.metadata.reconcile_pending().await?.is_some() {
+            return Ok(true);
+        }
+        self.has_debt(fragment).await
+    }
+
+    async fn has_debt(&self, fragment: &FragmentId) -> Result<bool, WorkError> {
+        let before = u128::from_be_bytes(*fragment.blob.as_bytes()).saturating_sub(1);
+        let before = BlobId::from_bytes(before.to_be_bytes());
+        let page = self.metadata.owed_page(Some(before), 1).await?;
+        let mut debts = page
+            .iter()
+            .filter(|it| it.blob.blob == fragment.blob)
+            .flat_map(|it| &it.owed);
+        Ok(debts.any(|debt| debt.index == fragment.index))
+    }
+}
+
+/// The page's placement that a fragment belongs to.
+fn placement_of<'p>(page: &'p Page, fragment: &FragmentId) -> Option<&'p BlobLocation> {
+    let placed = &page.placements.as_ref()?.placed;
+    let at = placed.binary_search_by_key(&fragment.blob, |it| it.blob);
+    Some(&placed[at.ok()?]).filter(|it| it.fragment_id(fragment.index) == *fragment)
+}

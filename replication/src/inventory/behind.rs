@@ -1,0 +1,212 @@
+//! Compares drives that went back in time with the placements, before any other work of the inventory.
+//!
+//! The newest blobs come first, because a rollback loses those. The pass still covers all: a repair may have put
+//! a fragment of an old blob there lately.
+//!
+//! A rollback by less than the time between two marks leaves no trace in them. So after every restart of a
+//! storage node the blobs of its last minutes are compared too, without an alarm.
+
+use std::collections::{BTreeMap, HashMap};
+
+use holdfast_metadata::command::ReportDebts;
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::walk::PlacementWalk;
+use holdfast_types::{BlobId, BlobLocation, DriveId};
+
+use super::walk::{Expected, Walk};
+use super::{Inventory, PAGE};
+use crate::marks::Marks;
+use crate::worker::WorkError;
+
+/// The state of these comparisons.
+pub(super) struct Behind {
+    marks: Marks,
+    /// Each drive's session, and when it was last seen in that session.
+    sessions: HashMap<DriveId, (u64, u64)>,
+    /// The drives that are being compared.
+    passes: BTreeMap<DriveId, Pass>,
+    /// The reconcile state for which a cycle has begun.
+    reconciling_since_ms: Option<u64>,
+}
+
+/// The comparison of one drive.
+#[derive(Debug, Clone, Copy)]
+struct Pass {
+    /// `None`: its node has only restarted.
+    behind_since_ms: Option<u64>,
+    /// The blobs from `oldest` up to, and without, `end` are still to be compared.
+    oldest: BlobId,
+    end: BlobId,
+}
+
+impl Behind {
+    pub(super) fn new(marks: Marks) -> Self {
+        Self {
+            marks,
+            sessions: HashMap::new(),
+            passes: BTreeMap::new(),
+            reconciling_since_ms: None,
+        }
+    }
+
+    /// Whether the reconcile state was entered since the last cycle began.
+    pub(super) fn needs_cycle(&self) -> bool {
+        let since_ms = self.marks.status().reconcile_pending_since_ms;
+        since_ms.is_some() && since_ms != self.reconciling_since_ms
+    }
+
+    pub(super) fn begin_cycle(&mut self) {
+        self.reconciling_since_ms = self.marks.status().reconcile_pending_since_ms;
+    }
+
+    /// Plans passes for those of `online` that need one; the drives that have one.
+    fn plan(&mut self, online: Vec<DriveId>, now_ms: u64) -> Vec<(DriveId, Pass)> {
+        let behind = self.marks.status().behind;
+        for &drive in &online {
+            let (behind_since_ms, under_way) =
+                (behind.get(&drive).copied(), self.passes.get(&drive));
+            let is_new = behind_since_ms.is_some()
+                && under_way.is_none_or(|pass| pass.behind_since_ms != behind_since_ms);
+            let under_way = under_way.map(|pass| pass.oldest);
+            let restarted = self.marks.session(drive).and_then(|session| {
+                let (before, seen_ms) = self.sessions.insert(drive, (session, now_ms))?;
+                (before != session).then(|| BlobId::first_made(seen_ms.saturating_sub(RECENT_MS)))
+            });
+            let oldest = match restarted {
+                _ if is_new => OLDEST,
+                Some(recent) => under_way.map_or(recent, |oldest| oldest.min(recent)),
+                None => continue,
+            };
+            let pass = Pass {
+                behind_since_ms,
+                oldest,
+                end: NEWEST,
+            };
+            self.passes.insert(drive, pass);
+        }
+        let pass = |drive| Some((drive, *self.passes.get(&drive)?));
+        online.into_iter().filter_map(pass).collect()
+    }
+}
+
+impl Inventory {
+    /// The online drives that are to be compared.
+    fn passes(&mut self) -> Vec<(DriveId, Pass)> {
+        let Some(behind) = &mut self.behind else {
+            return Vec::new();
+        };
+        let drives = self.store.known_drives();
+        let online = drives.iter().filter(|drive| drive.state.is_well());
+        let online = online.map(|drive| drive.id).collect();
+        behind.plan(online, self.metadata.now_ms())
+    }
+
+    /// Whether the marks call for work now.
+    pub(super) fn is_called_by_marks(&mut self) -> bool {
+        !self.passes().is_empty() || self.behind.as_ref().is_some_and(Behind::needs_cycle)
+    }
+
+    /// Compares the newest page that any drive still needs. Whether a drive made progress.
+    pub(super) async fn compare_behind(&mut self) -> Result<bool, WorkError> {
+        let mut passes = self.passes();
+        // Newest first, and drives that have come equally far share the page.
+        passes.sort_by_key(|(_, pass)| pass.end);
+        while let Some(&(_, Pass { end, .. })) = passes.last() {
+            let (first, placed) = self.page_before(end).await?;
+            let mut has_progress = false;
+            while let Some((drive, pass)) = passes.pop_if(|(_, pass)| pass.end == end) {
+                if self.compare_page(drive, &placed).await? {
+                    self.pass_page(drive, Pass { end: first, ..pass }).await?;
+                    has_progress = true;
+                }
+            }
+            if has_progress {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The last placements before `end`, and the blob from which on they are complete.
+    async fn page_before(&self, end: BlobId) -> Result<(BlobId, Vec<BlobLocation>), WorkError> {
+        let Some(first) = self.metadata.first_blob_before(end, PAGE).await? else {
+            return Ok((OLDEST, Vec::new()));
+        };
+        let (mut walk, mut placed) = (PlacementWalk::of_newest_from(first), Vec::new());
+        while !walk.is_past(end) {
+            let Some(page) = self.metadata.next_placements(&walk, PAGE + 1).await? else {
+                break;
+            };
+            walk.pass(&page);
+            placed.extend(page.placed.into_iter().filter(|it| it.blob < end));
+        }
+        Ok((first, placed))
+    }
+
+    /// Records as debts the fragments of `placed` that the drive lacks; `false` if it did not answer.
+    async fn compare_page(
+        &self,
+        drive: DriveId,
+        placed: &[BlobLocation],
+    ) -> Result<bool, WorkError> {
+        let mut expected = Expected::of(placed);
+        let wanted = expected.left(drive);
+        let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
+            return Ok(true);
+        };
+        let mut walk = Walk::after(drive, first.clone());
+        loop {
+            let Ok(found) = walk.next(&*self.store, Some(last.blob)).await else {
+                return Ok(false);
+            };
+            for fragment in &found.fragments {
+                expected.take(drive, fragment);
+            }
+            if found.is_end {
+                break;
+            }
+        }
+        let mut debts = Vec::new();
+        for fragment in expected.left(drive) {
+            match self.is_missing(drive, &fragment).await {
+                Some(true) => debts.push(Debt {
+                    fragment,
+                    drive: Some(drive),
+                    kind: DebtKind::Missing,
+                }),
+                Some(false) => {}
+                None => return Ok(false),
+            }
+        }
+        for debts in debts.chunks(DEBTS_AT_ONCE) {
+            let debts = debts.to_vec();
+            self.metadata.report_debts(ReportDebts { debts }).await?;
+        }
+        Ok(true)
+    }
+
+    /// Remembers how far a drive has come, or that it is done.
+    async fn pass_page(&mut self, drive: DriveId, pass: Pass) -> Result<(), WorkError> {
+        let Some(behind) = &mut self.behind else {
+            return Ok(());
+        };
+        if pass.end > pass.oldest {
+            behind.passes.insert(drive, pass);
+            return Ok(());
+        }
+        if let Some(since_ms) = pass.behind_since_ms {
+            self.metadata.note_compared(drive, since_ms).await?;
+            behind.marks.records().await?;
+            tracing::info!(%drive, "compared a drive that went back in time; repair rebuilds its losses");
+        }
+        behind.passes.remove(&drive);
+        Ok(())
+    }
+}
+
+const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
+const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
+/// A blob's id is made when its upload begins, which may be this long before the node took the fragment.
+const RECENT_MS: u64 = 600_000;
+/// Each debt locks its blob until the transaction ends.
+const DEBTS_AT_ONCE: usize = 50;

@@ -1,0 +1,128 @@
+//! Notices when the database or a drive went back in time, and when two databases use the same drives
+//! (`docs/adr/0014-marks.md`).
+//!
+//! Every process runs the [`Marker`]. [`Marks`] is what the workers see of it: the census counts drives that are
+//! behind as at risk, the inventory compares them, and repair shows a drive's mark to the transaction that
+//! allows a delete.
+
+mod marker;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::{StreamExt as _, stream};
+use holdfast_metadata::marks::MarkRecords;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::mark::{Mark, MarkStore};
+use holdfast_types::{DriveId, FragmentStore};
+
+pub use self::marker::{MarkError, Marker, RunningMarker};
+
+/// The marks of a store's drives. Cheap to clone.
+#[derive(Clone)]
+pub struct Marks {
+    metadata: Metadata,
+    fragments: Arc<dyn FragmentStore>,
+    store: Arc<dyn MarkStore>,
+    status: Arc<Mutex<MarkStatus>>,
+}
+
+/// The database's state when this process last read it, about a second ago.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MarkStatus {
+    /// The drives that are behind, and since when.
+    pub(crate) behind: BTreeMap<DriveId, u64>,
+    pub(crate) reconcile_pending_since_ms: Option<u64>,
+}
+
+impl Marks {
+    /// The marks that `store` has of the drives of `fragments`.
+    #[must_use]
+    pub fn new(
+        metadata: Metadata,
+        fragments: Arc<dyn FragmentStore>,
+        store: Arc<dyn MarkStore>,
+    ) -> Self {
+        Self {
+            metadata,
+            fragments,
+            store,
+            status: Arc::default(),
+        }
+    }
+
+    pub(crate) fn status(&self) -> MarkStatus {
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        status.clone()
+    }
+
+    /// See [`MarkStore::session`].
+    pub(crate) fn session(&self, drive: DriveId) -> Option<u64> {
+        self.store.session(drive)
+    }
+
+    /// A drive's mark; `None` if it has none, or its node runs a release without marks.
+    pub(crate) async fn of(&self, drive: DriveId) -> io::Result<Option<Mark>> {
+        match self.store.read(drive).await {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(None),
+            mark => mark,
+        }
+    }
+
+    /// Those of `drives` that are behind now, whether or not the marker has recorded it yet.
+    pub(crate) async fn behind_now(
+        &self,
+        drives: Vec<DriveId>,
+    ) -> Result<Vec<DriveId>, MetadataError> {
+        let before = self.records().await?;
+        let marks = self.read(drives.clone()).await;
+        // The marker may have noted a drive and marked it again between the two reads.
+        let after = self.records().await?;
+        let is_behind = |drive: &DriveId| {
+            let acknowledged = before.of(*drive).acknowledged;
+            let mark = marks.get(drive).and_then(|mark| mark.as_ref().ok());
+            after.of(*drive).behind_since_ms.is_some()
+                || mark.is_some_and(|mark| counter(*mark) < acknowledged)
+        };
+        Ok(drives.into_iter().filter(is_behind).collect())
+    }
+
+    /// Reads the database's side, and updates the status.
+    pub(crate) async fn records(&self) -> Result<MarkRecords, MetadataError> {
+        let records = match self.metadata.mark_records().await? {
+            Some(records) => records,
+            None => {
+                self.metadata.name_epoch().await?;
+                let named = self.metadata.mark_records().await?;
+                named.ok_or(MetadataError::NotFound("epoch"))?
+            }
+        };
+        *self.status.lock().unwrap_or_else(PoisonError::into_inner) = MarkStatus {
+            behind: records.behind().collect(),
+            reconcile_pending_since_ms: records.reconcile_pending_since_ms,
+        };
+        Ok(records)
+    }
+
+    async fn read(&self, drives: Vec<DriveId>) -> BTreeMap<DriveId, io::Result<Option<Mark>>> {
+        let reads = drives
+            .into_iter()
+            .map(|drive| async move { (drive, self.store.read(drive).await) });
+        let reads: Vec<_> = reads.collect();
+        stream::iter(reads)
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await
+    }
+}
+
+fn counter(mark: Option<Mark>) -> u64 {
+    mark.map_or(0, |mark| mark.counter)
+}
+
+/// Drives whose marks are read or written at once.
+const AT_ONCE: usize = 128;
+
+#[cfg(test)]
+mod tests;

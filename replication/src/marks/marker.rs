@@ -1,0 +1,367 @@
+//! Marks the drives every few seconds, and compares each mark with the database first.
+//!
+//! It needs no lease: a process marks the drives whose records are due, and the database grants each counter to
+//! one process. So marks continue while any gateway or worker runs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::marks::{Claim, MarkRecords, MarkRequest};
+use holdfast_types::mark::Mark;
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{Drive, DriveId};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{AT_ONCE, Marks, counter};
+
+/// Why a process must not serve.
+#[derive(Debug, thiserror::Error)]
+pub enum MarkError {
+    /// Another database has the drives.
+    #[error(
+        "the drives belong to another database: this one is an older copy, or was restored while the \
+         other was in use. Start this process with the URL of the current database. To give the drives \
+         to this one instead, which lacks the other's newer objects, stop all gateways and workers and \
+         run `holdfast admin metadata take-over URL`"
+    )]
+    Refused,
+    /// It is unknown whether another database has the drives.
+    #[error(
+        "the database was restored or went back in time, and no drive answers to say whether another \
+         database is in use: start the storage nodes, then this process"
+    )]
+    NoDrive,
+    /// The database can't be read or written.
+    #[error("can't compare the database with the drives: {0}")]
+    Metadata(#[from] MetadataError),
+}
+
+/// Compares and marks the drives in rounds.
+pub struct Marker {
+    marks: Marks,
+    /// For how long the marks must stand still before a waiting claim is granted.
+    quiet: Duration,
+    observation: Option<Observation>,
+}
+
+/// The marks that were seen while a claim waits.
+struct Observation {
+    began: Instant,
+    /// Each drive's last counter, and how often it changed.
+    counters: BTreeMap<DriveId, (u64, u32)>,
+}
+
+/// A marker at work. Dropping it stops it.
+pub struct RunningMarker {
+    marks: Marks,
+    refused: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+/// The marks of the drives that answered; `None`: never marked.
+type Found = BTreeMap<DriveId, Option<Mark>>;
+
+/// Which drives a round reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Round {
+    /// All, and it marks none: a start does not wait for a process that froze with the epoch's row locked.
+    Check,
+    /// Those that are due, and it marks them.
+    Mark,
+}
+
+impl Marker {
+    /// For drives of storage nodes, which processes of another database can reach too.
+    #[must_use]
+    pub const fn of_nodes(marks: Marks) -> Self {
+        Self::new(marks, QUIET)
+    }
+
+    /// For drives that this process has locked.
+    #[must_use]
+    pub const fn of_own_drives(marks: Marks) -> Self {
+        Self::new(marks, Duration::ZERO)
+    }
+
+    pub(super) const fn new(marks: Marks, quiet: Duration) -> Self {
+        Self {
+            marks,
+            quiet,
+            observation: None,
+        }
+    }
+
+    /// Returns once the database holds the drives, and marks them from then on.
+    ///
+    /// # Errors
+    /// See [`MarkError`].
+    pub async fn start(mut self) -> Result<RunningMarker, MarkError> {
+        let began = Instant::now();
+        loop {
+            let is_late = began.elapsed() > START_DEADLINE;
+            match self.round(Round::Check).await {
+                Ok(Claim::Held) => break,
+                Ok(Claim::Refused) => return Err(MarkError::Refused),
+                Ok(_) if is_late && self.observation.is_none() => return Err(MarkError::NoDrive),
+                Err(error) if is_late => return Err(error.into()),
+                Ok(_) | Err(_) => tokio::time::sleep(TICK).await,
+            }
+        }
+        let (marks, refused) = (self.marks.clone(), CancellationToken::new());
+        let task = tokio::spawn(self.run(refused.clone()));
+        Ok(RunningMarker {
+            marks,
+            refused,
+            task,
+        })
+    }
+
+    async fn run(mut self, refused: CancellationToken) {
+        loop {
+            match self.round(Round::Mark).await {
+                Ok(Claim::Refused) => return refused.cancel(),
+                Ok(_) => {}
+                Err(error) => tracing::debug!("the drives were not marked: {error}"),
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// One comparison; the claim afterwards.
+    pub(super) async fn round(&mut self, round: Round) -> Result<Claim, MetadataError> {
+        // Before the marks: only then does a mark below `acknowledged` prove that the drive went back.
+        let records = self.marks.records().await?;
+        match records.claim {
+            Claim::Refused => Ok(Claim::Refused),
+            Claim::Held => {
+                self.observation = None;
+                self.marks.store.use_epoch(records.epoch);
+                self.compare(&records, round).await
+            }
+            Claim::Waiting | Claim::Forced => self.claim(&records).await,
+        }
+    }
+
+    async fn compare(&self, records: &MarkRecords, round: Round) -> Result<Claim, MetadataError> {
+        let metadata = &self.marks.metadata;
+        let is_due = |drive: &Drive| {
+            // A region's own processes come first, so that marks rarely cross the link.
+            let periods = if drive.region == *metadata.region() {
+                1
+            } else {
+                2
+            };
+            let age_ms = metadata.now_ms().abs_diff(records.of(drive.id).issued_ms);
+            round == Round::Check || age_ms >= periods * PERIOD_MS
+        };
+        let (found, _) = self.read(is_due).await;
+        if let Some(why) = superseded(records, &found) {
+            return self.refuse(records, &why).await;
+        }
+        let is_ahead = |drive: DriveId, mark: Mark| {
+            mark.epoch.id == records.epoch.id
+                && mark.counter > records.of(drive).issued
+                && !mutant::active(Mutant::IgnoreDatabaseRollback)
+        };
+        let ahead = marked(&found).find(|(drive, mark)| is_ahead(*drive, *mark));
+        if let Some((drive, mark)) = ahead {
+            // Usually another process has just issued it. Either way `records` are too old to mark by.
+            if !metadata.note_rollback(drive, mark).await? {
+                return Ok(self.marks.records().await?.claim);
+            }
+            tracing::error!(
+                %drive,
+                on_drive = mark.counter,
+                in_database = records.of(drive).issued,
+                "the database went back in time: it was restored from a base backup, or a standby that \
+                 missed commits was promoted. Objects written since then are not in it. Nothing is \
+                 deleted until `holdfast admin metadata reconcile --confirm`"
+            );
+            return Ok(Claim::Waiting);
+        }
+        if round == Round::Mark {
+            self.mark(records, &found).await?;
+        }
+        Ok(Claim::Held)
+    }
+
+    /// Issues counters, writes them to the drives, and records those that are durable.
+    async fn mark(&self, records: &MarkRecords, found: &Found) -> Result<(), MetadataError> {
+        if found.is_empty() {
+            return Ok(());
+        }
+        let (metadata, epoch) = (&self.marks.metadata, records.epoch);
+        let request = |(drive, mark): (&DriveId, &Option<Mark>)| MarkRequest {
+            drive: *drive,
+            record: records.of(*drive),
+            counter: counter(*mark),
+        };
+        let requests: Vec<MarkRequest> = found.iter().map(request).collect();
+        let granted = metadata.issue_marks(epoch, requests.clone()).await?;
+        let mut writes = Vec::new();
+        for (request, _) in requests.iter().zip(granted).filter(|it| it.1) {
+            let (drive, counter) = (request.drive, request.next_counter());
+            if request.is_behind() {
+                tracing::error!(
+                    %drive,
+                    "a drive went back in time, as after the rollback of a snapshot. Its fragments count \
+                     as at risk until the inventory has compared them; roll back no other drive meanwhile"
+                );
+            }
+            let mark = Mark { epoch, counter };
+            let write = self.marks.store.advance(drive, found[&drive], mark);
+            writes.push(async move { write.await.ok().map(|()| (drive, counter)) });
+        }
+        let written: Vec<_> = stream::iter(writes)
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await;
+        let durable: Vec<_> = written.into_iter().flatten().collect();
+        if durable.is_empty() {
+            return Ok(());
+        }
+        metadata.acknowledge_marks(epoch, durable).await
+    }
+
+    /// Grants or refuses a claim, or lets it wait.
+    async fn claim(&mut self, records: &MarkRecords) -> Result<Claim, MetadataError> {
+        let (found, has_answer) = self.read(|_| true).await;
+        if !has_answer && !self.marks.fragments.drives().is_empty() {
+            self.observation = None;
+            return Ok(records.claim);
+        }
+        if records.claim == Claim::Waiting {
+            let observation = self.observation.get_or_insert_with(|| {
+                tracing::info!("checking that no other database is using the drives");
+                Observation {
+                    began: Instant::now(),
+                    counters: BTreeMap::new(),
+                }
+            });
+            let in_use = observation.is_in_use(&found);
+            let in_use = in_use.then(|| "another database is marking the drives".to_owned());
+            let is_quiet = observation.began.elapsed() >= self.quiet;
+            if let Some(why) = superseded(records, &found).or(in_use) {
+                return self.refuse(records, &why).await;
+            } else if !is_quiet {
+                return Ok(Claim::Waiting);
+            }
+        }
+        let above = marked(&found).map(|(_, mark)| mark.epoch.number.saturating_add(1));
+        let number = above.fold(records.epoch.number, u64::max);
+        if self.marks.metadata.grant_claim(records, number).await? {
+            tracing::warn!("the drives now belong to this database, in epoch {number}");
+        }
+        self.observation = None;
+        let records = self.marks.records().await?;
+        if records.claim != Claim::Held {
+            return Ok(records.claim);
+        }
+        // At once: the nodes refuse the former database from the first mark on.
+        self.marks.store.use_epoch(records.epoch);
+        let (mut found, _) = self.read(|_| true).await;
+        found.retain(|_, mark| mark.is_none_or(|it| it.epoch.number < records.epoch.number));
+        self.mark(&records, &found).await?;
+        Ok(Claim::Held)
+    }
+
+    async fn refuse(&self, records: &MarkRecords, why: &str) -> Result<Claim, MetadataError> {
+        if self.marks.metadata.refuse_claim(records).await? {
+            tracing::error!(epoch = %records.epoch, "this database may not use the drives: {why}");
+        }
+        Ok(self.marks.records().await?.claim)
+    }
+
+    /// The marks of some readable drives, and whether any answered, if only that it keeps no marks.
+    async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> (Found, bool) {
+        let mut drives = self.marks.fragments.drives();
+        drives.retain(|drive| drive.state.readable() && is_wanted(drive));
+        let drives = drives.into_iter().map(|drive| drive.id).collect();
+        let (mut found, mut has_answer) = (Found::new(), false);
+        for (drive, mark) in self.marks.read(drives).await {
+            match mark {
+                Ok(mark) => {
+                    found.insert(drive, mark);
+                    has_answer = true;
+                }
+                Err(error) => has_answer |= error.kind() == io::ErrorKind::Unsupported,
+            }
+        }
+        (found, has_answer)
+    }
+}
+
+impl Observation {
+    /// Whether another database is marking the drives. One change proves nothing: a counter that this database
+    /// issued before it went back may still arrive.
+    fn is_in_use(&mut self, found: &Found) -> bool {
+        for (drive, mark) in found {
+            let now = counter(*mark);
+            let (last, changes) = self.counters.entry(*drive).or_insert((now, 0));
+            *changes += u32::from(now > *last);
+            *last = now;
+        }
+        self.counters.values().any(|(_, changes)| *changes >= 2)
+            && !mutant::active(Mutant::ClaimDrivesInUse)
+    }
+}
+
+fn marked(found: &Found) -> impl Iterator<Item = (DriveId, Mark)> {
+    let marks = found.iter();
+    marks.filter_map(|(drive, mark)| Some((*drive, (*mark)?)))
+}
+
+/// Names a drive that a later or foreign epoch has marked, if there is one.
+fn superseded(records: &MarkRecords, found: &Found) -> Option<String> {
+    let (drive, mark) = marked(found).find(|(_, mark)| !records.epoch.may_use(mark.epoch))?;
+    Some(format!("drive {drive} is in epoch {}", mark.epoch))
+}
+
+impl RunningMarker {
+    /// For the workers.
+    #[must_use]
+    pub fn marks(&self) -> Marks {
+        self.marks.clone()
+    }
+
+    /// Cancels `stop` when another database has taken the drives.
+    pub fn stop_when_refused(&self, stop: &CancellationToken) {
+        let (refused, stop) = (self.refused.clone(), stop.clone());
+        tokio::spawn(async move {
+            refused.cancelled().await;
+            stop.cancel();
+        });
+    }
+
+    /// Stops marking.
+    ///
+    /// # Errors
+    /// `Refused` if another database has taken the drives.
+    pub async fn stop(mut self) -> Result<(), MarkError> {
+        self.task.abort();
+        let _cancelled = (&mut self.task).await;
+        match self.refused.is_cancelled() {
+            true => Err(MarkError::Refused),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Drop for RunningMarker {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+const TICK: Duration = Duration::from_secs(1);
+/// A drive is marked when its last mark is this old. A mark costs it three syncs.
+pub(super) const PERIOD_MS: u64 = 2000;
+/// A database in use marks a drive at least three times meanwhile.
+const QUIET: Duration = Duration::from_secs(10);
+/// How long a start waits for the database and for a drive.
+const START_DEADLINE: Duration = Duration::from_secs(60);

@@ -1,0 +1,35 @@
+//! `holdfast admin metadata take-over`: gives the drives to a database that they refuse.
+
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use clap::Args;
+use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl};
+use holdfast_types::{Region, SystemClock};
+
+use crate::config::DEFAULT_REGION;
+
+#[derive(Debug, Args)]
+pub(crate) struct TakeOverArgs {
+    /// `postgres://...`: the database that gets the drives.
+    #[arg(value_name = "URL")]
+    url: PostgresUrl,
+}
+
+pub(super) async fn run(TakeOverArgs { url }: TakeOverArgs) -> anyhow::Result<()> {
+    let config = MetadataConfig::new(url.secret().to_owned());
+    // The region matters only for queries about placements.
+    let region = Region::parse(DEFAULT_REGION)?;
+    let opened = Metadata::open(&config, region, Arc::new(SystemClock)).await;
+    let metadata = opened.map_err(|error| anyhow!("{url}: {error}"))?;
+    if metadata.drive_records().await?.is_empty() {
+        bail!("{url} knows no drives: name a database with this store's metadata");
+    }
+    metadata.force_claim().await?;
+    metadata.close().await;
+    eprintln!(
+        "The next process that starts with this database takes the drives, and processes of any other \
+         database stop. Nothing is deleted until `holdfast admin metadata reconcile --confirm`."
+    );
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! The marks of a node's drives, and the refusal of processes whose database is in an older or foreign epoch.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::future::join_all;
+use holdfast_storage_node::{LocalMarks, LocalStore};
+use holdfast_types::mark::{Epoch, Mark, MarkStore as _};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{DriveId, DriveState, FragmentStore as _};
+use http::HeaderMap;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
+
+use crate::message::Failure;
+
+/// The header with the epoch of the sender's database.
+pub(crate) const EPOCH: &str = "holdfast-epoch";
+
+/// Asks a node to replace a drive's mark.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AdvanceMark {
+    pub(crate) from: Option<Mark>,
+    pub(crate) to: Mark,
+}
+
+/// The marks and the epoch of one node.
+#[derive(Default)]
+pub(super) struct Marks {
+    drives: OnceCell<LocalMarks>,
+    /// The latest epoch that any drive was marked in.
+    epoch: Mutex<Option<Epoch>>,
+}
+
+impl Marks {
+    /// Refuses a request that names an older or foreign epoch. Releases before 0.5.0 and tools that work
+    /// without a database name none.
+    pub(super) async fn admit(
+        &self,
+        store: &Arc<LocalStore>,
+        headers: &HeaderMap,
+    ) -> Result<(), Failure> {
+        let Some(named) = headers.get(EPOCH) else {
+            return Ok(());
+        };
+        let named = named.to_str().map_err(Failure::invalid)?;
+        let named: Epoch = named.parse().map_err(Failure::invalid)?;
+        self.load(store).await;
+        let own = *self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
+        match own {
+            Some(own) if !named.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
+                // As a state of the drive: the sender must not conclude that fragments are lost.
+                Err(Failure::Unavailable {
+                    state: DriveState::NotResponding,
+                    reason: format!(
+                        "the node is in epoch {own} and refuses this process, whose database is in \
+                         epoch {named}"
+                    ),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn read(
+        &self,
+        store: &Arc<LocalStore>,
+        drive: DriveId,
+    ) -> Result<Option<Mark>, Failure> {
+        let mark = self.load(store).await.read(drive).await.map_err(failed)?;
+        self.learn(mark);
+        Ok(mark)
+    }
+
+    pub(super) async fn advance(
+        &self,
+        store: &Arc<LocalStore>,
+        drive: DriveId,
+        AdvanceMark { from, to }: AdvanceMark,
+    ) -> Result<(), Failure> {
+        let drives = self.load(store).await;
+        drives.advance(drive, from, to).await.map_err(failed)?;
+        self.learn(Some(to));
+        Ok(())
+    }
+
+    /// Reads all marks the first time. A drive that comes later is read with the first request for its mark.
+    async fn load(&self, store: &Arc<LocalStore>) -> &LocalMarks {
+        let load = || async {
+            let marks = LocalMarks::new(Arc::clone(store));
+            let drives = store.drives();
+            for mark in join_all(drives.iter().map(|drive| marks.read(drive.id))).await {
+                self.learn(mark.ok().flatten());
+            }
+            marks
+        };
+        self.drives.get_or_init(load).await
+    }
+
+    fn learn(&self, mark: Option<Mark>) {
+        let mut epoch = self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(mark) = mark
+            && epoch.is_none_or(|known| mark.epoch.number > known.number)
+        {
+            *epoch = Some(mark.epoch);
+        }
+    }
+}
+
+fn failed(error: std::io::Error) -> Failure {
+    Failure::Io {
+        message: error.to_string(),
+        os: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_storage_node::{DriveConfig, StoreConfig, format_drive};
+    use holdfast_types::{ClusterId, Region};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_refuses_older_and_foreign_epochs_after_a_restart_too() {
+        let folder = tempfile::tempdir().unwrap();
+        let (cluster, id) = (ClusterId::generate(), DriveId::generate());
+        let path = folder.path().join("drive");
+        format_drive(&path, cluster, id).unwrap();
+        let drive = DriveConfig {
+            id,
+            path,
+            region: Region::parse("here").unwrap(),
+            zone: "a".to_owned(),
+            node: "n1".to_owned(),
+        };
+        let store = LocalStore::open(cluster, vec![drive], StoreConfig::default());
+        let store = Arc::new(store.await.unwrap());
+        let name = |number: u64, id: u128| format!("{number}-{id:032x}");
+        let mark = |number, id, counter| Mark {
+            epoch: name(number, id).parse().unwrap(),
+            counter,
+        };
+        let (marks, first, second) = (Marks::default(), mark(1, 7, 9), mark(2, 8, 10));
+        let advance = async |from, to| marks.advance(&store, id, AdvanceMark { from, to }).await;
+        advance(None, first).await.unwrap();
+        advance(Some(first), second).await.unwrap();
+        let late = advance(Some(first), mark(2, 8, 11)).await;
+        assert!(late.is_err(), "it expected another mark");
+
+        for marks in [&marks, &Marks::default()] {
+            let admits = async |epoch: String| {
+                let mut headers = HeaderMap::new();
+                headers.insert(EPOCH, epoch.parse().unwrap());
+                marks.admit(&store, &headers).await.is_ok()
+            };
+            assert!(!admits(name(1, 7)).await, "older");
+            assert!(!admits(name(2, 9)).await, "foreign");
+            assert!(admits(name(2, 8)).await && admits(name(3, 9)).await);
+            assert!(marks.admit(&store, &HeaderMap::new()).await.is_ok());
+            assert_eq!(marks.read(&store, id).await, Ok(Some(second)));
+        }
+    }
+}
