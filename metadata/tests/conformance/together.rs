@@ -72,6 +72,7 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
     DROP TABLE bandwidth_limits, reencode_regions; \
     ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
+    DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
 
 #[test]
