@@ -65,6 +65,8 @@ impl Joined {
         config.lifecycle_day_seconds = lifecycle_day::announce(&settings.worker);
         config.in_regions = true;
         config.servers.clone_from(&settings.metadata_servers);
+        config.failover = settings.metadata_failover;
+        config.postgres_connections = settings.metadata_connections;
         config.local_reads = role == ProcessRole::Gateway;
         let open = async |region| {
             let opened = Metadata::open(&config, region, Arc::clone(&clock)).await;

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use anyhow::anyhow;
-use holdfast_metadata::{DatabaseServer, PostgresUrl};
+use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use serde::{Deserialize, Deserializer};
 
 /// Says where the metadata is; wins over the file. An address has a password in it, which need not
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 pub(crate) const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
 
 /// `[metadata]`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct MetadataConfig {
     /// A PostgreSQL database; `None` for the embedded one.
@@ -19,6 +19,22 @@ pub(crate) struct MetadataConfig {
     pub(crate) url: Option<PostgresUrl>,
     /// In which region each of its servers is.
     pub(crate) servers: Vec<DatabaseServer>,
+    /// How a failed leader is replaced.
+    pub(crate) failover: Option<Failover>,
+    /// The size of this process's pool.
+    #[serde(deserialize_with = "connections")]
+    pub(crate) connections: u32,
+}
+
+impl Default for MetadataConfig {
+    fn default() -> Self {
+        Self {
+            url: None,
+            servers: Vec::new(),
+            failover: None,
+            connections: holdfast_metadata::MetadataConfig::default_postgres_connections(),
+        }
+    }
 }
 
 impl MetadataConfig {
@@ -41,6 +57,18 @@ fn url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PostgresUrl>
     text.parse().map(Some).map_err(serde::de::Error::custom)
 }
 
+/// A backup or a verification keeps a connection for long, and leases must be renewed meanwhile.
+const MIN_CONNECTIONS: u32 = 4;
+
+fn connections<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    match u32::deserialize(deserializer)? {
+        count @ MIN_CONNECTIONS.. => Ok(count),
+        _ => Err(serde::de::Error::custom(format!(
+            "connections must be at least {MIN_CONNECTIONS}"
+        ))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,7 +78,7 @@ mod tests {
         let url = |text: &str| text.parse::<PostgresUrl>().ok();
         let file = || MetadataConfig {
             url: url("postgres://file/h"),
-            servers: Vec::new(),
+            ..MetadataConfig::default()
         };
         let over = MetadataConfig::over(Some("postgres://env/h".into()), file()).unwrap();
         assert_eq!(over.url, url("postgres://env/h"));

@@ -61,6 +61,8 @@ pub(crate) async fn prepare(
     config.garbage_grace_seconds = settings.worker.garbage_grace_seconds;
     config.samples = settings.worker.sample_rule();
     config.lifecycle_day_seconds = lifecycle_day::announce(&settings.worker);
+    config.failover = settings.metadata_failover;
+    config.postgres_connections = settings.metadata_connections;
     config.reserve_bytes = METADATA_RESERVE;
     let mut metadata = open_metadata(&config, region.clone(), &clock, &database).await?;
     let fixed = first_start::settle(&metadata, &data, &settings.asked).await?;

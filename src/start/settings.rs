@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use holdfast_admin::MetricsReaders;
 use holdfast_metadata::journal::Permission;
-use holdfast_metadata::{DatabaseServer, PostgresUrl};
+use holdfast_metadata::{DatabaseServer, Failover, PostgresUrl};
 use holdfast_net::server::{Proxies, TlsFiles};
 use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
@@ -33,6 +33,8 @@ pub(crate) struct Settings {
     /// Where the metadata is, unless it is in the data folder.
     pub(crate) metadata_url: Option<PostgresUrl>,
     pub(crate) metadata_servers: Vec<DatabaseServer>,
+    pub(crate) metadata_failover: Option<Failover>,
+    pub(crate) metadata_connections: u32,
     pub(crate) listen: SocketAddr,
     pub(crate) admin_listen: SocketAddr,
     pub(crate) domains: Vec<String>,
@@ -127,6 +129,8 @@ impl Settings {
             data: data.clone(),
             metadata_url: metadata.url,
             metadata_servers: metadata.servers,
+            metadata_failover: metadata.failover,
+            metadata_connections: metadata.connections,
             listen: args.listen.unwrap_or(config.gateway.listen),
             admin_listen: args
                 .admin_listen

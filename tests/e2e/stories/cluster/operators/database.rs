@@ -1,5 +1,6 @@
 //! PostgreSQL as people run it: shared schemas, proxies and TLS. Dumps are in `webhooks/postgres.rs`.
 
+mod one_name;
 mod tls;
 
 use std::fs;
