@@ -124,7 +124,9 @@ fn everything() -> String {
 fn every_row_names_tests_that_are_there() {
     let (rows, everything) = (rows(), everything());
     for row in ROWS {
-        let tests = rows.get(row).unwrap_or_else(|| panic!("{row} is missing"));
+        assert!(rows.contains_key(row), "{row} is missing");
+    }
+    for (row, tests) in &rows {
         let wrong = wrong(tests, &everything);
         assert!(wrong.is_empty(), "{row}: {wrong:#?}");
     }

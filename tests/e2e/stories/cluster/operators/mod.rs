@@ -5,3 +5,4 @@ mod nodes;
 mod promises;
 mod regions;
 mod rollback;
+mod seeded;

@@ -80,7 +80,7 @@ fn counter(drive: &Path) -> u64 {
 }
 
 /// Waits until each drive was marked twice more: the database has then recorded the first of these marks.
-fn await_marks(server: &mut Server) {
+pub(super) fn await_marks(server: &mut Server) {
     let drives = drives(server, &[1, 2]);
     for _ in 0..2 {
         let before: Vec<u64> = drives.iter().map(|drive| counter(drive)).collect();
@@ -111,7 +111,7 @@ fn new_database(server: &Server, suffix: &str) -> (String, String) {
 }
 
 /// Copies the database row by row, as a base backup has it: nothing in the copy says that it is one.
-fn copy_database(server: &Server) -> String {
+pub(super) fn copy_database(server: &Server) -> String {
     let (name, _) = new_database(server, "copy");
     let file = server.data().with_file_name("dump");
     let file = file.to_str().unwrap();
@@ -121,7 +121,7 @@ fn copy_database(server: &Server) -> String {
 }
 
 /// Puts `copy` in the place of the database, under the running processes.
-fn replace_database(server: &Server, copy: &str) {
+pub(super) fn replace_database(server: &Server, copy: &str) {
     let name = database(server);
     sql(&format!("DROP DATABASE {name} WITH (FORCE)"));
     sql(&format!("ALTER DATABASE {copy} RENAME TO {name}"));

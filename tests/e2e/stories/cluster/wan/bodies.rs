@@ -10,14 +10,14 @@ use crate::support::random::Random;
 
 /// A body unlike any other.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Body {
+pub(crate) struct Body {
     number: u64,
     len: usize,
 }
 
 impl Body {
     /// `len` is at least 100 bytes.
-    pub(super) fn new(len: u64) -> Self {
+    pub(crate) fn new(len: u64) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Self {
             number: NEXT.fetch_add(1, Ordering::SeqCst),
@@ -26,7 +26,7 @@ impl Body {
     }
 
     /// A key that no other body has.
-    pub(super) fn key(self) -> String {
+    pub(crate) fn key(self) -> String {
         format!("body-{}", self.number)
     }
 
@@ -35,7 +35,7 @@ impl Body {
         format!("{MARKER}{}@", self.number)
     }
 
-    pub(super) fn bytes(self) -> Vec<u8> {
+    pub(crate) fn bytes(self) -> Vec<u8> {
         let filler = Random::new(self.number).bytes(STRIDE);
         let mut bytes = Vec::with_capacity(self.len + STRIDE);
         while bytes.len() < self.len {
@@ -50,10 +50,10 @@ impl Body {
 
 /// How many different markers of each body were found on a region's drives.
 #[derive(Default)]
-pub(super) struct Scan(BTreeMap<u64, usize>);
+pub(crate) struct Scan(BTreeMap<u64, usize>);
 
 impl Scan {
-    pub(super) fn of(drives: &[PathBuf]) -> Self {
+    pub(crate) fn of(drives: &[PathBuf]) -> Self {
         let mut grep = Command::new("grep");
         grep.env("LC_ALL", "C")
             .args(["-rahosE", &format!("{MARKER}[0-9]+@[0-9]+;")]);
@@ -69,7 +69,7 @@ impl Scan {
 
     /// Whether at least half of the markers are there. A write quorum may lack one of the four data fragments, and the
     /// end of a block may split a marker.
-    pub(super) fn has(&self, body: Body) -> bool {
+    pub(crate) fn has(&self, body: Body) -> bool {
         self.0
             .get(&body.number)
             .is_some_and(|found| found * 2 >= body.len / STRIDE)

@@ -3,7 +3,7 @@
 //! `tests/run soak --region-seeds N [--region-first-seed F]` runs more seeds, or repeats one. A seed fixes the faults
 //! and the clients' choices, but not their timing.
 
-mod bodies;
+pub(super) mod bodies;
 mod clients;
 mod commit_modes;
 mod confinement;
