@@ -65,7 +65,7 @@ fn f92_tls_is_verified_as_libpq_does_or_the_url_is_refused() {
     for (query, system, refusal) in [
         (
             format!("sslmode=require&sslrootcert={wrong}"),
-            &wrong,
+            &right,
             untrusted,
         ),
         ("sslrootcert=system".to_owned(), &wrong, untrusted),
