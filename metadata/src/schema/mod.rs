@@ -89,11 +89,7 @@ const STEPS: &[Step] = &[
         version: 11,
         oldest_binary: "0.2.0",
         only_adds: true,
-        sql: concat!(
-            include_str!("0011_marks.sql"),
-            include_str!("0011_regions.sql"),
-            include_str!("0011_processes.sql"),
-        ),
+        sql: include_str!("0011_safety.sql"),
     },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]

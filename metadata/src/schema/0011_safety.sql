@@ -8,3 +8,10 @@ CREATE TABLE drive_marks (
     issued_ms BIGINT NOT NULL,
     behind_ms BIGINT NOT NULL
 ){CLUSTERED};
+
+-- Since when no region is owed the version that replaced a fallback. NULL: one is, or no review has seen that yet.
+ALTER TABLE fallbacks ADD COLUMN unowed_ms BIGINT;
+
+-- A gateway's reads in progress as JSON, from which sweepers learn which deleted bytes must stay. NULL: it does
+-- not report them.
+ALTER TABLE processes ADD COLUMN reads TEXT;
