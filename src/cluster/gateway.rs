@@ -7,6 +7,7 @@ use holdfast_gateway::listeners;
 use holdfast_metadata::cluster::ProcessRole;
 use holdfast_net::server::{Limits, Pressure, Tls, Transport};
 
+use super::forgotten::ForgottenWatch;
 use super::joined::Joined;
 use super::{announce, listen, serve_until};
 use crate::cli::RoleArgs;
@@ -24,6 +25,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
 
     let joined = Joined::join(&settings, ProcessRole::Gateway, admin_address).await?;
     joined.stop_when_lost(&stop);
+    let forgotten = ForgottenWatch::start(&joined.cluster.metadata, &stop).await?;
     let gateway = Gateway::start(
         &joined.cluster,
         joined.nodes.fragments(),
@@ -68,5 +70,6 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     }
     gateway.drain().await;
     gateway.stop().await;
-    joined.leave().await
+    joined.leave().await?;
+    forgotten.end().await
 }

@@ -8,6 +8,7 @@ use holdfast_metadata::cluster::ProcessRole;
 use holdfast_net::server::{Limits, Proxies, Tls, Transport};
 use holdfast_replication::{ClockWatch, Copier, NodeWatch};
 
+use super::forgotten::ForgottenWatch;
 use super::joined::Joined;
 use super::{announce, listen};
 use crate::cli::RoleArgs;
@@ -26,6 +27,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
 
     let joined = Joined::join(&settings, ProcessRole::Worker, address).await?;
     joined.stop_when_lost(&stop);
+    let forgotten = ForgottenWatch::start(&joined.cluster.metadata, &stop).await?;
     let (cluster, all) = (&joined.cluster, &joined.nodes.store);
     let store = &all.in_region(cluster.region.clone());
     let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
@@ -90,5 +92,6 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     clock_watch.stop().await;
     drop(admin);
     gateway.stop().await;
-    joined.leave().await
+    joined.leave().await?;
+    forgotten.end().await
 }

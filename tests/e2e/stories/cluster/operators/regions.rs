@@ -192,9 +192,19 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
 
     server.cluster().west().for_each(|it| it.signal("CONT"));
     let overwrite = Call::object("PUT", "films", "safe").body(b"written in the west");
-    for _ in 0..20 {
-        let answer = west.try_send(&overwrite);
-        assert!(!answer.is_ok_and(|it| it.status == 200));
+    let began = Instant::now();
+    for name in ["g2", "w2"] {
+        while !server
+            .cluster()
+            .process(name)
+            .log()
+            .contains("given up with `region forget`")
+        {
+            let answer = west.try_send(&overwrite);
+            assert!(!answer.is_ok_and(|it| it.status == 200));
+            assert!(began.elapsed() < DEADLINE, "{name} still runs");
+            thread::sleep(Duration::from_millis(50));
+        }
     }
     server.cluster().west().for_each(Process::kill);
     assert_eq!(east.get("films", "safe").body, b"written in the east");
