@@ -12,6 +12,7 @@ use crate::stories::cluster::regions::{copy_to_both, is_all_there, start};
 use crate::support::admin;
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
+use crate::support::lab::{eventually, try_admin};
 use crate::support::random::Random;
 use crate::support::server::{Server, postgres};
 use crate::support::xml::Element;
@@ -92,17 +93,21 @@ fn keys(list: &Value) -> Vec<&str> {
     versions.map(|it| it["key"].as_str().unwrap()).collect()
 }
 
-fn pause(server: &mut Server, worker: &str) {
-    server.admin_does(&["worker", "pause", worker]);
-    let fronts = ["g1", "g2"].map(|name| server.cluster().process(name).admin);
-    server.wait_until("it is paused in both regions", DEADLINE, |_| {
-        fronts.iter().all(|front| {
-            let said = admin::run(*front, &["worker", "list", "--json"]);
-            let list: Value = serde_json::from_slice(&said.stdout).unwrap();
-            let mut workers = list["workers"].as_array().unwrap().iter();
-            workers.any(|it| it["name"] == worker && it["state"] == "paused")
-        })
-    });
+/// Pauses a worker in both regions.
+pub(super) fn pause(server: &mut Server, worker: &str) {
+    for gateway in ["g1", "g2"] {
+        let admin = server.cluster().process(gateway).admin;
+        eventually("the worker is paused", || {
+            try_admin(admin, &["worker", "pause", worker])?;
+            let list = try_admin(admin, &["worker", "list"])?;
+            let is_paused = list["workers"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|it| it["name"] == worker && it["state"] == "paused");
+            is_paused.then_some(()).ok_or(list.to_string())
+        });
+    }
 }
 
 fn a_copy_without_enough_fragments_does_not_count(server: &mut Server) {
@@ -216,7 +221,7 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
 }
 
 /// A region is given up only a minute after its processes were last heard of.
-fn skip_the_silent_minute(server: &Server) {
+pub(super) fn skip_the_silent_minute(server: &Server) {
     let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
     let url = server.variable("HOLDFAST_METADATA_URL");
     assert!(postgres().run("psql", &["-qd", &url, "-c", sql]));

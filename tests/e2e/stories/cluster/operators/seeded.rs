@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use self::oracle::{BUCKET, COPIES, HOT_KEY, Ledger, Region, Write, items};
+use super::regions::{pause, skip_the_silent_minute};
 use super::rollback::{await_marks, copy_database, replace_database};
 use crate::stories::cluster::regions::{copy_to_both, is_all_there, start};
 use crate::stories::cluster::wan::bodies::Body;
@@ -21,7 +22,7 @@ use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
 use crate::support::lab::{eventually, try_admin, wait_until};
 use crate::support::random::Random;
-use crate::support::server::{Server, postgres};
+use crate::support::server::Server;
 
 const REGIONS: [&str; 2] = ["us-east-1", WEST];
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
@@ -406,24 +407,4 @@ fn keys<'v>(versions: impl Iterator<Item = &'v serde_json::Value>) -> Vec<String
         .collect();
     keys.sort();
     keys
-}
-
-/// A region is given up only a minute after its processes were last heard of.
-fn skip_the_silent_minute(server: &Server) {
-    let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
-    let url = server.variable("HOLDFAST_METADATA_URL");
-    assert!(postgres().run("psql", &["-qd", &url, "-c", sql]));
-}
-
-fn pause(server: &mut Server, worker: &str) {
-    for gateway in GATEWAYS {
-        let admin = server.cluster().process(gateway).admin;
-        eventually("the worker is paused", || {
-            try_admin(admin, &["worker", "pause", worker])?;
-            let list = try_admin(admin, &["worker", "list"])?;
-            let is_paused =
-                items(&list["workers"]).any(|it| it["name"] == worker && it["state"] == "paused");
-            is_paused.then_some(()).ok_or(list.to_string())
-        });
-    }
 }
