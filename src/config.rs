@@ -105,6 +105,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) memory_budget_bytes: u64,
     /// How long a connection may be kept without a request.
     pub(crate) idle_timeout_seconds: u64,
+    /// How long requests in flight may continue after SIGTERM.
+    pub(crate) stop_timeout_seconds: u32,
 }
 
 impl Default for GatewayConfig {
@@ -116,6 +118,7 @@ impl Default for GatewayConfig {
             trusted_proxies: Vec::new(),
             memory_budget_bytes: holdfast_erasure::Config::default().memory_budget_bytes,
             idle_timeout_seconds: Limits::default().idle_timeout.as_secs(),
+            stop_timeout_seconds: 30,
         }
     }
 }

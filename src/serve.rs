@@ -73,6 +73,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     let limits = Limits {
         pressure: roles.pressure(),
         idle_timeout: settings.idle_timeout,
+        stop_deadline: settings.stop_timeout,
         ..Limits::for_open_files(process::file_limit())
     };
     let s3 = listeners::serve_s3(

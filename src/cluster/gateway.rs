@@ -55,6 +55,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     let limits = Limits {
         pressure: Pressure::new(move || blobs.memory_is_waited_for()),
         idle_timeout: settings.idle_timeout,
+        stop_deadline: settings.stop_timeout,
         ..Limits::for_open_files(process::file_limit())
     };
     let transport = Transport {

@@ -47,6 +47,7 @@ pub(crate) struct Settings {
     pub(crate) metrics_readers: MetricsReaders,
     pub(crate) memory_budget_bytes: u64,
     pub(crate) idle_timeout: Duration,
+    pub(crate) stop_timeout: Duration,
     pub(crate) store: StoreConfig,
     pub(crate) worker: WorkerConfig,
     pub(crate) asked: Asked,
@@ -147,6 +148,7 @@ impl Settings {
             metrics_readers: config.admin.metrics_readers(env(METRICS_TOKEN_FILE))?,
             memory_budget_bytes: config.gateway.memory_budget_bytes,
             idle_timeout: Duration::from_secs(config.gateway.idle_timeout_seconds),
+            stop_timeout: Duration::from_secs(config.gateway.stop_timeout_seconds.into()),
             store: config.storage_node.store(),
             worker: lifecycle_day::over(env(LIFECYCLE_DAY_SECONDS), config.worker)?,
             restore: if args.restore_from_drives {

@@ -279,7 +279,9 @@ fn f85_haproxy_lets_a_stopping_gateway_finish_its_downloads() {
         println!("skipped: it needs the package haproxy");
         return;
     }
-    let mut server = start("haproxy");
+    let config = "[storage_node]\nreserve_bytes = 0\n[gateway]\nstop_timeout_seconds = 600\n";
+    let mut server = Server::prepare("haproxy").in_cluster().with_config(config);
+    server.restart();
     let film = put_film(&server.client());
     let balancer = Balancer::start(&mut server);
     // The gateway with fewer connections gets the next one, so each gets a download.
@@ -293,6 +295,8 @@ fn f85_haproxy_lets_a_stopping_gateway_finish_its_downloads() {
         client.expect(200, &Call::object("HEAD", BUCKET, "film"));
         balancer.log().contains("s3/gateway1 is DOWN")
     });
+    // Beyond the default of the stop timeout.
+    thread::sleep(Duration::from_secs(31));
     let finishing = downloads.map(|download| thread::spawn(|| download.finish()));
     for download in finishing {
         assert!(download.join().unwrap() == film);
