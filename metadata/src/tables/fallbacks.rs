@@ -56,7 +56,8 @@ macro_rules! is_pending {
     };
 }
 
-/// Whether the fallback `kept` is pending, and the oldest of its key that the region is owed.
+/// Whether the fallback `kept` is pending, and the oldest of its key that the region is owed. Fallbacks that no region
+/// can supply are skipped: they would hold up their key for as long as it is hot.
 macro_rules! is_next_to_copy {
     ($region:literal) => {
         concat!(
@@ -67,7 +68,11 @@ macro_rules! is_next_to_copy {
              AND earlier.sequence < kept.sequence AND earlier.ended = 0 \
              AND ahead.bucket_id = kept.bucket_id AND ahead.region = ",
             $region,
+            " AND ",
+            $crate::tables::intact::has_source!("earlier.uid"),
             ") AND ",
+            $crate::tables::intact::has_source!("kept.uid"),
+            " AND ",
             $crate::tables::fallbacks::is_pending!($region)
         )
     };

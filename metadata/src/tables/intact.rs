@@ -57,6 +57,19 @@ macro_rules! is_complete {
     };
 }
 
+/// Whether each blob of the version or fallback `$owner` is in some region.
+macro_rules! has_source {
+    ($owner:literal) => {
+        concat!(
+            "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
+            $owner,
+            " AND NOT ",
+            $crate::tables::intact::is_held!("own.blob_id", "IS NOT NULL"),
+            ")"
+        )
+    };
+}
+
 /// Whether a region's copy of a blob is damaged beyond its parity, so that it depends on another region.
 macro_rules! is_damaged_copy {
     ($blob:literal, $region:literal) => {
@@ -72,4 +85,4 @@ macro_rules! is_damaged_copy {
         )
     };
 }
-pub(crate) use {is_complete, is_damaged_copy, is_held, is_intact};
+pub(crate) use {has_source, is_complete, is_damaged_copy, is_held, is_intact};

@@ -122,6 +122,27 @@ fn a_hot_key_is_copied_and_its_watermark_is_that_of_the_first_write_not_covered(
 }
 
 #[test]
+fn a_replaced_version_without_a_source_does_not_hold_up_its_key() {
+    on_postgres(|world| async move {
+        let west = copied_bucket(&world).await;
+        for len in 1..=3 {
+            world.put("b", "hot", len, "e").await;
+            if len == 1 {
+                west.lose_fragments("hot", 3).await;
+            }
+            world.clock.advance_ms(1000);
+        }
+        world.clock.advance_ms(2000);
+        for _before_and_after_the_review in 0..2 {
+            let lens: Vec<_> = west.wanted().await.iter().map(|it| it.len).collect();
+            assert_eq!(lens, [2, 3]);
+            assert_eq!(west.lag().await.unwrap().oldest_ms, Some(START_MS));
+            west.review_after(&world, HOUR_MS).await;
+        }
+    });
+}
+
+#[test]
 fn a_replaced_version_is_not_copied_once_its_key_is_deleted_or_has_arrived() {
     on_postgres(|world| async move {
         let west = copied_bucket(&world).await;
