@@ -23,6 +23,9 @@ pub(crate) const ACCESS_KEY: &str = "HOLDFAST_ACCESS_KEY";
 /// See [`ACCESS_KEY`].
 pub(crate) const SECRET_KEY: &str = "HOLDFAST_SECRET_KEY";
 
+/// Set to 1, lets a process of a cluster make a former root key the current one again.
+const REVIVE: &str = "HOLDFAST_REVIVE_ROOT_KEY";
+
 /// The store whose root key the other two are, where `root-key.env` set them.
 const STORE: &str = "HOLDFAST_STORE";
 
@@ -122,14 +125,15 @@ pub(crate) async fn record_in_cluster(
     now_ms: u64,
 ) -> Result<(), MetadataError> {
     let key = row(root, now_ms);
+    let may_revive = std::env::var(REVIVE).is_ok_and(|value| value == "1");
     if !is_recorded(metadata, &key).await?
-        && !metadata.set_root_key(key, false, fingerprint).await?
+        && !metadata.set_root_key(key, may_revive, fingerprint).await?
     {
         tracing::error!(
             access_key = root.access_key,
             "{ACCESS_KEY} and {SECRET_KEY} hold a former root key, which stays invalid: give this \
-             process the current one. To return to the former key, import it with `holdfast admin key \
-             create` and restart"
+             process the current one. To return to the former key, start this process once with \
+             {REVIVE}=1"
         );
     }
     Ok(())

@@ -217,6 +217,13 @@ fn f84_a_process_with_the_former_root_key_does_not_revive_it() {
         works(OLD) && !works(NEW_SECRET),
         "an imported key may return"
     );
+
+    // A mistyped secret replaces the right one, and nobody knows it to sign an import with.
+    restart_with(&mut server, (OLD.0, "a-secret-that-was-mistyped"));
+    let gateway = server.cluster().process("g2");
+    gateway.set_variable("HOLDFAST_REVIVE_ROOT_KEY", "1");
+    restart_with(&mut server, OLD);
+    assert!(works(OLD), "the right secret is back");
 }
 
 /// HAProxy with the shipped configuration, changed only in how it reaches the gateways.
