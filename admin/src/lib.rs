@@ -118,6 +118,8 @@ pub struct Admin {
     pub drives: Arc<dyn FragmentStore>,
     /// The last count of blobs at risk, once there is one.
     pub risk: watch::Receiver<Option<Risk>>,
+    /// The drives' marks; `None` with the embedded database.
+    pub marks: Option<holdfast_replication::Marks>,
     /// Background work and the set of drives.
     pub upkeep: Arc<Upkeep>,
     /// The storage nodes; `None` where all drives are of this process.

@@ -48,7 +48,7 @@ pub struct StatusView {
     pub objects: CountView,
     /// Multipart uploads that are neither completed nor aborted.
     pub open_uploads: u64,
-    /// Blobs with fewer fragments in reach than their layout has; `null` until they were counted.
+    /// Blobs with fewer fragments in reach than their layout has; `null` while they are being counted.
     pub at_risk: Option<RiskView>,
     /// Blobs with at least one fragment that is recorded as owed.
     pub blobs_with_debts: u64,
@@ -213,7 +213,7 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
         buckets: totals.buckets,
         objects: totals.usage.into(),
         open_uploads: totals.open_uploads,
-        at_risk: admin.risk.borrow().as_ref().map(RiskView::from),
+        at_risk: at_risk(admin),
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: totals.garbage.into(),
@@ -223,4 +223,12 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
         clock: Some(admin.metadata.clock_status().into()),
         workers: admin.upkeep.workers(),
     })
+}
+
+/// The last count, unless it says that nothing is at risk and is outdated: operators wait for that zero before they
+/// take the next node away.
+fn at_risk(admin: &Admin) -> Option<RiskView> {
+    let risk = admin.risk.borrow().clone()?;
+    let is_outdated = risk.is_outdated(&admin.drives.drives(), admin.marks.as_ref());
+    (risk.at_risk() > 0 || !is_outdated).then(|| RiskView::from(&risk))
 }

@@ -50,6 +50,8 @@ pub struct Risk {
     pub misplaced_lately: Misplaced,
     /// When these were last counted.
     pub lately_as_of_ms: u64,
+    /// The drives whose fragments counted as intact, each with the session of its storage node.
+    pub relied_on: BTreeMap<DriveId, Option<u64>>,
 }
 
 /// Blobs that lie in fewer zones or nodes than a new write would if all drives were well.
@@ -96,6 +98,20 @@ impl Misplaced {
 }
 
 impl Risk {
+    /// Whether a drive that the count relied on has since gone offline, gone back in time, or had its node
+    /// restarted, which may hide a rollback. More blobs may be at risk then.
+    #[must_use]
+    pub fn is_outdated(&self, drives: &[Drive], marks: Option<&Marks>) -> bool {
+        let behind = marks.map(|it| it.status().behind).unwrap_or_default();
+        drives.iter().any(|drive| {
+            self.relied_on.get(&drive.id).is_some_and(|session| {
+                !drive.state.readable()
+                    || behind.contains_key(&drive.id)
+                    || marks.is_some_and(|it| it.session(drive.id) != *session)
+            })
+        })
+    }
+
     /// Blobs with fewer fragments in reach than their layout has.
     #[must_use]
     pub fn at_risk(&self) -> u64 {
@@ -208,17 +224,27 @@ impl Census {
             changes.mark_unchanged();
         }
         let mut drives = Drives::new(&self.store.drives());
+        let session = |drive: DriveId| self.marks.as_ref().and_then(|it| it.session(drive));
+        let mut relied_on: BTreeMap<_, _> = drives
+            .readable
+            .iter()
+            .map(|it| (*it, session(*it)))
+            .collect();
         // Now, and not from the marker's last round: a node that has just come back must not count as intact.
         if let Some(marks) = &self.marks {
             let readable = drives.readable.iter().copied().collect();
             drives.behind.extend(marks.behind_now(readable).await?);
         }
+        relied_on.retain(|drive, _| !drives.behind.contains(drive));
         Ok(Pass {
             began: Instant::now(),
             walk: PlacementWalk::of_newest(),
             drives,
             debts: DebtPages::default(),
-            risk: Risk::default(),
+            risk: Risk {
+                relied_on,
+                ..Risk::default()
+            },
             lately_from: lately::first(self.clock.now_ms()),
             before: Misplaced::default(),
             lately: Misplaced::default(),
@@ -296,11 +322,12 @@ impl Worker for Census {
             if owes_else && self.last_ended.elapsed() >= self.last_took * 10 {
                 return;
             }
-            let changed = self
-                .store
-                .drives()
-                .iter()
-                .any(|drive| self.last_drives.get(&drive.id) != Some(&drive.state));
+            let drives = self.store.drives();
+            let is_outdated = |risk: &Risk| risk.is_outdated(&drives, self.marks.as_ref());
+            let changed = self.result.borrow().as_ref().is_some_and(is_outdated)
+                || drives
+                    .iter()
+                    .any(|drive| self.last_drives.get(&drive.id) != Some(&drive.state));
             let readable = self
                 .last_drives
                 .iter()

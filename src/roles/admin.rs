@@ -72,6 +72,7 @@ impl Administered<'_> {
             metadata: cluster.metadata.clone(),
             drives: fragments,
             risk: worker.checking.risk.clone(),
+            marks: worker.checking.marks.clone(),
             upkeep: Arc::clone(&worker.upkeep),
             nodes: self.nodes.map(|store| {
                 Arc::new(NodeSet {

@@ -57,6 +57,7 @@ pub(crate) struct Placing {
 /// What is seen of the workers that look whether all is there.
 pub(crate) struct Checking {
     pub(crate) risk: watch::Receiver<Option<Risk>>,
+    pub(crate) marks: Option<Marks>,
     pub(crate) inventory: watch::Receiver<InventoryReport>,
     pub(crate) samples: watch::Receiver<SampleReport>,
     pub(crate) parity: watch::Receiver<ParityReport>,
@@ -192,6 +193,7 @@ fn start_checking(
     workers.start(comparison.with_marks(ground.marks.clone()));
     Checking {
         risk,
+        marks: ground.marks.clone(),
         inventory,
         samples,
         parity,

@@ -213,6 +213,7 @@ impl Server {
             misplaced: Misplaced::default(),
             misplaced_lately: Misplaced::default(),
             lately_as_of_ms: 1,
+            relied_on: [].into(),
         };
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
         let admin = Admin {
@@ -220,6 +221,7 @@ impl Server {
             metadata: metadata.clone(),
             drives,
             risk: watch::channel(Some(risk)).1,
+            marks: None,
             upkeep,
             nodes: None,
             backups,

@@ -46,13 +46,16 @@ async fn what_a_pulled_drive_takes_with_it_is_counted() {
         (3, 0, None)
     );
     assert_eq!(whole.as_of_ms, world.clock.now_ms());
+    assert!(!whole.is_outdated(&world.store.drives(), None));
 
     // Six fragments on six drives: each blob loses one with each drive.
     for (number, spares) in [(0, 1), (1, 0), (2, -1)] {
         world
             .store
             .set_state(world.drive(number), DriveState::Missing, "pulled");
+        assert!(whole.is_outdated(&world.store.drives(), None));
         let risk = counting.pass().await;
+        assert!(!risk.is_outdated(&world.store.drives(), None));
         assert_eq!(risk.at_risk_by_spares, BTreeMap::from([(spares, 3)]));
         assert_eq!(risk.unreadable(), if spares < 0 { 3 } else { 0 });
         assert_eq!(risk.fewest_spares(), Some(spares));

@@ -160,9 +160,9 @@ fn stop_gateways_and_workers(server: &mut Server) {
 }
 
 /// Tells each worker: the other one would learn it only after seconds.
-fn order_inventory(server: &mut Server, order: &str) {
+fn order(server: &mut Server, order: &str, name: &str) {
     for worker in server.cluster().all(Role::Worker) {
-        let output = admin::run(worker.admin, &["worker", order, "inventory"]);
+        let output = admin::run(worker.admin, &["worker", order, name]);
         assert!(output.status.success(), "{output:?}");
     }
 }
@@ -324,7 +324,8 @@ fn f63_nodes_that_are_rolled_back_one_after_another_lose_nothing() {
 
     let at_risk = |server: &Server| server.admin_json(&["status"])["at_risk"]["at_risk"].as_u64();
     for name in rolled_back {
-        order_inventory(&mut server, "pause");
+        order(&mut server, "pause", "inventory");
+        order(&mut server, "pause", "census");
         let node = server.cluster().process(name);
         node.kill();
         for drive in [node.drive(1), node.drive(2)] {
@@ -333,10 +334,15 @@ fn f63_nodes_that_are_rolled_back_one_after_another_lose_nothing() {
         }
         server.restart();
         // Each of the two workers reports both drives.
-        server.wait_until("its fragments are at risk", DEADLINE, |server| {
-            server.metric("holdfast_drives_behind") == 4 && at_risk(server) == Some(8)
+        server.wait_until("its drives are behind", DEADLINE, |server| {
+            server.metric("holdfast_drives_behind") == 4
         });
-        order_inventory(&mut server, "resume");
+        assert_ne!(at_risk(&server), Some(0), "the old count is withdrawn");
+        order(&mut server, "resume", "census");
+        server.wait_until("its fragments are at risk", DEADLINE, |server| {
+            at_risk(server) == Some(8)
+        });
+        order(&mut server, "resume", "inventory");
         server.wait_until("nothing is at risk", DEADLINE, |server| {
             at_risk(server) == Some(0) && server.metric("holdfast_drives_behind") == 0
         });
