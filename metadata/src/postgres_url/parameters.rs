@@ -59,6 +59,11 @@ impl Parameters {
             let (name, value) = parameter.split_once('=').ok_or(
                 "a parameter of the URL has no `=`: write NAME=VALUE, and `&` in a value as %26",
             )?;
+            // libpq accepts this spelling of JDBC.
+            let (name, value) = match (name, value) {
+                ("ssl", "true") => ("sslmode", "require"),
+                other => other,
+            };
             let name = decode(name);
             if !is_known(&name) {
                 return Err(format!(

@@ -163,6 +163,7 @@ mod tests {
             ("", "Prefer Unused"),
             ("connect_timeout=3&channel_binding=prefer", "Prefer Unused"),
             ("sslmode=require", "Require Unused"),
+            ("ssl=true", "Require Unused"),
             (
                 "sslmode=require&sslrootcert=%2Fca",
                 "VerifyCa File(\"/ca\")",

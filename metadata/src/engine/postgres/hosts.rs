@@ -338,9 +338,10 @@ impl Hosts {
         let connecting = timeout(PATIENCE, options.connect()).await;
         let mut connection = connecting.map_err(|_| NoLeader::Silent)??;
         let leads = match who(&mut connection, true).await {
-            // A server with storage of its own kind may have no log positions.
+            // A server with storage of its own kind may have no log positions, and a managed one may hide them.
             Err(NoLeader::Failed(sqlx::Error::Database(error)))
-                if !self.needs_standby() && error.code().as_deref() == Some("0A000") =>
+                if !self.needs_standby()
+                    && matches!(error.code().as_deref(), Some("0A000" | "42501" | "42883")) =>
             {
                 who(&mut connection, false).await?
             }
