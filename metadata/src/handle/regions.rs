@@ -197,10 +197,25 @@ impl Metadata {
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let due = query!(self.reader, fallbacks::due(limit))?;
         let looked_at = due.len() as u64;
-        stream::iter(due.into_iter().map(Ok))
-            .try_for_each_concurrent(REVIEWS_AT_ONCE, |one| self.run(ReviewFallback(one)))
+        // One at a time for each key, so that a write of the key waits for one review at most.
+        let mut by_key = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for one in due {
+            by_key
+                .entry((one.bucket.0, one.key.clone()))
+                .or_default()
+                .push(one);
+        }
+        stream::iter(by_key.into_values().map(Ok))
+            .try_for_each_concurrent(REVIEWS_AT_ONCE, |of_key| self.review_in_turn(of_key))
             .await?;
         Ok(looked_at)
+    }
+
+    async fn review_in_turn(&self, due: Vec<fallbacks::DueFallback>) -> Result<()> {
+        for one in due {
+            self.run(ReviewFallback(one)).await?;
+        }
+        Ok(())
     }
 
     /// Makes the version that a lost object had before its current one again; whether there was one.
