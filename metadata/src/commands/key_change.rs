@@ -11,7 +11,7 @@ use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
 use crate::sql::{Statement, Tx, values};
-use crate::tables::fallbacks;
+use crate::tables::{copies, fallbacks};
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
@@ -26,6 +26,8 @@ pub(crate) struct KeyChange<'c> {
     /// What it adds to the bucket's totals. Checking the quota is up to the caller.
     pub(crate) growth: Growth,
     writing: Writing<'c>,
+    /// Reads the slices of the version that goes, so it comes before `dropping`.
+    before: Option<Statement<'c>>,
     dropping: Option<Dropping>,
     /// What changes in the key's other versions.
     updates: Vec<Statement<'c>>,
@@ -94,6 +96,7 @@ impl<'c> KeyChange<'c> {
                 part_bytes: -new.of_parts.cast_signed(),
             },
             writing,
+            before: None,
             dropping,
             updates,
             added: Some(Added {
@@ -146,6 +149,8 @@ impl<'c> KeyChange<'c> {
                 part_bytes: 0,
             },
             writing,
+            before: (!removed.is_current && tx.has_regions())
+                .then(|| copies::pass_age_to_next_version(bucket.id, key, &removed.uid)),
             dropping: Some(Dropping::new(tx, unlocked, disposal)),
             updates,
             added: None,
@@ -165,6 +170,8 @@ impl<'c> KeyChange<'c> {
         with: Vec<Statement<'_>>,
     ) -> Result<Vec<u64>, MetadataError> {
         let mut writes = with;
+        let asked = writes.len();
+        writes.extend(self.before.clone());
         let others = writes.len();
         writes.extend(self.writes());
         writes.extend(quota::write(self.writing.bucket, self.growth));
@@ -175,13 +182,14 @@ impl<'c> KeyChange<'c> {
                 .await?;
         }
         tx.execute_all(&self.afterwards).await?;
-        changed.truncate(others);
+        changed.truncate(asked);
         Ok(changed)
     }
 
     /// Its statements for [`Tx::fetch_in_turn`], without the bucket's totals. Not with [`Disposal::Now`].
     pub(crate) fn in_turn(&self) -> Vec<Statement<'_>> {
-        [self.writes(), self.afterwards.clone()].concat()
+        let before = Vec::from_iter(self.before.clone());
+        [before, self.writes(), self.afterwards.clone()].concat()
     }
 
     fn writes(&self) -> Vec<Statement<'_>> {

@@ -117,14 +117,14 @@ pub(crate) async fn down(tx: &mut Tx<'_>) -> Result<Vec<(Region, u64)>, Metadata
 }
 
 /// Whether `slices` is the row by which a list names its version: of the slices `other` that meet a condition, the
-/// one with the lowest blob.
+/// first. The search stops at the nearest such slice, which keeps it linear in the number of parts.
 macro_rules! is_first_slice {
     ($($condition:expr),+) => {
         concat!(
-            "NOT EXISTS (SELECT 1 FROM slices AS other WHERE other.owner = slices.owner \
-             AND (other.blob_id, other.start) < (slices.blob_id, slices.start) AND (",
+            "(SELECT 1 FROM slices AS other WHERE other.owner = slices.owner \
+             AND other.start < slices.start AND (",
             $($condition,)+
-            "))"
+            ") ORDER BY other.start DESC LIMIT 1) IS NULL"
         )
     };
 }
@@ -230,6 +230,7 @@ pub(crate) async fn lost(
 }
 
 /// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
+/// A region that is declared down does not count: it may never return.
 pub(crate) async fn only_in(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -242,7 +243,7 @@ pub(crate) async fn only_in(
             concat!(
                 "SELECT versions.key, versions.sequence, versions.version_id, versions.size, \
                  CAST(CASE WHEN NOT EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
-                is_held!("slices.blob_id", "<> $1"),
+                is_held!("slices.blob_id", "<> $1 AND holder.region NOT IN (SELECT name FROM regions_down)"),
                 ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_held!("slices.blob_id", "IS NOT NULL"),
                 ") THEN 2 ELSE 1 END AS BIGINT) FROM versions \

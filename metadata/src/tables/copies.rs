@@ -292,6 +292,30 @@ pub(crate) async fn forget_dead(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), Me
     Ok(())
 }
 
+/// Gives the age and deadline of an old version's pending copies to the next version of its key. The same transaction
+/// deletes the old one. Otherwise a client that deletes each version after writing the next would move the watermark
+/// while no version of the key is ever copied.
+pub(crate) fn pass_age_to_next_version<'v>(
+    bucket: BucketId,
+    key: &'v [u8],
+    old: &'v uuid::Uuid,
+) -> Statement<'v> {
+    Statement::new(
+        "UPDATE owed_copies SET \
+         since_ms = CASE WHEN debt.since_ms < owed_copies.since_ms THEN debt.since_ms ELSE owed_copies.since_ms END, \
+         due_ms = CASE WHEN debt.due_ms < owed_copies.due_ms THEN debt.due_ms \
+         ELSE COALESCE(owed_copies.due_ms, debt.due_ms) END \
+         FROM (SELECT owed.region, MIN(owed.since_ms) AS since_ms, MIN(owed.due_ms) AS due_ms \
+         FROM slices JOIN owed_copies AS owed ON owed.blob_id = slices.blob_id \
+         WHERE slices.owner = $3 AND owed.bucket_id = $1 AND owed.turn < 2 GROUP BY owed.region) AS debt \
+         WHERE owed_copies.region = debt.region AND owed_copies.bucket_id = $1 \
+         AND owed_copies.blob_id IN (SELECT blob_id FROM slices WHERE owner = \
+         (SELECT uid FROM versions WHERE bucket_id = $1 AND key = $2 \
+         AND sequence > (SELECT sequence FROM versions WHERE uid = $3) ORDER BY sequence LIMIT 1))",
+        values![bucket.0, key, old],
+    )
+}
+
 /// Ends the loss of a blob if repair has found enough of its fragments after all. The caller has locked its row.
 pub(crate) async fn revive(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
     let sql = concat!(

@@ -143,6 +143,41 @@ fn a_replaced_version_without_a_source_does_not_hold_up_its_key() {
 }
 
 #[test]
+fn deleting_old_versions_of_a_hot_key_does_not_move_the_watermark() {
+    on_postgres(|world| async move {
+        let west = copied_bucket(&world).await;
+        let enabling = world.metadata.set_versioning("b", Versioning::Enabled);
+        enabling.await.unwrap();
+        let mut previous = world.put("b", "hot", 1, "e").await.version_id.unwrap();
+        for len in 2..=4 {
+            world.clock.advance_ms(3000);
+            let next = world.put("b", "hot", len, "e").await.version_id.unwrap();
+            world.delete_version("b", "hot", &previous).await;
+            previous = next;
+            let lens: Vec<_> = west.wanted().await.iter().map(|it| it.len).collect();
+            assert_eq!(lens, [len]);
+            let lag = west.lag().await.unwrap();
+            assert_eq!(lag.oldest_ms, Some(START_MS));
+        }
+        west.receive(&world, "hot").await;
+        assert_eq!(west.lag().await, None);
+    });
+}
+
+#[test]
+fn a_plan_does_not_count_on_a_region_that_is_down() {
+    on_postgres(|world| async move {
+        let copies = copied_bucket(&world).await;
+        world.put("b", "k", 100, "e").await;
+        copies.receive(&world, "k").await;
+        assert_eq!(copies.plan(&region()).await, []);
+        world.metadata.region_down(&west()).await.unwrap();
+        assert_eq!(copies.plan(&region()).await, [("k".to_owned(), false)]);
+        assert_eq!(copies.plan(&west()).await, []);
+    });
+}
+
+#[test]
 fn a_replaced_version_is_not_copied_once_its_key_is_deleted_or_has_arrived() {
     on_postgres(|world| async move {
         let west = copied_bucket(&world).await;
