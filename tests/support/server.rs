@@ -339,6 +339,7 @@ impl Server {
     ) {
         let started = Instant::now();
         let deadline = deadline * 3;
+        let mut check_began = started;
         while !holds(self) {
             // Its last line comes first: the summary of a run shows two lines of a failure.
             if let Some((name, status, log)) = self.ended() {
@@ -351,7 +352,10 @@ impl Server {
                 "not after {deadline:?}: {what}\n{}",
                 self.log_end()
             );
-            std::thread::sleep(Duration::from_millis(20));
+            // Many checks start a process. In a long wait they must leave the cores to the other tests.
+            let rest = (check_began.elapsed() * 4).min(started.elapsed() / 10);
+            std::thread::sleep(rest.clamp(Duration::from_millis(20), Duration::from_secs(1)));
+            check_began = Instant::now();
         }
     }
 
