@@ -1,6 +1,6 @@
-//! A cluster of two regions that release 0.4.0 wrote opens whole: `tests/released/cluster-07bf9d8.tar.xz`.
+//! Clusters of two regions that earlier builds wrote open whole: `tests/released/cluster-*.tar.xz`.
 //!
-//! The fixture holds a dump of the database, the drives and the master keys. It has pending copies in both
+//! Each fixture holds a dump of the database, the drives and the master keys. It has pending copies in both
 //! directions, a fallback, an open group and an open upload. These expire after a week, so the database's
 //! clock is set back to the day on which the fixture was made. `docs/formats.md` says how to make another.
 
@@ -22,7 +22,9 @@ use crate::support::postgres::{self, new_folder};
 use crate::support::server::{Server, postgres};
 use crate::support::xml::Element;
 
-const FIXTURE: &str = "tests/released/cluster-07bf9d8.tar.xz";
+/// Written by release 0.4.0.
+const SCHEMA_10: &str = "tests/released/cluster-07bf9d8.tar.xz";
+const WITH_MARKS: &str = "tests/released/cluster-ebd0129.tar.xz";
 const EAST: &str = "us-east-1";
 const BUCKETS: [&str; 3] = ["films", "sealed", "versions"];
 
@@ -66,7 +68,16 @@ struct Opened {
 
 #[test]
 fn a_released_cluster_opens_whole_and_finishes_its_copies() {
-    let mut opened = open("released");
+    opens_whole_and_finishes_its_copies(SCHEMA_10);
+}
+
+#[test]
+fn a_cluster_with_marks_opens_whole_and_finishes_its_copies() {
+    opens_whole_and_finishes_its_copies(WITH_MARKS);
+}
+
+fn opens_whole_and_finishes_its_copies(fixture: &str) {
+    let mut opened = open(fixture);
     let (server, expected) = (&mut opened.server, &opened.expected);
     server.restart();
     let (east, west) = (server.client_of("g1"), server.client_of("g2"));
@@ -78,6 +89,7 @@ fn a_released_cluster_opens_whole_and_finishes_its_copies() {
         assert_eq!(durable_in(&east, key), region, "{key}");
     }
     assert_eq!(east.get("films", "staged").code(), "NoSuchKey");
+    assert!(!server.log().contains("went back"), "{}", server.log_end());
 
     let commit = Call::new("POST", "/films").query("x-holdfast-group-commit", &expected.group);
     west.expect(200, &commit);
@@ -109,7 +121,7 @@ fn a_released_cluster_opens_whole_and_finishes_its_copies() {
 
 #[test]
 fn the_fallback_of_a_released_cluster_is_restored_after_its_region_is_lost() {
-    let mut opened = open("released-loss");
+    let mut opened = open(SCHEMA_10);
     let server = &mut opened.server;
     server.cluster().leave_west_stopped();
     server.restart();
@@ -213,12 +225,12 @@ fn fill(server: &mut Server) -> Expected {
     }
 }
 
-fn open(name: &str) -> Opened {
-    let mut server = Server::prepare(name).in_cluster().with_config(CONFIG);
+fn open(fixture: &str) -> Opened {
+    let mut server = Server::prepare("released").in_cluster().with_config(CONFIG);
     server.cluster().in_two_regions();
     server.cluster().assume_joined();
     let folder = folder_of(&server);
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join(FIXTURE);
+    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture);
     let mut tar = Command::new("tar");
     let status = tar.arg("-xJf").arg(packed).arg("-C").arg(&folder).status();
     assert!(status.unwrap().success(), "tar and xz work");
