@@ -28,7 +28,7 @@ use crate::master_keys::MasterKeys;
 use crate::open::Openness;
 use crate::probes::{HealthView, metrics_answer, ready_answer};
 use crate::readiness::{Readiness, readiness};
-use crate::{AdminFacts, PolicyCache, metrics, route, verification, with_common_headers};
+use crate::{AdminFacts, PolicyCache, metrics, route, verification, webhooks, with_common_headers};
 
 /// See the module.
 pub struct GatewayFront {
@@ -78,9 +78,10 @@ impl GatewayFront {
 
     async fn readiness(&self) -> Readiness {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
+        let elsewhere = self.drives.drives_elsewhere();
         let writability = self
             .policies
-            .writability(&self.metadata, layout, &drives)
+            .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
             .await;
         // A gateway that is cut off from the leader must stay in its balancer for the reads that it can serve.
         let (reads, writes) = match self.metadata.healthy() {
@@ -96,20 +97,25 @@ impl GatewayFront {
             None,
             writability,
             &drives,
-            &self.drives.drives_elsewhere(),
+            &elsewhere,
         )
     }
 
     /// Asks the workers one after another, those first that run, and that are in this region, until one answers.
     /// All gateways there ask the same one for as long as it does. Only the one that has begun a verification knows of
-    /// it, so all are asked for that. An order to look for work goes to all: any of them may have the lease.
+    /// it, so all are asked for that. An order to look for work goes to all: any of them may have the lease. Requests
+    /// about webhooks go to the worker that delivers them.
     async fn ask_a_worker(
         &self,
         head: http::request::Parts,
         body: Bytes,
     ) -> Result<Response<Body>, AdminError> {
         let own = (&self.facts.region, &self.facts.first_region);
-        let workers = workers(self.metadata.processes().await?, own);
+        let preferred = match head.uri.path().starts_with(webhooks::PATH) {
+            true => webhooks::delivering_process(&self.metadata).await?,
+            false => None,
+        };
+        let workers = workers(self.metadata.processes().await?, own, preferred.as_deref());
         let is_for_all = head.method == Method::POST && head.uri.path().ends_with("/run");
         let is_of_one = head.method != Method::POST && head.uri.path() == verification::PATH;
         let (mut unreached, mut told, mut may_know) = (String::new(), None, false);
@@ -166,13 +172,18 @@ impl GatewayFront {
 }
 
 /// The workers, in the order in which they are asked: those that live, and then those that were seen last; of
-/// those that live, the region's own first.
-fn workers(mut processes: Vec<SeenProcess>, (own, first): (&Region, &Region)) -> Vec<SeenProcess> {
+/// those that live, the one named `preferred` first, and then the region's own.
+fn workers(
+    mut processes: Vec<SeenProcess>,
+    (own, first): (&Region, &Region),
+    preferred: Option<&str>,
+) -> Vec<SeenProcess> {
     processes.retain(|it| it.process.role == ProcessRole::Worker);
     processes.sort_by_key(|it| {
         let silent_ms = (it.seen_ms_ago > LIVES_MS).then_some(it.seen_ms_ago);
         let is_far = it.process.region.as_ref().unwrap_or(first) != own;
-        (silent_ms, is_far, it.process.id)
+        let is_other = preferred != Some(it.process.name.as_str());
+        (silent_ms, is_other, is_far, it.process.id)
     });
     processes
 }
@@ -288,7 +299,7 @@ mod tests {
             process: ClusterProcess {
                 id: Uuid::from_u128(id),
                 role,
-                name: String::new(),
+                name: format!("w{id}"),
                 version: String::new(),
                 admin_address: String::new(),
                 region: (id == 3).then(|| Region::parse("west").unwrap()),
@@ -297,7 +308,7 @@ mod tests {
             },
             seen_ms_ago,
         };
-        let asked = |ages: [u64; 4], is_west: bool| {
+        let asked_first = |preferred, ages: [u64; 4], is_west: bool| {
             let all = (1..).zip(ages);
             let mut all: Vec<_> = all
                 .map(|(id, age)| seen(id, ProcessRole::Worker, age))
@@ -309,9 +320,15 @@ mod tests {
             } else {
                 first.clone()
             };
-            let ids = workers(all, (&own, &first)).into_iter();
+            let ids = workers(all, (&own, &first), preferred).into_iter();
             ids.map(|it| it.process.id.as_u128()).collect::<Vec<_>>()
         };
+        assert_eq!(asked_first(Some("w3"), [0; 4], false), [3, 1, 2, 4]);
+        assert_eq!(
+            asked_first(Some("w1"), [50_000, 0, 0, 0], false),
+            [2, 4, 3, 1]
+        );
+        let asked = |ages, is_west| asked_first(None, ages, is_west);
         assert_eq!(asked([4000, 100, 3000, 20], false), [1, 2, 4, 3]);
         assert_eq!(asked([4000, 100, 3000, 20], true), [3, 1, 2, 4]);
         assert_eq!(asked([100_000, 4999, 50_000, 0], false), [2, 4, 3, 1]);

@@ -5,16 +5,19 @@
 
 pub mod dead_letters;
 
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::notification::{Webhook, WebhookDetail};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::{Allowance, HttpUrl};
-use holdfast_replication::WebhookStatus;
+use holdfast_replication::{Notifier, WebhookStatus};
 use serde::{Deserialize, Serialize};
 
 use self::dead_letters::DeadLetterView;
 use crate::Admin;
 use crate::error::AdminError;
 use crate::route::{Answered, Asked, Route, created, deleted, ok, routes};
+
+/// What the paths of all routes about webhooks begin with.
+pub(crate) const PATH: &str = "/admin/v1/webhooks";
 
 pub(crate) const ROUTES: &[Route] = routes![
     GET "/admin/v1/webhooks" => list,
@@ -29,6 +32,9 @@ pub(crate) const ROUTES: &[Route] = routes![
 pub struct WebhooksView {
     /// All webhooks, by name.
     pub webhooks: Vec<WebhookView>,
+    /// The process that delivers the events and knows their status; `null` while none does.
+    #[serde(default)]
+    pub delivered_by: Option<String>,
 }
 
 /// A webhook.
@@ -50,7 +56,7 @@ pub struct WebhookView {
     pub allow_link_local: bool,
     /// When it was made, in milliseconds since 1970.
     pub created_ms: u64,
-    /// How its delivery stands; `null` before it has begun.
+    /// How its delivery stands; `null` before it has begun, and at a worker that does not deliver.
     pub delivery: Option<WebhookStatus>,
 }
 
@@ -61,6 +67,9 @@ pub struct WebhookStatusView {
     pub webhook: WebhookView,
     /// The newest events that were put aside, newest first.
     pub dead_letters: Vec<DeadLetterView>,
+    /// See [`WebhooksView::delivered_by`].
+    #[serde(default)]
+    pub delivered_by: Option<String>,
 }
 
 /// The body of `POST /admin/v1/webhooks`.
@@ -95,7 +104,19 @@ pub struct WebhookTestView {
 async fn list(admin: &Admin, _: &Asked) -> Answered {
     let all = admin.metadata.webhooks().await?;
     let webhooks = all.into_iter().map(|one| admin.shown(one)).collect();
-    ok(&WebhooksView { webhooks })
+    ok(&WebhooksView {
+        webhooks,
+        delivered_by: delivering_process(&admin.metadata).await?,
+    })
+}
+
+/// The name of the process that delivers events. Only that process knows the status of the deliveries.
+pub(crate) async fn delivering_process(
+    metadata: &Metadata,
+) -> Result<Option<String>, MetadataError> {
+    let mut leases = metadata.worker_leases().await?.into_iter();
+    let held = leases.find(|lease| lease.name == Notifier::NAME && lease.left_ms > 0);
+    Ok(held.map(|lease| lease.holder_name))
 }
 
 async fn create(admin: &Admin, asked: &Asked) -> Answered {
@@ -142,6 +163,7 @@ async fn show(admin: &Admin, asked: &Asked) -> Answered {
     ok(&WebhookStatusView {
         webhook: admin.shown(found),
         dead_letters: letters.into_iter().map(DeadLetterView::from).collect(),
+        delivered_by: delivering_process(&admin.metadata).await?,
     })
 }
 

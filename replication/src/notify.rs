@@ -67,6 +67,9 @@ struct Running {
 }
 
 impl Notifier {
+    /// The name of the worker and of its lease.
+    pub const NAME: &str = "webhooks";
+
     /// The worker, and what it tells operators. `patience`: how long an event is refused before it
     /// is put aside.
     #[must_use]
@@ -136,16 +139,17 @@ impl Notifier {
 #[async_trait]
 impl Worker for Notifier {
     fn name(&self) -> &'static str {
-        "webhooks"
+        Self::NAME
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
         Some(&mut self.metadata)
     }
 
-    /// Ends all deliveries: whoever has the lease goes on from the durable places in the log.
+    /// Ends all deliveries and forgets their status: the new holder continues from the durable places in the log.
     fn lease_lost(&mut self) {
         self.running.clear();
+        self.board.retain(|_| false);
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {

@@ -237,7 +237,21 @@ fn list(view: &WebhooksView) -> String {
             number(delivery.skipped.to_string()),
         ]);
     }
-    format!("{table}\n")
+    let is_unknown = view.webhooks.iter().any(|it| it.delivery.is_none());
+    let hint = unknown_hint(is_unknown, view.delivered_by.as_deref());
+    format!("{table}\n{hint}")
+}
+
+/// Says where to ask if the server has no status of a delivery.
+fn unknown_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
+    match delivered_by {
+        _ if !is_unknown => String::new(),
+        Some(process) => format!(
+            "! no delivery status yet, or not at this worker: {process} delivers the events. Ask that \
+             worker or a gateway\n"
+        ),
+        None => "! no worker is delivering events now\n".to_owned(),
+    }
 }
 
 /// `admin webhook status`.
@@ -256,6 +270,8 @@ fn status(view: &WebhookStatusView) -> String {
         delivery.failed,
         waiting(&delivery),
     );
+    let is_unknown = webhook.delivery.is_none();
+    text.push_str(&unknown_hint(is_unknown, view.delivered_by.as_deref()));
     if let Some(error) = &delivery.last_error {
         text.push_str(&format!("error    {error}\n"));
     }

@@ -7,6 +7,7 @@ use super::{DEADLINE, mend, seeds, start};
 use crate::stories::model::faults::damage;
 use crate::support::admin;
 use crate::support::cluster::Role;
+use crate::support::lab::{eventually, try_admin};
 use crate::support::random::Random;
 use crate::support::server::Server;
 
@@ -31,6 +32,17 @@ fn await_leases(server: &mut Server, name: &str) {
     });
 }
 
+/// Each gateway reports the delivery, whichever worker it asks first for other requests.
+fn await_webhook_status(server: &mut Server) {
+    for gateway in server.cluster().all(Role::Gateway) {
+        eventually("the delivery is reported", || {
+            let list = try_admin(gateway.admin, &["webhook", "list"])?;
+            let is_known = list["webhooks"][0]["delivery"]["backlog"] == 0;
+            is_known.then_some(()).ok_or(list.to_string())
+        });
+    }
+}
+
 /// Fragments rot on a node, which the one worker that is left must find out and make good.
 fn rot_and_mend(server: &mut Server, random: &mut Random) {
     let drive = server.cluster().process("n4").drive(1);
@@ -50,6 +62,17 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
         client.put("films", &format!("film {number}"), &body);
     }
 
+    // No bucket sends events to it.
+    let url = "http://127.0.0.1:9/hook";
+    server.admin_does(&[
+        "webhook",
+        "create",
+        "hook",
+        "--url",
+        url,
+        "--allow-loopback",
+    ]);
+
     // Whichever was seen last, and would be asked first.
     for name in ["w1", "w2"] {
         server.cluster().process(name).signal("STOP");
@@ -67,10 +90,19 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
     rot_and_mend(&mut server, &mut random);
 
     server.cluster().process(first).restart();
+    await_webhook_status(&mut server);
     server.cluster().process(second).signal("STOP");
     await_leases(&mut server, first);
     rot_and_mend(&mut server, &mut random);
     server.cluster().process(second).signal("CONT");
     assert_answered(&mut server, "both work");
+    await_webhook_status(&mut server);
+    let former = server.cluster().process(second).admin;
+    eventually("the former holder names the new one", || {
+        let list = try_admin(former, &["webhook", "list"])?;
+        let is_right =
+            list["webhooks"][0]["delivery"].is_null() && list["delivered_by"].is_string();
+        is_right.then_some(()).ok_or(list.to_string())
+    });
     server.end_whole(DEADLINE);
 }
