@@ -42,15 +42,25 @@ macro_rules! has_later {
     };
 }
 
-/// Whether the fallback `kept` counts for a region's backlog: its key exists, and the region has nothing newer of it.
-macro_rules! is_pending {
+/// Whether the key of the fallback `kept` exists, and a region lacks its current version.
+macro_rules! lacks_current {
     ($region:literal) => {
         concat!(
             "kept.ended = 0 AND EXISTS (SELECT 1 FROM versions AS newest \
              WHERE newest.bucket_id = kept.bucket_id AND newest.key = kept.key \
              AND newest.version_id = 'null' AND NOT ",
             $crate::tables::intact::is_complete!("newest.uid", $region),
-            ") AND NOT ",
+            ")"
+        )
+    };
+}
+
+/// Whether the fallback `kept` counts for a region's backlog: its key exists, and the region has nothing newer of it.
+macro_rules! is_pending {
+    ($region:literal) => {
+        concat!(
+            $crate::tables::fallbacks::lacks_current!($region),
+            " AND NOT ",
             $crate::tables::fallbacks::has_later!($region)
         )
     };
@@ -58,10 +68,12 @@ macro_rules! is_pending {
 
 /// Whether the fallback `kept` is pending, and the oldest of its key that the region is owed. Fallbacks that no region
 /// can supply are skipped: they would hold up their key for as long as it is hot.
+///
+/// `CASE` fixes the order: `has_later!` reads all later fallbacks of the key, so it must run for few of them.
 macro_rules! is_next_to_copy {
     ($region:literal) => {
         concat!(
-            "NOT EXISTS (SELECT 1 FROM fallbacks AS earlier \
+            "CASE WHEN EXISTS (SELECT 1 FROM fallbacks AS earlier \
              JOIN slices AS piece ON piece.owner = earlier.uid \
              JOIN owed_copies AS ahead ON ahead.blob_id = piece.blob_id \
              WHERE earlier.bucket_id = kept.bucket_id AND earlier.key = kept.key \
@@ -70,10 +82,11 @@ macro_rules! is_next_to_copy {
             $region,
             " AND ",
             $crate::tables::intact::has_source!("earlier.uid"),
-            ") AND ",
+            ") THEN FALSE ELSE ",
             $crate::tables::intact::has_source!("kept.uid"),
             " AND ",
-            $crate::tables::fallbacks::is_pending!($region)
+            $crate::tables::fallbacks::is_pending!($region),
+            " END"
         )
     };
 }
@@ -111,6 +124,7 @@ macro_rules! can_replace_lost {
 }
 pub(crate) use {
     can_replace_lost, has_later, is_in_use, is_next_to_copy, is_of_fallback, is_pending,
+    lacks_current,
 };
 
 /// Keeps a version that the same transaction removes.
@@ -144,9 +158,11 @@ pub(crate) enum Need {
 macro_rules! is_latest_in {
     ($region:literal) => {
         concat!(
+            "CASE WHEN ",
             is_complete!("kept.uid", $region),
-            " AND NOT ",
-            has_later!($region)
+            " THEN NOT ",
+            has_later!($region),
+            " ELSE FALSE END"
         )
     };
 }
@@ -221,7 +237,8 @@ pub(crate) async fn postpone(
 /// Gives the age and deadline of a fallback's pending copies to the next version of its key that each region is owed.
 /// The caller has the key's lock, and removes the fallback afterwards.
 ///
-/// The next version, not the newest: on a hot key the age would otherwise move ahead of the copier for ever.
+/// The next version, not the newest: on a hot key the age would otherwise move ahead of the copier for ever. A
+/// fallback that the region has ends the search, and nothing is passed on.
 pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), MetadataError> {
     if mutant::active(Mutant::ForgetBacklogAge) {
         return Ok(());
@@ -229,7 +246,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), Metad
     /// Whether the region of `debt` is owed bytes of the row `heir`.
     macro_rules! is_owed_too {
         () => {
-            "heir.bucket_id = kept.bucket_id AND heir.key = kept.key AND EXISTS (SELECT 1 FROM slices \
+            "EXISTS (SELECT 1 FROM slices \
              JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE slices.owner = heir.uid \
              AND owed_copies.region = debt.region AND owed_copies.bucket_id = kept.bucket_id)"
         };
@@ -237,11 +254,17 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), Metad
     let debts = tx
         .fetch(
             concat!(
-                "SELECT COALESCE((SELECT heir.uid FROM fallbacks AS heir \
-                 WHERE heir.sequence > kept.sequence AND heir.ended = 0 AND ",
+                "SELECT COALESCE((SELECT CASE WHEN ",
+                is_complete!("heir.uid", "debt.region"),
+                " THEN kept.uid ELSE heir.uid END FROM fallbacks AS heir \
+                 WHERE heir.bucket_id = kept.bucket_id AND heir.key = kept.key \
+                 AND heir.sequence > kept.sequence AND heir.ended = 0 AND (",
                 is_owed_too!(),
-                " ORDER BY heir.sequence LIMIT 1), \
-                 (SELECT heir.uid FROM versions AS heir WHERE heir.version_id = 'null' AND ",
+                " OR ",
+                is_complete!("heir.uid", "debt.region"),
+                ") ORDER BY heir.sequence LIMIT 1), \
+                 (SELECT heir.uid FROM versions AS heir WHERE heir.bucket_id = kept.bucket_id \
+                 AND heir.key = kept.key AND heir.version_id = 'null' AND ",
                 is_owed_too!(),
                 ")), debt.region, kept.bucket_id, debt.since_ms, debt.due_ms FROM fallbacks AS kept \
                  JOIN (SELECT owed_copies.region, owed_copies.bucket_id, \
@@ -249,7 +272,7 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), Metad
                  JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE slices.owner = $1 \
                  GROUP BY owed_copies.region, owed_copies.bucket_id) AS debt \
                  ON debt.bucket_id = kept.bucket_id WHERE kept.uid = $1 AND ",
-                is_pending!("debt.region"),
+                lacks_current!("debt.region"),
                 " ORDER BY debt.region"
             ),
             values![uid],
@@ -262,10 +285,10 @@ pub(crate) async fn pass_on_age(tx: &mut Tx<'_>, uid: &Uuid) -> Result<(), Metad
         };
     }
     for debt in debts {
-        if debt.optional_bytes(0)?.is_none() {
+        let Some(heir) = debt.optional_uuid(0)?.filter(|heir| heir != uid) else {
             continue;
-        }
-        let (heir, region, bucket) = (debt.uuid(0)?, debt.text(1)?, debt.signed(2)?);
+        };
+        let (region, bucket) = (debt.text(1)?, debt.signed(2)?);
         // In the order in which a batch of copies settles them, so that neither waits for the other.
         let lock = concat!(
             "SELECT 1 FROM owed_copies",
