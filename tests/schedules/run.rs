@@ -82,7 +82,7 @@ pub(crate) fn run(seed: u64) {
         runtime.block_on(async {
             let mut schedule = Schedule {
                 random: Random(seed.wrapping_mul(0x2545_F491_4F6C_DD1D)),
-                machine: Machine::new(),
+                machine: Machine::new(seed),
                 truth: BTreeMap::new(),
                 troubles: BTreeMap::new(),
                 weak: BTreeSet::new(),

@@ -45,6 +45,7 @@ pub(crate) struct Machine {
     cluster: ClusterId,
     region: Region,
     folder: TempDir,
+    packed_bytes: u64,
 }
 
 /// The process.
@@ -73,7 +74,9 @@ pub(crate) fn rule() -> SizeRule {
 }
 
 impl Machine {
-    pub(crate) fn new() -> Self {
+    /// Half of the seeds write segments of version 1, and half of version 2.
+    pub(crate) fn new(seed: u64) -> Self {
+        let (version_1, version_2) = StoreConfig::PACKED_BYTES;
         let disks: Vec<SimDisk> = (0..DRIVES).map(|_| SimDisk::new(CAPACITY)).collect();
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let machine = Self {
@@ -82,6 +85,7 @@ impl Machine {
             cluster: ClusterId::generate(),
             region: Region::parse("here").unwrap(),
             folder: memory_folder(),
+            packed_bytes: if seed % 4 < 2 { version_1 } else { version_2 },
             disks,
         };
         for (disk, drive) in machine.disks.iter().zip(&machine.ids) {
@@ -110,6 +114,7 @@ impl Machine {
             reserve_bytes: 1 << 20,
             segment_bytes: 64 << 10,
             scrub_period_seconds: 1,
+            packed_bytes: self.packed_bytes,
             ..StoreConfig::default()
         };
         let store = LocalStore::open_on(self.cluster, drives.collect(), config)

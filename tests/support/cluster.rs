@@ -522,10 +522,14 @@ impl Process {
             for drive in drives {
                 fs::create_dir_all(drive).expect("a folder can be made");
             }
-            let own = format!(
+            let mut own = format!(
                 "[storage_node]\nnode = \"{}\"\nzone = \"{}\"\nshared_disk = true\ndrives = {drives:?}\n",
                 self.name, self.zone
             );
+            // Half of the nodes write segments of version 2.
+            if self.name.ends_with(['2', '4', '6']) && !text.contains("packed_bytes") {
+                own += "packed_bytes = 393216\n";
+            }
             text = match text.contains("[storage_node]\n") {
                 true => text.replace("[storage_node]\n", &own),
                 false => text + &own,
