@@ -91,7 +91,7 @@ impl Admin {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
         let writability = self
             .policies
-            .writability(&self.metadata, layout, &drives)
+            .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
             .await;
         let mut readiness = readiness(
             self.metadata.healthy(),

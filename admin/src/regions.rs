@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::regions::{Backfill, Lag, MissedObjective, PendingPlace, PendingVersion};
-use holdfast_types::{BlobId, Region};
+use holdfast_types::{BlobId, FragmentStore as _, Region};
 use serde::{Deserialize, Serialize};
 
 use crate::Admin;
@@ -70,6 +70,9 @@ pub struct AloneView {
     pub looked_at: u64,
     /// Those of which no other region has all bytes.
     pub versions: Vec<AloneVersionView>,
+    /// Drives of the other regions that can't be read now. The list assumes that they come back.
+    #[serde(default)]
+    pub offline_drives: u64,
     /// What to give as `after` to go on; `null` at the bucket's end.
     pub next: Option<String>,
 }
@@ -602,7 +605,10 @@ async fn alone(admin: &Admin, asked: &Asked) -> Answered {
     })?;
     let found = admin.metadata.only_in(&region, bucket.id, after).await?;
     let versions = found.versions.into_iter();
+    let drives = admin.nodes.iter().flat_map(|nodes| nodes.store.drives());
+    let offline = drives.filter(|drive| drive.region != region && !drive.state.readable());
     ok(&AloneView {
+        offline_drives: offline.count() as u64,
         looked_at: found.looked_at,
         versions: versions
             .map(|version| AloneVersionView {

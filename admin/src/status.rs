@@ -50,6 +50,9 @@ pub struct StatusView {
     pub open_uploads: u64,
     /// Blobs with fewer fragments in reach than their layout has; `null` while they are being counted.
     pub at_risk: Option<RiskView>,
+    /// Object versions that were lost with regions that were given up.
+    #[serde(default)]
+    pub lost_versions: u64,
     /// Blobs with at least one fragment that is recorded as owed.
     pub blobs_with_debts: u64,
     /// Fragments that are recorded as owed.
@@ -213,7 +216,8 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
         buckets: totals.buckets,
         objects: totals.usage.into(),
         open_uploads: totals.open_uploads,
-        at_risk: at_risk(admin),
+        at_risk: admin.current_risk().as_ref().map(RiskView::from),
+        lost_versions: admin.metadata.count_lost_versions().await?,
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: totals.garbage.into(),
@@ -225,10 +229,12 @@ async fn status(admin: &Admin, _: &Asked) -> Answered {
     })
 }
 
-/// The last count, unless it says that nothing is at risk and is outdated: operators wait for that zero before they
-/// take the next node away.
-fn at_risk(admin: &Admin) -> Option<RiskView> {
-    let risk = admin.risk.borrow().clone()?;
-    let is_outdated = risk.is_outdated(&admin.drives.drives(), admin.marks.as_ref());
-    (risk.at_risk() > 0 || !is_outdated).then(|| RiskView::from(&risk))
+impl Admin {
+    /// The last count, unless it says that nothing is at risk and is outdated: operators wait for that zero before
+    /// they take the next node away.
+    pub(crate) fn current_risk(&self) -> Option<Risk> {
+        let risk = self.risk.borrow().clone()?;
+        let is_outdated = risk.is_outdated(&self.drives.drives(), self.marks.as_ref());
+        (risk.at_risk() > 0 || !is_outdated).then_some(risk)
+    }
 }

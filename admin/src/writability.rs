@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_erasure::what_if::Writes;
-use holdfast_metadata::model::Policy;
+use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Drive, FailureDomain, Layout, Region, SizeRule};
 
@@ -25,8 +25,19 @@ pub struct PolicyCache {
 #[derive(Debug, Default)]
 struct KnownPolicies {
     all: Vec<Policy>,
-    /// The policies that buckets follow. Read only while one other than the default can't be written.
-    followed: BTreeSet<String>,
+    /// How buckets use them. Read only while a policy other than the default can't be written, or one waits for a
+    /// region that can't.
+    uses: BTreeSet<PolicyUse>,
+}
+
+/// Buckets that follow one policy in the same way.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PolicyUse {
+    policy: String,
+    /// The other regions of the policy that count for its commit mode.
+    awaited: Vec<Region>,
+    /// Whether filters or replication rules give some objects other regions.
+    varies: bool,
 }
 
 /// What placement says about writes.
@@ -34,14 +45,15 @@ struct KnownPolicies {
 pub(crate) struct Writability {
     /// The layout that the store was created with.
     pub(crate) layout: Layout,
-    /// Whether the default policy and every policy that a bucket follows can be written.
+    /// Whether the default policy and every policy that a bucket follows can be written here, and some bucket's
+    /// writes don't wait for a region that can't take them.
     pub(crate) is_writable: bool,
-    /// One for each policy that can't, followed or not.
+    /// One for each policy that can't be written here, followed or not, and for each that waits for such a region.
     pub(crate) reasons: Vec<String>,
 }
 
 impl PolicyCache {
-    /// `layout` stands for the default policy until that has been read.
+    /// `layout` stands for the default policy until that has been read. `drives` are those of all regions.
     pub(crate) async fn writability(
         &self,
         metadata: &Metadata,
@@ -72,17 +84,22 @@ impl PolicyCache {
 impl KnownPolicies {
     async fn read(metadata: &Metadata, drives: &[Drive]) -> Result<Self, MetadataError> {
         let all = metadata.policies().await?;
-        let mut followed = BTreeSet::new();
-        let mut others = all.iter().filter(|it| it.name != DEFAULT_POLICY);
-        if others.any(|it| !can_write(it, metadata.region(), drives)) {
+        let (here, mut uses) = (metadata.region(), BTreeSet::new());
+        let has_trouble = |policy: &Policy| {
+            let mut others = policy.regions.iter().filter(|it| it.region != *here);
+            (policy.name != DEFAULT_POLICY && !can_write(policy, here, drives))
+                || (policy.commit != CommitMode::Async
+                    && others.any(|it| !can_write(policy, &it.region, drives)))
+        };
+        if all.iter().any(has_trouble) {
             let mut page = metadata.buckets("", None, PAGE).await?;
             while let Some(last) = page.last().map(|it| it.name.clone()) {
-                let here = page.into_iter().filter(|it| it.admits(metadata.region()));
-                followed.extend(here.map(|it| it.policy));
+                let admitted = page.iter().filter(|it| it.admits(here));
+                uses.extend(admitted.filter_map(|it| PolicyUse::of(it, &all, here)));
                 page = metadata.buckets("", Some(&last), PAGE).await?;
             }
         }
-        Ok(Self { all, followed })
+        Ok(Self { all, uses })
     }
 
     fn writability(&self, region: &Region, layout: Layout, drives: &[Drive]) -> Writability {
@@ -100,11 +117,60 @@ impl KnownPolicies {
         {
             if let Some(why) = shortfall(policy, region, drives, Writes::Owing) {
                 let name = &policy.name;
-                writability.is_writable &= name != DEFAULT_POLICY && !self.followed.contains(name);
+                let is_followed = self.uses.iter().any(|it| it.policy == *name);
+                writability.is_writable &= name != DEFAULT_POLICY && !is_followed;
                 writability.reasons.push(format!("policy {name}: {why}"));
             }
         }
+        // A balancer must keep a gateway that can still write to some buckets while another region is down.
+        let mut are_all_stopped = !self.uses.is_empty();
+        for used in &self.uses {
+            let reason = used.stopped_by_regions(&self.all, drives);
+            are_all_stopped &= reason.is_some() && !used.varies;
+            let reason = reason.filter(|it| !writability.reasons.contains(it));
+            writability.reasons.extend(reason);
+        }
+        writability.is_writable &= !are_all_stopped;
         writability
+    }
+}
+
+impl PolicyUse {
+    fn of(bucket: &Bucket, policies: &[Policy], here: &Region) -> Option<Self> {
+        let policy = policies.iter().find(|it| it.name == bucket.policy)?;
+        let counts = |region: &Region| {
+            region != here && bucket.admits(region) && !bucket.replication.waived.contains(region)
+        };
+        let regions = policy.regions.iter().map(|it| it.region.clone());
+        Some(Self {
+            policy: policy.name.clone(),
+            awaited: regions.filter(counts).collect(),
+            varies: !policy.filters.is_empty() || !bucket.replication.rules.is_empty(),
+        })
+    }
+
+    /// Why its writes fail, if too few of the regions that they wait for can take them.
+    fn stopped_by_regions(&self, policies: &[Policy], drives: &[Drive]) -> Option<String> {
+        let policy = policies.iter().find(|it| it.name == self.policy)?;
+        let may_miss = match policy.commit {
+            CommitMode::Async => return None,
+            CommitMode::SemiSync(least) => self.awaited.len().saturating_sub(least.into()),
+            CommitMode::Sync => 0,
+        };
+        let unable = self
+            .awaited
+            .iter()
+            .filter(|it| !can_write(policy, it, drives));
+        let unable: Vec<&str> = unable.map(Region::as_str).collect();
+        (unable.len() > may_miss).then(|| {
+            format!(
+                "policy {}: {} writes fail because {} can't take their copies; bring the region back, or see \
+                 `holdfast admin region down`",
+                policy.name,
+                policy.commit,
+                unable.join(", ")
+            )
+        })
     }
 }
 

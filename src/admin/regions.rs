@@ -76,6 +76,8 @@ struct Plan {
     looked_at: u64,
     /// What would be lost, by bucket.
     buckets: Vec<PlanOfBucket>,
+    /// See [`AloneView::offline_drives`].
+    offline_drives: u64,
     /// `None` from a worker of a release that does not tell.
     outage: Option<OutageView>,
 }
@@ -199,6 +201,7 @@ impl Admin {
             region: name,
             looked_at: 0,
             buckets: Vec::new(),
+            offline_drives: 0,
         };
         for bucket in buckets {
             let mut lost = PlanOfBucket {
@@ -214,6 +217,7 @@ impl Admin {
                 let path = format!("/admin/v1/regions/{region}/alone?bucket={name}{after}");
                 let page: AloneView = get(path).await?.json()?;
                 plan.looked_at += page.looked_at;
+                plan.offline_drives = plan.offline_drives.max(page.offline_drives);
                 lost.count += page.versions.len() as u64;
                 lost.already_lost += page.versions.iter().filter(|it| it.is_lost).count() as u64;
                 lost.bytes += page.versions.iter().map(|it| it.size).sum::<u64>();
@@ -239,7 +243,9 @@ impl Admin {
             .as_ref()
             .map(outage::describe_takeover)
             .unwrap_or_default();
-        self.print_value(&plan, |plan| planned(plan) + &takeover)
+        self.print_value(&plan, |plan| {
+            planned(plan) + &offline_warning(plan) + &takeover
+        })
     }
 
     pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {
@@ -424,6 +430,16 @@ fn planned(plan: &Plan) -> String {
         "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",
         plan.region, plan.looked_at
     )
+}
+
+fn offline_warning(plan: &Plan) -> String {
+    match plan.offline_drives {
+        0 => String::new(),
+        count => format!(
+            "! {count} drives of the other regions are offline, and this plan counts the copies on them. If \
+             they don't come back, more may be lost: see `holdfast admin status` in those regions\n"
+        ),
+    }
 }
 
 fn pending(versions: &[PendingVersionView]) -> String {

@@ -87,6 +87,15 @@ pub(super) fn status(view: &StatusView) -> String {
             ),
         );
     }
+    if view.lost_versions > 0 {
+        line(
+            &mut text,
+            &format!(
+                "! {} object versions were lost with a region: `holdfast admin replication lost` lists them",
+                view.lost_versions
+            ),
+        );
+    }
     for warning in &view.database_warnings {
         line(&mut text, &format!("! {warning}"));
     }
@@ -436,6 +445,7 @@ mod tests {
                 by_spares: [(1, 5)].into(),
                 misplaced: 2,
             }),
+            lost_versions: 0,
             blobs_with_debts: 2,
             debts: 3,
             garbage: CountView {

@@ -98,7 +98,7 @@ const SPREAD: [Row<u64>; 1] = [counter(
 )];
 
 pub(super) fn show(admin: &Admin, page: &mut Page) {
-    let risk = admin.risk.borrow().clone();
+    let risk = admin.current_risk();
     page.show_each(&RISK, risk.map(|risk| (String::new(), risk)));
     let (status, now_ms) = (admin.upkeep.repair.status(), admin.clock.now_ms());
     let owed = status.by_spares.clone().into_iter();

@@ -165,6 +165,14 @@ impl Metadata {
         self.setting(&forgotten_setting(region)).await
     }
 
+    /// How many versions have lost bytes with a region.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn count_lost_versions(&self) -> Result<u64> {
+        query!(self.reader, lag::lost_versions())
+    }
+
     /// Versions that have lost bytes with a region, each once, behind one of these.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ pub(crate) async fn lags(tx: &mut Tx<'_>) -> Result<Lags, MetadataError> {
     })
 }
 
-async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
+pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
     let sql = "SELECT COUNT(DISTINCT versions.uid) FROM lost_blobs \
                JOIN slices ON slices.blob_id = lost_blobs.blob_id \
                JOIN versions ON versions.uid = slices.owner";

@@ -12,6 +12,7 @@ use crate::stories::cluster::regions::{copy_to_both, is_all_there, start};
 use crate::support::admin;
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
+use crate::support::http;
 use crate::support::lab::{eventually, try_admin};
 use crate::support::random::Random;
 use crate::support::server::{Server, postgres};
@@ -28,6 +29,7 @@ fn reports_count_only_the_copies_that_exist() {
     a_hot_key_is_copied_as_far_as_the_watermark_says(&mut server);
     a_copy_without_enough_fragments_does_not_count(&mut server);
     a_storage_class_does_not_switch_sync_off(&mut server);
+    reports_show_that_the_other_region_is_dead(&mut server);
 }
 
 fn now_ms() -> u64 {
@@ -174,6 +176,32 @@ fn a_storage_class_does_not_switch_sync_off(server: &mut Server) {
     );
 }
 
+/// The only bucket is `sync`, and the west is dead.
+fn reports_show_that_the_other_region_is_dead(server: &mut Server) {
+    let gateway = server.cluster().process("g1").admin;
+    let await_readiness = |status: u16| {
+        eventually("readiness agrees with the writes", || {
+            let probe = http::get(gateway, "/readyz?writes").map_err(|it| it.to_string())?;
+            let says = String::from_utf8_lossy(&probe.body).into_owned();
+            let is_right = probe.status == status && says.contains("west can't take their copies");
+            is_right.then_some(()).ok_or(says)
+        });
+    };
+    await_readiness(503);
+    eventually("the plan warns of the dead drives", || {
+        let plan = try_admin(gateway, &["region", "plan", "us-east-1"])?;
+        (plan["offline_drives"] == 6)
+            .then_some(())
+            .ok_or(plan.to_string())
+    });
+
+    let east = server.client_of("g1");
+    east.create_bucket("scratch");
+    server.admin_does(&["bucket", "set-policy", "scratch", "local"]);
+    east.put("scratch", "k", b"needs no other region");
+    await_readiness(200);
+}
+
 /// The worker in the east has never read from a drive of the west.
 #[test]
 fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
@@ -250,6 +278,8 @@ fn every_report_shows_the_loss(server: &Server) {
     );
     assert_eq!(keys(&server.admin_json(&["replication", "lost"])), ["lost"]);
     let status = server.admin_does(&["replication", "status"]);
+    assert!(status.contains("1 object versions were lost"), "{status}");
+    let status = server.admin_does(&["status"]);
     assert!(status.contains("1 object versions were lost"), "{status}");
     let plan = server.admin_json(&["region", "plan", "us-east-1", "--list"]);
     assert_eq!(keys(&plan["buckets"][0]), ["lost", "safe"], "{plan}");
