@@ -154,7 +154,10 @@ impl Gateway {
             chosen.push(part);
         }
         if chosen.is_empty() {
-            return Err(S3Error::malformed_xml());
+            return Err(S3Error::malformed_element(
+                "CompleteMultipartUpload/Part",
+                "is missing",
+            ));
         }
         check_sizes(&chosen)?;
         Ok(chosen)

@@ -384,6 +384,13 @@ impl S3Error {
         Self::new(ErrorCode::MalformedXML)
     }
 
+    /// `MalformedXML` that names the element. `problem` continues a sentence that begins with `path`.
+    #[must_use]
+    pub fn malformed_element(path: &str, problem: &str) -> Self {
+        let code = ErrorCode::MalformedXML;
+        Self::message(code, format!("{}: {path} {problem}.", code.message())).with("Element", path)
+    }
+
     /// `SlowDown` for a while, with the reason.
     #[must_use]
     pub fn slow_down(reason: &str, retry_after_seconds: u64) -> Self {

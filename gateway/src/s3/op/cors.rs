@@ -105,7 +105,10 @@ impl CorsConfiguration {
     /// for more than one `*` in a pattern, and for what could be in no header.
     pub fn new(rules: Vec<CorsRule>) -> Result<Self, S3Error> {
         if rules.is_empty() {
-            return Err(S3Error::malformed_xml());
+            return Err(S3Error::malformed_element(
+                "CORSConfiguration/CORSRule",
+                "is missing",
+            ));
         }
         if rules.len() > Self::MAX_RULES {
             return Err(S3Error::invalid_request(
@@ -144,7 +147,11 @@ impl CorsConfiguration {
 impl CorsRule {
     fn check(&self) -> Result<(), S3Error> {
         if self.origins.is_empty() || self.methods.is_empty() {
-            return Err(S3Error::malformed_xml());
+            let problem = "must have an AllowedOrigin and an AllowedMethod";
+            return Err(S3Error::malformed_element(
+                "CORSConfiguration/CORSRule",
+                problem,
+            ));
         }
         let id_chars = self.id.as_deref().unwrap_or_default().chars().count();
         if id_chars > CorsConfiguration::MAX_ID_CHARS {

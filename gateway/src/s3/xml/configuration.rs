@@ -42,7 +42,7 @@ impl FromRequest for PutBucketOwnershipControlsInput {
 /// `MalformedXML`; `NotImplemented` for AWS's other rules.
 pub fn ownership_controls(body: &[u8]) -> Result<(), S3Error> {
     let mut root = Element::parse(body, "OwnershipControls")?;
-    let mut rule = root.take("Rule")?.ok_or_else(S3Error::malformed_xml)?;
+    let mut rule = root.require("Rule")?;
     root.finish()?;
     let ownership = rule.require_text("ObjectOwnership")?;
     rule.finish()?;
@@ -53,7 +53,7 @@ pub fn ownership_controls(body: &[u8]) -> Result<(), S3Error> {
             "Objects always belong to the owner of their bucket: BucketOwnerEnforced",
         )
         .with("ObjectOwnership", ownership)),
-        _ => Err(S3Error::malformed_xml()),
+        other => Err(rule.invalid_value("ObjectOwnership", other, ENFORCED)),
     }
 }
 
@@ -93,7 +93,7 @@ pub fn public_access_block(body: &[u8]) -> Result<(), S3Error> {
         match root.take_text(block)?.as_deref() {
             Some("true" | "TRUE" | "True" | "1") => {}
             None | Some("false" | "FALSE" | "False" | "0") => allowed = Some(block),
-            Some(_) => return Err(S3Error::malformed_xml()),
+            Some(other) => return Err(root.invalid_value(block, other, "true or false")),
         }
     }
     root.finish()?;

@@ -41,12 +41,15 @@ fn rule(mut element: Element) -> Result<CorsRule, S3Error> {
             .collect::<Result<_, _>>()?,
         headers: element.take_texts("AllowedHeader")?,
         expose: element.take_texts("ExposeHeader")?,
-        max_age_seconds: element
-            .take_text("MaxAgeSeconds")?
-            .map(|text| seconds(&text))
-            .transpose()?,
+        max_age_seconds: element.take_parsed("MaxAgeSeconds", "0 to 2147483647", seconds)?,
     };
     element.finish()?;
+    if rule.origins.is_empty() {
+        return Err(element.missing("AllowedOrigin"));
+    }
+    if rule.methods.is_empty() {
+        return Err(element.missing("AllowedMethod"));
+    }
     Ok(rule)
 }
 
@@ -58,13 +61,11 @@ fn method(text: &str) -> Result<CorsMethod, S3Error> {
     })
 }
 
-fn seconds(text: &str) -> Result<u32, S3Error> {
+fn seconds(text: &str) -> Option<u32> {
     let text = text.trim();
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let value = if digits { text.parse().ok() } else { None };
-    value
-        .filter(|seconds| *seconds <= i32::MAX as u32)
-        .ok_or_else(S3Error::malformed_xml)
+    value.filter(|seconds| *seconds <= i32::MAX as u32)
 }
 
 /// GetBucketCors' answer.

@@ -23,23 +23,21 @@ impl FromRequest for PutBucketEncryptionInput {
 /// `MalformedXML`; `NotImplemented` for AWS's key service; `InvalidArgument` for its key.
 pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let mut root = Element::parse(body, "ServerSideEncryptionConfiguration")?;
-    let mut rule = root.take("Rule")?.ok_or_else(S3Error::malformed_xml)?;
+    let mut rule = root.require("Rule")?;
     root.finish()?;
     let by_default = rule.take("ApplyServerSideEncryptionByDefault")?;
-    let bucket_key = rule.take_text("BucketKeyEnabled")?;
+    let bucket_key = rule.take_parsed("BucketKeyEnabled", "true or false", |text| {
+        text.parse().ok()
+    })?;
     let blocked = rule.take("BlockedEncryptionTypes")?;
     rule.finish()?;
     // A rule that says nothing is a mistake.
     if by_default.is_none() && blocked.is_none() {
-        return Err(S3Error::malformed_xml());
+        return Err(rule.missing("ApplyServerSideEncryptionByDefault"));
     }
     Ok(BucketEncryption {
         by_default: by_default.map(algorithm).transpose()?.is_some(),
-        bucket_key: match bucket_key.as_deref() {
-            None | Some("false") => false,
-            Some("true") => true,
-            Some(_) => return Err(S3Error::malformed_xml()),
-        },
+        bucket_key: bucket_key.unwrap_or(false),
         blocked: blocked.map(blocked_types).transpose()?,
     })
 }
@@ -62,7 +60,7 @@ fn algorithm(mut element: Element) -> Result<(), S3Error> {
             "Only AES256 is implemented: there is no key management service",
         )
         .with("SSEAlgorithm", algorithm)),
-        _ => Err(S3Error::malformed_xml()),
+        other => Err(element.invalid_value("SSEAlgorithm", other, "AES256")),
     }
 }
 
@@ -72,7 +70,7 @@ fn blocked_types(mut element: Element) -> Result<BlockedEncryption, S3Error> {
     match types.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["NONE"] => Ok(BlockedEncryption::Nothing),
         ["SSE-C"] => Ok(BlockedEncryption::CustomerKeys),
-        _ => Err(S3Error::malformed_xml()),
+        _ => Err(element.invalid("must have one EncryptionType: NONE or SSE-C")),
     }
 }
 

@@ -27,3 +27,6 @@ pub use response::{
     upload_part_copy,
 };
 pub use writer::{NAMESPACE, XmlWriter};
+
+#[cfg(test)]
+mod tests;

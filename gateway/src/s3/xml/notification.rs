@@ -78,6 +78,9 @@ fn rule(mut element: Element, kind: TargetKind, target: &str) -> Result<Notifica
         suffix,
     };
     element.finish()?;
+    if rule.events.is_empty() {
+        return Err(element.missing("Event"));
+    }
     Ok(rule)
 }
 

@@ -8,6 +8,8 @@ use crate::s3::op::{
 };
 use crate::s3::time::Timestamp;
 
+const MODES: &str = "GOVERNANCE or COMPLIANCE";
+
 /// Reads an ObjectLockConfiguration.
 ///
 /// # Errors
@@ -18,7 +20,7 @@ pub fn object_lock_configuration(body: &[u8]) -> Result<ObjectLockConfiguration,
     let rule = root.take("Rule")?;
     root.finish()?;
     if enabled != "Enabled" {
-        return Err(S3Error::malformed_xml());
+        return Err(root.invalid_value("ObjectLockEnabled", &enabled, "Enabled"));
     }
     Ok(ObjectLockConfiguration {
         default: rule.map(default_retention).transpose()?,
@@ -26,38 +28,34 @@ pub fn object_lock_configuration(body: &[u8]) -> Result<ObjectLockConfiguration,
 }
 
 fn default_retention(mut rule: Element) -> Result<DefaultRetention, S3Error> {
-    let retention = rule.take("DefaultRetention")?;
+    let mut retention = rule.require("DefaultRetention")?;
     rule.finish()?;
-    let mut retention = retention.ok_or_else(S3Error::malformed_xml)?;
-    let mode = retention.require_text("Mode")?;
-    let days = retention.take_text("Days")?;
-    let years = retention.take_text("Years")?;
+    let mode = retention.require_parsed("Mode", MODES, RetentionMode::from_name)?;
+    let days = retention.take_parsed("Days", "a whole number", |text| text.parse().ok())?;
+    let years = retention.take_parsed("Years", "a whole number", |text| text.parse().ok())?;
     retention.finish()?;
     let period = match (days, years) {
         (Some(days), None) => {
-            RetentionPeriod::Days(period("Days", &days, RetentionPeriod::MAX_DAYS)?)
+            RetentionPeriod::Days(period("Days", days, RetentionPeriod::MAX_DAYS)?)
         }
         (None, Some(years)) => {
-            RetentionPeriod::Years(period("Years", &years, RetentionPeriod::MAX_YEARS)?)
+            RetentionPeriod::Years(period("Years", years, RetentionPeriod::MAX_YEARS)?)
         }
-        _ => return Err(S3Error::malformed_xml()),
+        _ => return Err(retention.invalid("must have either Days or Years")),
     };
-    Ok(DefaultRetention {
-        mode: RetentionMode::from_name(&mode).ok_or_else(S3Error::malformed_xml)?,
-        period,
-    })
+    Ok(DefaultRetention { mode, period })
 }
 
-/// A whole number from 1 to `most`. What is no number at all is malformed.
-fn period(element: &'static str, text: &str, most: u32) -> Result<u32, S3Error> {
-    let number: i64 = text.parse().map_err(|_| S3Error::malformed_xml())?;
+/// A number from 1 to `most`.
+fn period(element: &'static str, number: i64, most: u32) -> Result<u32, S3Error> {
     u32::try_from(number)
         .ok()
         .filter(|number| (1..=most).contains(number))
         .ok_or_else(|| {
             let message =
                 format!("The retention {element} must be a positive integer up to {most}");
-            S3Error::message(ErrorCode::InvalidRetentionPeriod, message).with(element, text)
+            S3Error::message(ErrorCode::InvalidRetentionPeriod, message)
+                .with(element, number.to_string())
         })
 }
 
@@ -87,16 +85,15 @@ pub fn object_lock_document(configuration: &ObjectLockConfiguration) -> String {
 /// `MalformedXML`.
 pub fn retention(body: &[u8]) -> Result<Option<Retention>, S3Error> {
     let mut root = Element::parse(body, "Retention")?;
-    let mode = root.take_text("Mode")?;
-    let until = root.take_text("RetainUntilDate")?;
+    let mode = root.take_parsed("Mode", MODES, RetentionMode::from_name)?;
+    let expected = "a time such as 2030-01-01T00:00:00Z";
+    let until = root.take_parsed("RetainUntilDate", expected, Timestamp::from_iso8601)?;
     root.finish()?;
     match (mode, until) {
         (None, None) => Ok(None),
-        (Some(mode), Some(until)) => Ok(Some(Retention {
-            mode: RetentionMode::from_name(&mode).ok_or_else(S3Error::malformed_xml)?,
-            until: Timestamp::from_iso8601(&until).ok_or_else(S3Error::malformed_xml)?,
-        })),
-        _ => Err(S3Error::malformed_xml()),
+        (Some(mode), Some(until)) => Ok(Some(Retention { mode, until })),
+        (None, Some(_)) => Err(root.missing("Mode")),
+        (Some(_), None) => Err(root.missing("RetainUntilDate")),
     }
 }
 
@@ -115,9 +112,9 @@ pub fn retention_document(retention: &Retention) -> String {
 /// `MalformedXML`.
 pub fn legal_hold(body: &[u8]) -> Result<LegalHold, S3Error> {
     let mut root = Element::parse(body, "LegalHold")?;
-    let status = root.require_text("Status")?;
+    let status = root.require_parsed("Status", "ON or OFF", LegalHold::from_name)?;
     root.finish()?;
-    LegalHold::from_name(&status).ok_or_else(S3Error::malformed_xml)
+    Ok(status)
 }
 
 /// GetObjectLegalHold's answer.

@@ -112,9 +112,7 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         switch(&mut criteria, "ReplicaModifications")?;
         criteria.finish()?;
     }
-    let to = element
-        .take("Destination")?
-        .ok_or_else(S3Error::malformed_xml)?;
+    let to = element.require("Destination")?;
     element.finish()?;
     let (region, minutes) = destination(to, bucket)?;
     let rule = ReplicationRule {
@@ -143,7 +141,8 @@ fn selection(rule: &mut Element) -> Result<(String, BTreeMap<String, String>), S
         {
             (filter.prefix, filter.tags)
         }
-        _ => return Err(S3Error::malformed_xml()),
+        (Some(_), Some(_)) => return Err(rule.invalid("must not have both Prefix and Filter")),
+        (None, Some(_)) => return Err(rule.invalid("must not have object sizes in its Filter")),
     };
     let (prefix, count) = (prefix.unwrap_or_default(), pairs.len());
     let tags = BTreeMap::from_iter(pairs);
@@ -195,7 +194,7 @@ fn destination(
     if let Some(mut time) = element.take("ReplicationTime")? {
         let minutes = time.take("Time")?.map(minutes).transpose()?;
         if status(&mut time)? {
-            objective = Some(minutes.ok_or_else(S3Error::malformed_xml)?);
+            objective = Some(minutes.ok_or_else(|| time.missing("Time"))?);
         }
         time.finish()?;
     }

@@ -51,13 +51,13 @@ pub fn versioning_configuration(body: &[u8]) -> Result<VersioningStatus, S3Error
     match root.take_text("MfaDelete")?.as_deref() {
         None | Some("Disabled") => {}
         Some("Enabled") => return Err(S3Error::not_implemented("MFA delete is not implemented")),
-        Some(_) => return Err(S3Error::malformed_xml()),
+        Some(other) => return Err(root.invalid_value("MfaDelete", other, "Disabled")),
     }
     root.finish()?;
     match status.as_deref() {
         Some("Enabled") => Ok(VersioningStatus::Enabled),
         Some("Suspended") => Ok(VersioningStatus::Suspended),
-        Some(_) => Err(S3Error::malformed_xml()),
+        Some(other) => Err(root.invalid_value("Status", other, "Enabled or Suspended")),
         None => Err(S3Error::new(
             ErrorCode::IllegalVersioningConfigurationException,
         )),
@@ -74,13 +74,16 @@ pub fn delete(body: &[u8]) -> Result<(Vec<ObjectToDelete>, bool), S3Error> {
     let quiet = match root.take_text("Quiet")?.as_deref() {
         None | Some("" | "false" | "0") => false,
         Some("true" | "1") => true,
-        Some(_) => return Err(S3Error::malformed_xml()),
+        Some(other) => return Err(root.invalid_value("Quiet", other, "true or false")),
     };
     let objects = root.take_all("Object");
     root.finish()?;
-    if objects.is_empty() || objects.len() > DeleteObjectsInput::MAX_OBJECTS {
-        return Err(S3Error::malformed_xml());
-    }
+    check_count(
+        &root,
+        "Object",
+        objects.len(),
+        DeleteObjectsInput::MAX_OBJECTS,
+    )?;
     let objects = objects
         .into_iter()
         .map(object_to_delete)
@@ -88,10 +91,25 @@ pub fn delete(body: &[u8]) -> Result<(Vec<ObjectToDelete>, bool), S3Error> {
     Ok((objects, quiet))
 }
 
+/// Checks that `parent` had 1 to `max` children of this name.
+pub(super) fn check_count(
+    parent: &Element,
+    name: &str,
+    count: usize,
+    max: usize,
+) -> Result<(), S3Error> {
+    if (1..=max).contains(&count) {
+        return Ok(());
+    }
+    Err(parent.invalid(&format!(
+        "must have 1 to {max} {name} elements, not {count}"
+    )))
+}
+
 fn object_to_delete(mut element: Element) -> Result<ObjectToDelete, S3Error> {
     let key = element.require_text("Key")?;
     if key.is_empty() {
-        return Err(S3Error::malformed_xml());
+        return Err(element.invalid_value("Key", "", "a key of 1 to 1024 bytes"));
     }
     let version_id = element
         .take_text("VersionId")?
@@ -112,7 +130,7 @@ fn object_to_delete(mut element: Element) -> Result<ObjectToDelete, S3Error> {
         Some(ETagCondition::Any) => WriteCondition::IfPresent,
         Some(ETagCondition::OneOf(tags)) => match <[ETag; 1]>::try_from(tags) {
             Ok([etag]) => WriteCondition::IfETag(etag),
-            Err(_) => return Err(S3Error::malformed_xml()),
+            Err(_) => return Err(element.invalid("must have one entity tag or * in its ETag")),
         },
     };
     Ok(ObjectToDelete {
@@ -136,9 +154,7 @@ pub fn complete_multipart_upload(body: &[u8]) -> Result<Vec<CompletedPart>, S3Er
     let mut root = Element::parse(body, "CompleteMultipartUpload")?;
     let parts = root.take_all("Part");
     root.finish()?;
-    if parts.is_empty() || parts.len() > usize::from(PartNumber::MAX) {
-        return Err(S3Error::malformed_xml());
-    }
+    check_count(&root, "Part", parts.len(), PartNumber::MAX.into())?;
     let parts: Vec<CompletedPart> = parts
         .into_iter()
         .map(completed_part)
@@ -153,7 +169,9 @@ pub fn complete_multipart_upload(body: &[u8]) -> Result<Vec<CompletedPart>, S3Er
 }
 
 fn completed_part(mut element: Element) -> Result<CompletedPart, S3Error> {
-    let number = element.require_text("PartNumber")?;
+    let number: u32 = element.require_parsed("PartNumber", "a whole number", |text| {
+        text.trim().parse().ok()
+    })?;
     let etag = element.require_text("ETag")?;
     let mut checksum = None;
     for algorithm in ChecksumAlgorithm::ALL {
@@ -163,15 +181,11 @@ fn completed_part(mut element: Element) -> Result<CompletedPart, S3Error> {
                 .replace(Checksum::parse(algorithm, &text)?)
                 .is_some()
             {
-                return Err(S3Error::malformed_xml());
+                return Err(element.invalid("must not have more than one checksum"));
             }
         }
     }
     element.finish()?;
-    let number: u32 = number
-        .trim()
-        .parse()
-        .map_err(|_| S3Error::malformed_xml())?;
     let part_number = PartNumber::new(number).ok_or_else(|| {
         let message = "PartNumber must be between 1 and 10000";
         S3Error::invalid_argument(message, "partNumber", &number.to_string())

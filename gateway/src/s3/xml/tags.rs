@@ -11,7 +11,7 @@ use crate::s3::op::{TagSet, Tagged};
 /// `MalformedXML`; as [`TagSet::new`].
 pub fn tagging(body: &[u8], of: Tagged) -> Result<TagSet, S3Error> {
     let mut root = Element::parse(body, "Tagging")?;
-    let set = root.take("TagSet")?.ok_or_else(S3Error::malformed_xml)?;
+    let set = root.require("TagSet")?;
     root.finish()?;
     tag_set(set, of)
 }
