@@ -76,6 +76,13 @@ pub struct NotificationRule {
     pub suffix: Option<String>,
 }
 
+/// The bytes that a rule's prefix or suffix stands for. AWS requires filters to be URL-encoded, with `+`
+/// for a space. A `%` without two hexadecimal digits stays as it is.
+#[must_use]
+pub fn decode_filter(filter: &str) -> Vec<u8> {
+    percent_encoding::percent_decode_str(&filter.replace('+', " ")).collect()
+}
+
 /// What a bucket wanted for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notifications {

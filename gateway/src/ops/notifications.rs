@@ -5,7 +5,7 @@ use holdfast_metadata::notification::NotificationRule as StoredRule;
 use uuid::Uuid;
 
 use super::Gateway;
-use super::error::{Target, corrupt};
+use super::error::Target;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::op::{
     BucketInput, NotificationConfiguration, NotificationRule,
@@ -49,7 +49,7 @@ impl Gateway {
         let rules = self.metadata.notifications(bucket.id).await;
         let rules = rules.map_err(|e| Target::bucket(&input.bucket).error(e))?;
         let shown = rules.into_iter().map(shown).collect::<Result<_, _>>()?;
-        NotificationConfiguration::new(shown).map_err(corrupt)
+        Ok(NotificationConfiguration::from_stored(shown))
     }
 
     fn stored(&self, rule: &NotificationRule) -> Result<StoredRule, S3Error> {

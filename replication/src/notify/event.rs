@@ -5,7 +5,9 @@
 //! the greater text, also when the bucket was deleted and made again in between.
 
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind};
-use holdfast_metadata::notification::{NotificationRule, Notifications, TestMessage};
+use holdfast_metadata::notification::{
+    NotificationRule, Notifications, TestMessage, decode_filter,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -44,11 +46,12 @@ pub(super) fn rule_for<'n>(
         .find(|rule| rule.webhook_number == webhook && fits(rule, name, &change.key))
 }
 
+/// A filter matches URL-decoded, as at AWS, and also as it is written, as it did before 0.5.0.
 fn fits(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
     let prefix = rule.prefix.as_deref().unwrap_or_default();
     let suffix = rule.suffix.as_deref().unwrap_or_default();
-    key.starts_with(prefix.as_bytes())
-        && key.ends_with(suffix.as_bytes())
+    (key.starts_with(prefix.as_bytes()) || key.starts_with(&decode_filter(prefix)))
+        && (key.ends_with(suffix.as_bytes()) || key.ends_with(&decode_filter(suffix)))
         && rule.events.iter().any(|pattern| covers(pattern, name))
 }
 
@@ -331,6 +334,11 @@ mod tests {
             (rule(&[put], Some("ab"), Some("bc")), put, "abc", true),
             (rule(&[put], Some("abc"), Some("abcd")), put, "abc", false),
             (rule(&[put], Some(""), Some("")), put, "", true),
+            (rule(&[put], Some("day%3D7/"), None), put, "day=7/a", true),
+            (rule(&[put], Some("day=7/"), None), put, "day=7/a", true),
+            (rule(&[put], None, Some("a+%C3%A9")), put, "ka é", true),
+            (rule(&[put], Some("a%2Bb"), None), put, "a b", false),
+            (rule(&[put], Some("c++/"), Some("9%")), put, "c++/9%", true),
         ] {
             assert_eq!(
                 fits(&rule, name, key.as_bytes()),

@@ -3,6 +3,7 @@
 //! Rules are checked when they are put, as AWS checks them: whatever an event's name and key are,
 //! at most one rule fits. That a target is there is the store's to find out.
 
+use holdfast_metadata::notification::decode_filter;
 use serde::{Deserialize, Serialize};
 
 use crate::s3::error::S3Error;
@@ -118,7 +119,7 @@ pub struct NotificationRule {
     pub arn: String,
     /// At least one, each of [`EVENTS`] or one of their wildcards.
     pub events: Vec<String>,
-    /// Only keys that begin so.
+    /// Only keys that begin so. URL-encoded, as the client wrote it.
     pub prefix: Option<String>,
     /// Only keys that end so.
     pub suffix: Option<String>,
@@ -168,6 +169,13 @@ impl NotificationConfiguration {
         Ok(Self { rules })
     }
 
+    /// Takes rules that were validated when they were stored. Releases before 0.5.0 did not decode
+    /// filters, so their rules may overlap now.
+    #[must_use]
+    pub const fn from_stored(rules: Vec<NotificationRule>) -> Self {
+        Self { rules }
+    }
+
     /// The rules, in order.
     #[must_use]
     pub fn rules(&self) -> &[NotificationRule] {
@@ -178,7 +186,11 @@ impl NotificationConfiguration {
 impl NotificationRule {
     fn check(&self) -> Result<(), S3Error> {
         if self.events.is_empty() {
-            return Err(S3Error::malformed_xml());
+            let problem = "must have an Event in each of its rules";
+            return Err(S3Error::malformed_element(
+                "NotificationConfiguration",
+                problem,
+            ));
         }
         for event in &self.events {
             if covered(event).next().is_none() {
@@ -205,12 +217,12 @@ impl NotificationRule {
 
     /// Whether one event could fit both.
     fn overlaps(&self, other: &Self) -> bool {
-        let text = |filter: &'_ Option<String>| filter.clone().unwrap_or_default();
+        let text =
+            |filter: &'_ Option<String>| decode_filter(filter.as_deref().unwrap_or_default());
         let (prefix, other_prefix) = (text(&self.prefix), text(&other.prefix));
         let (suffix, other_suffix) = (text(&self.suffix), text(&other.suffix));
-        let prefixes =
-            prefix.starts_with(&other_prefix) || other_prefix.starts_with(prefix.as_str());
-        let suffixes = suffix.ends_with(&other_suffix) || other_suffix.ends_with(suffix.as_str());
+        let prefixes = prefix.starts_with(&other_prefix) || other_prefix.starts_with(&prefix);
+        let suffixes = suffix.ends_with(&other_suffix) || other_suffix.ends_with(&suffix);
         let shares_an_event = || {
             self.events
                 .iter()
@@ -396,6 +408,8 @@ mod tests {
             (rule(&put, "", ""), rule(&all, "", ""), overlap),
             (rule(&put, "a", ""), rule(&all, "ab", ""), overlap),
             (rule(&put, "a", ""), rule(&all, "b", ""), Ok(())),
+            (rule(&put, "a=", ""), rule(&all, "a%3D1", ""), overlap),
+            (rule(&put, "a+b", ""), rule(&all, "a%2Bb", ""), Ok(())),
             (rule(&put, "", ".jpg"), rule(&all, "", ".png"), Ok(())),
             (rule(&put, "", ".jpg"), rule(&all, "", "g"), overlap),
             (rule(&put, "a", ".jpg"), rule(&all, "a", ".png"), Ok(())),
