@@ -225,10 +225,7 @@ pub(crate) async fn versions(
 ) -> Result<ListPage, MetadataError> {
     let scan = Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit);
     let from = match (&query.after, &query.after_version) {
-        (Some(after), Some(version)) => {
-            let within = Position::Within(after.clone(), OlderThan::id(version.clone()));
-            Some(scan.not_before_prefix(within))
-        }
+        (Some(after), Some(version)) => scan.start_within(after, OlderThan::id(version.clone())),
         _ => scan.start(query.after.as_deref()),
     };
     let page = match (&from, folders::behind_delimiter(query)) {

@@ -93,20 +93,29 @@ impl<'q> Scan<'q> {
         }
     }
 
-    /// Where the page after the entry `after` begins; `None` if nothing can come after it.
+    /// Where the page after the marker `after` begins; `None` if nothing can come after it. A common
+    /// prefix that contains the marker does not sort after it, so it is left out, as at AWS.
     pub(crate) fn start<T>(&self, after: Option<&[u8]>) -> Option<Position<T>> {
         let Some(after) = after else {
             return Some(Position::From(self.prefix.to_vec()));
         };
         let position = match self.common_prefix(after) {
-            Some(common) if common == after => Position::From(successor(after)?),
-            _ => Position::after_key(after.to_vec()),
+            Some(common) => Position::From(successor(common)?),
+            None => Position::after_key(after.to_vec()),
         };
         Some(self.not_before_prefix(position))
     }
 
+    /// The same for a marker that names one row of `key`.
+    pub(crate) fn start_within<T>(&self, key: &[u8], mark: T) -> Option<Position<T>> {
+        match self.common_prefix(key) {
+            Some(_) => self.start(Some(key)),
+            None => Some(self.not_before_prefix(Position::Within(key.to_vec(), mark))),
+        }
+    }
+
     /// `position`, or the beginning of the prefix if that is later.
-    pub(crate) fn not_before_prefix<T>(&self, position: Position<T>) -> Position<T> {
+    fn not_before_prefix<T>(&self, position: Position<T>) -> Position<T> {
         if position.key() < self.prefix {
             Position::From(self.prefix.to_vec())
         } else {

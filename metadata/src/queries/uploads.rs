@@ -94,7 +94,7 @@ pub(crate) async fn page(
     after: Option<(&[u8], Option<Uuid>)>,
 ) -> Result<Page<Upload>, MetadataError> {
     let from = match after {
-        Some((key, Some(id))) => Some(scan.not_before_prefix(Position::Within(key.to_vec(), id))),
+        Some((key, Some(id))) => scan.start_within(key, id),
         Some((key, None)) => scan.start(Some(key)),
         None => scan.start(None),
     };

@@ -56,9 +56,7 @@ impl Run {
             1000
         };
         let delimiter = *self.random.pick(&DELIMITERS);
-        // Where a page begins inside a common prefix S3's own answers differ between versions:
-        // listings with a delimiter are begun at their beginning.
-        let after = if delimiter.is_empty() && self.random.percent(40) {
+        let after = if self.random.percent(40) {
             // Query parameters may hold any character but U+0000.
             self.random.pick(&KEYS).split('\u{0}').next().unwrap_or("")
         } else {

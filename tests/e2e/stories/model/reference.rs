@@ -368,6 +368,7 @@ impl Bucket {
                 continue;
             }
             match common_prefix(key, prefix, delimiter) {
+                Some(common) if common.as_str() <= after => {}
                 Some(common) => {
                     let entry = Entry::CommonPrefix(common);
                     if entries.last() != Some(&entry) {
