@@ -54,6 +54,7 @@ const MAY_IMPORT: [(&str, &[&str]); 13] = [
         "holdfast-replication",
         &[
             "holdfast-types",
+            "holdfast-digest",
             "holdfast-net",
             "holdfast-remote",
             "holdfast-erasure",

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use holdfast_digest::Hasher;
 use holdfast_erasure::BlobStream;
 use holdfast_metadata::copying::OwedCopy;
 use holdfast_types::{BlobLocation, Region};
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::lane::SMALL_BYTES;
 use super::one::Copying;
-use crate::verify::content::{Sum, base64};
+use crate::verify::content::base64;
 
 /// How long a copy that is partly done waits for a source. Storage nodes keep its fragments open for an hour.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
@@ -36,7 +37,7 @@ pub(super) struct Source<'c> {
     reading: Option<(Region, BlobStream)>,
     has_begun: bool,
     offset: u64,
-    sum: Option<Sum>,
+    sum: Option<Hasher>,
 }
 
 impl<'c> Source<'c> {
@@ -51,7 +52,7 @@ impl<'c> Source<'c> {
             sum: owed
                 .checksum
                 .as_ref()
-                .and_then(|it| Sum::by_name(&it.algorithm)),
+                .and_then(|it| Hasher::by_name(&it.algorithm)),
         }
     }
 

@@ -3,15 +3,13 @@
 
 use std::ops::Range;
 
-use crc_fast::{CrcAlgorithm, Digest as CrcDigest};
 use futures::StreamExt as _;
+use holdfast_digest::Hasher;
 use holdfast_erasure::{Blobs, GetError};
 use holdfast_metadata::audit::VersionAudit;
 use holdfast_metadata::model::{Attributes, Encryption, ObjectPart, StoredChecksum, Version};
 use holdfast_metadata::{Metadata, MetadataError};
 use md5::{Digest as _, Md5};
-use sha1::Sha1;
-use sha2::Sha256;
 use uuid::Uuid;
 
 /// What hashing an object said.
@@ -256,7 +254,7 @@ impl<'v> Plan<'v> {
 struct OfParts {
     count: u64,
     md5: Option<Md5>,
-    checksum: Option<Sum>,
+    checksum: Option<Hasher>,
     /// A part had no checksum of its own.
     is_partial: bool,
 }
@@ -268,7 +266,7 @@ impl OfParts {
             md5: plan.parts_md5.map(|_| Md5::new()),
             checksum: plan
                 .parts_checksum
-                .and_then(|stored| Sum::by_name(&stored.algorithm)),
+                .and_then(|stored| Hasher::by_name(&stored.algorithm)),
             is_partial: false,
         }
     }
@@ -312,7 +310,7 @@ impl OfParts {
 #[derive(Default)]
 struct Hashes {
     md5: Option<Md5>,
-    checksum: Option<Sum>,
+    checksum: Option<Hasher>,
 }
 
 /// The same, ended.
@@ -325,7 +323,7 @@ impl Hashes {
     fn new(md5: bool, checksum: Option<&StoredChecksum>) -> Self {
         Self {
             md5: md5.then(Md5::new),
-            checksum: checksum.and_then(|stored| Sum::by_name(&stored.algorithm)),
+            checksum: checksum.and_then(|stored| Hasher::by_name(&stored.algorithm)),
         }
     }
 
@@ -341,49 +339,7 @@ impl Hashes {
     fn finish(self) -> Done {
         Done {
             md5: self.md5.map(|md5| md5.finalize().to_vec()),
-            checksum: self.checksum.map(Sum::finish),
-        }
-    }
-}
-
-/// A checksum by one of S3's algorithms.
-pub(crate) enum Sum {
-    Crc(CrcDigest, usize),
-    Sha1(Sha1),
-    Sha256(Sha256),
-}
-
-impl Sum {
-    /// `None` for an algorithm that this program does not know.
-    pub(crate) fn by_name(algorithm: &str) -> Option<Self> {
-        let crc = |algorithm, len| Self::Crc(CrcDigest::new(algorithm), len);
-        Some(match algorithm {
-            "CRC32" => crc(CrcAlgorithm::Crc32IsoHdlc, 4),
-            "CRC32C" => crc(CrcAlgorithm::Crc32Iscsi, 4),
-            "CRC64NVME" => crc(CrcAlgorithm::Crc64Nvme, 8),
-            "SHA1" => Self::Sha1(Sha1::new()),
-            "SHA256" => Self::Sha256(Sha256::new()),
-            _ => return None,
-        })
-    }
-
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Crc(digest, _) => digest.update(bytes),
-            Self::Sha1(digest) => digest.update(bytes),
-            Self::Sha256(digest) => digest.update(bytes),
-        }
-    }
-
-    /// Big-endian, as S3 writes it.
-    pub(crate) fn finish(self) -> Vec<u8> {
-        match self {
-            Self::Crc(digest, len) => {
-                let bytes = digest.finalize().to_be_bytes();
-                bytes[bytes.len() - len..].to_vec()
-            }
-            Self::Sha1(digest) => digest.finalize().to_vec(),
-            Self::Sha256(digest) => digest.finalize().to_vec(),
+            checksum: self.checksum.map(Hasher::finish),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use holdfast_digest::Hasher;
 use holdfast_erasure::PutSpec;
 use holdfast_metadata::bandwidth::{BandwidthLimit, DailyWindow};
 use holdfast_metadata::command::{NewBlob, NewCopy, PutObject};
@@ -15,7 +16,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::*;
 use crate::reencode::Reencoder;
 use crate::testing::NORTH;
-use crate::verify::content::{Sum, base64};
+use crate::verify::content::base64;
 
 const EAST: &str = "local";
 const BLOCK: u64 = 128 << 10;
@@ -88,7 +89,7 @@ async fn put_damaged(world: &World, regions: &[&str], uploaded: &[u8], stored: &
             strays: Vec::new(),
         });
     }
-    let mut sum = Sum::by_name("CRC32").unwrap();
+    let mut sum = Hasher::by_name("CRC32").unwrap();
     sum.update(uploaded);
     let checksum = StoredChecksum {
         algorithm: "CRC32".to_owned(),
