@@ -103,6 +103,9 @@ pub struct WriteCondition {
     pub if_match: Option<EtagSet>,
     /// `If-None-Match`: no current version that is not a marker, with one of these ETags; `*` any.
     pub if_none_match: Option<EtagSet>,
+    /// `If-Unmodified-Since`, in whole seconds. Ignored beside `if_match` and for an absent key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_unmodified_since_s: Option<u64>,
     /// Delete only: the version's Last-Modified in whole seconds is this.
     pub if_last_modified_s: Option<u64>,
     /// Delete only: the version's size is this.

@@ -138,7 +138,7 @@ impl std::fmt::Debug for AccessKey {
 /// A checksum kept with an object or a part, as the edge gave it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredChecksum {
-    /// `CRC32`, `CRC32C`, `CRC64NVME`, `SHA1` or `SHA256`.
+    /// S3's name of the algorithm, such as `CRC32C`.
     pub algorithm: String,
     /// Base64, with `-N` behind it when composite.
     pub value: String,

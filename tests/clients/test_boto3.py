@@ -225,3 +225,34 @@ def test_a_body_that_can_not_be_rewound(s3, bucket):
 
     s3.upload_fileobj(Pipe(), bucket, "streamed")
     assert s3.get_object(Bucket=bucket, Key="streamed")["Body"].read() == b"y" * (9 * MIB)
+
+
+def test_a_marker_inside_a_common_prefix_skips_it(s3, bucket):
+    ids = {}
+    for key in ["a/1", "a/2", "b/1"]:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"")
+        ids[key] = s3.create_multipart_upload(Bucket=bucket, Key=key)["UploadId"]
+    for listing, marker in [
+        (s3.list_multipart_uploads, {"KeyMarker": "a/1"}),
+        (s3.list_multipart_uploads, {"KeyMarker": "a/1", "UploadIdMarker": ids["a/1"]}),
+        (s3.list_object_versions, {"KeyMarker": "a/1"}),
+        (s3.list_object_versions, {"KeyMarker": "a/1", "VersionIdMarker": "null"}),
+        (s3.list_objects, {"Marker": "a/1"}),
+        (s3.list_objects_v2, {"StartAfter": "a/1"}),
+    ]:
+        assert listing(Bucket=bucket, Delimiter="/", **marker)["CommonPrefixes"] == [{"Prefix": "b/"}], marker
+
+
+def test_bypassing_governance_is_ignored_without_object_lock(s3, bucket):
+    for key in ["a", "b"]:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"")
+    s3.delete_object(Bucket=bucket, Key="a", BypassGovernanceRetention=True)
+    s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "b"}]}, BypassGovernanceRetention=True)
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+
+
+def test_a_copy_into_a_suspended_bucket_names_the_null_version(s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=b"")
+    assert "VersionId" not in s3.copy_object(Bucket=bucket, Key="b", CopySource=f"{bucket}/a")
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    assert s3.copy_object(Bucket=bucket, Key="b", CopySource=f"{bucket}/a")["VersionId"] == "null"

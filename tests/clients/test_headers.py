@@ -70,7 +70,7 @@ def test_answers_have_the_headers_that_the_page_says(s3, bucket, seen):
         "ID": "all", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30},
         "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 3}}]})
     s3.get_bucket_lifecycle_configuration(Bucket=bucket)
-    algorithms = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"]
+    algorithms = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256", "SHA512", "MD5", "XXHASH64", "XXHASH3", "XXHASH128"]
     key = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": os.urandom(32)}
     source_key = {f"CopySource{name}": value for name, value in key.items()}
     everything = {
@@ -85,13 +85,15 @@ def test_answers_have_the_headers_that_the_page_says(s3, bucket, seen):
             call(Bucket=bucket, Key=name, **arguments)
 
     for algorithm in algorithms:
-        s3.put_object(Bucket=bucket, Key="k", Body=b"data", ChecksumAlgorithm=algorithm,
+        # boto3 computes all but MD5.
+        claim = {"ChecksumMD5": "jXd/OF09/siBXSD3SWAm3A=="} if algorithm == "MD5" else {"ChecksumAlgorithm": algorithm}
+        s3.put_object(Bucket=bucket, Key="k", Body=b"data", **claim,
                       ServerSideEncryption="AES256", **everything)
         read("k", ChecksumMode="ENABLED")
         upload = s3.create_multipart_upload(
             Bucket=bucket, Key="parts", ServerSideEncryption="AES256", ChecksumAlgorithm=algorithm)
         named = {"Bucket": bucket, "Key": "parts", "UploadId": upload["UploadId"]}
-        part = s3.upload_part(PartNumber=1, Body=b"data", ChecksumAlgorithm=algorithm, **named)
+        part = s3.upload_part(PartNumber=1, Body=b"data", **claim, **named)
         s3.list_parts(**named)
         source = {"Bucket": bucket, "Key": "k"}
         s3.upload_part_copy(PartNumber=2, CopySource=source, **named)

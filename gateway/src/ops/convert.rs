@@ -18,8 +18,8 @@ pub(super) use crate::ops::object_lock::stored_lock;
 use crate::s3::error::S3Error;
 use crate::s3::name::{ObjectKey, UploadId, VersionId};
 use crate::s3::op::{
-    Checksum, ChecksumAlgorithm, ChecksumType, ContentHeaders, ETag, ObjectAttributes,
-    ObjectChecksum, StorageClass, TagSet, Tagged, UserMetadata, WriteCondition,
+    Checksum, ChecksumAlgorithm, ChecksumType, ContentHeaders, ETag, ETagCondition,
+    ObjectAttributes, ObjectChecksum, StorageClass, TagSet, Tagged, UserMetadata, WriteCondition,
 };
 
 const CONTENT_TYPE: &str = "content-type";
@@ -195,6 +195,25 @@ pub(super) fn stored_condition(condition: &WriteCondition) -> StoredCondition {
             if_match: Some(EtagSet::OneOf(vec![etag.as_str().to_owned()])),
             ..none
         },
+        WriteCondition::Other {
+            if_match,
+            if_none_match,
+            if_unmodified_since,
+        } => StoredCondition {
+            if_match: if_match.as_ref().map(stored_etags),
+            if_none_match: if_none_match.as_ref().map(stored_etags),
+            if_unmodified_since_s: if_unmodified_since.map(|since| since.as_seconds()),
+            ..none
+        },
+    }
+}
+
+fn stored_etags(condition: &ETagCondition) -> EtagSet {
+    match condition {
+        ETagCondition::Any => EtagSet::Any,
+        ETagCondition::OneOf(tags) => {
+            EtagSet::OneOf(tags.iter().map(|tag| tag.as_str().to_owned()).collect())
+        }
     }
 }
 

@@ -50,6 +50,10 @@ impl Gateway {
         self.check_lock(&bucket, &input.lock)?;
         let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
         let target = Target::object(&input.bucket, &input.key, None);
+        self.check_algorithm(input.checksum_algorithm, target)
+            .await?;
+        // At AWS a bucket's default encryption counts as a change, even for an encrypted object.
+        let changes_nothing = input.changes_nothing() && chosen == Chosen::Plain;
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
@@ -63,7 +67,7 @@ impl Gateway {
                 &chosen
             };
             let is_as = chosen.is_as(stored) && bucket.shares_with(&found.bucket);
-            if input.changes_nothing() && is_as {
+            if changes_nothing && is_as {
                 return Err(S3Error::invalid_request(
                     "This copy request is illegal because it is trying to copy an object to itself \
                      without changing the object's metadata, storage class, website redirect \

@@ -6,17 +6,16 @@
 use futures::StreamExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::DeleteObject;
-use holdfast_metadata::model::{Bucket, BucketLock, Bypass, OpId};
+use holdfast_metadata::model::{Bypass, OpId};
 
 use super::Gateway;
 use super::convert;
 use super::error::Target;
 use crate::s3::error::S3Error;
-use crate::s3::header;
 use crate::s3::name::BucketName;
 use crate::s3::op::{
     DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeleteResult,
-    ObjectToDelete, WriteCondition,
+    ObjectToDelete,
 };
 
 /// Deletes of one request that are under way at once: enough to fill a group commit, few enough
@@ -34,9 +33,6 @@ impl Gateway {
             condition: input.condition,
         };
         let bypass = self.bypass(input.bypass);
-        if bypass == Bypass::Governance {
-            check_bypass(&self.bucket(&input.bucket).await?)?;
-        }
         self.delete_one(&input.bucket, &object, bypass).await
     }
 
@@ -48,9 +44,6 @@ impl Gateway {
         let found = self.bucket(&input.bucket).await?;
         let bucket = &input.bucket;
         let bypass = self.bypass(input.bypass);
-        if bypass == Bypass::Governance {
-            check_bypass(&found)?;
-        }
         self.check_group(&found)
             .await
             .map_err(|e| Target::bucket(bucket).error(e))?;
@@ -101,7 +94,7 @@ impl Gateway {
             }),
             // What is not there need not be deleted: AWS answers 204.
             Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion)
-                if object.condition == WriteCondition::Always =>
+                if !object.condition.needs_object() =>
             {
                 Ok(DeleteObjectOutput {
                     version_id: object.version_id.clone(),
@@ -111,15 +104,4 @@ impl Gateway {
             Err(error) => Err(target.error(error)),
         }
     }
-}
-
-/// Refuses to bypass governance where nothing can be locked, as AWS does.
-fn check_bypass(bucket: &Bucket) -> Result<(), S3Error> {
-    if bucket.object_lock != BucketLock::Off {
-        return Ok(());
-    }
-    let header = header::BYPASS_GOVERNANCE;
-    let name = header.as_str();
-    let message = format!("{name} is only applicable to Object Lock enabled buckets.");
-    Err(S3Error::invalid_argument(message, name, "true"))
 }

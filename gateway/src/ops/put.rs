@@ -16,7 +16,9 @@ use super::quota::Adds;
 use super::write::Written;
 use crate::s3::error::S3Error;
 use crate::s3::name::ObjectKey;
-use crate::s3::op::{ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition};
+use crate::s3::op::{
+    ChecksumAlgorithm, ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition,
+};
 
 impl Gateway {
     pub(super) async fn put_object(
@@ -42,6 +44,8 @@ impl Gateway {
         let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
         let target = Target::object(&input.bucket, &input.key, None);
         self.check_early(&bucket, &input.key, &input.condition, target)
+            .await?;
+        self.check_algorithm(input.claims.checksum.algorithm(), target)
             .await?;
         self.check_group(&bucket)
             .await
@@ -91,6 +95,27 @@ impl Gateway {
         })
     }
 
+    /// Makes sure that every process can read a row with a checksum by this algorithm. Release 0.4.0 answers
+    /// 500 for an algorithm that it does not know, to listings of the object too.
+    pub(super) async fn check_algorithm(
+        &self,
+        algorithm: Option<ChecksumAlgorithm>,
+        target: Target<'_>,
+    ) -> Result<(), S3Error> {
+        match algorithm {
+            None | Some(ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256) => Ok(()),
+            Some(algorithm) if algorithm.is_crc() => Ok(()),
+            Some(algorithm) => {
+                let required = self.metadata.require_release("0.5.0").await;
+                required.map_err(|e| {
+                    target
+                        .error(e)
+                        .with("ChecksumAlgorithm", algorithm.as_str())
+                })
+            }
+        }
+    }
+
     /// Fails if the condition does not hold now. That it holds now means nothing yet.
     pub(super) async fn check_early(
         &self,
@@ -106,22 +131,12 @@ impl Gateway {
             .metadata
             .version(bucket.id, key.as_bytes(), &VersionSelector::Current)
             .await;
-        let etag = match current {
-            Ok(version) if !version.is_delete_marker => Some(convert::etag(&version.etag)),
-            Ok(_) | Err(MetadataError::NoSuchKey) => None,
+        let current = match current {
+            Ok(version) => Some(version),
+            Err(MetadataError::NoSuchKey) => None,
             Err(error) => return Err(target.error(error)),
         };
-        match (condition, etag) {
-            (WriteCondition::IfAbsent, Some(_)) => {
-                Err(S3Error::precondition_failed("If-None-Match"))
-            }
-            (WriteCondition::IfPresent | WriteCondition::IfETag(_), None) => {
-                Err(S3Error::no_such_key(key))
-            }
-            (WriteCondition::IfETag(wanted), Some(found)) if *wanted != found => {
-                Err(S3Error::precondition_failed("If-Match"))
-            }
-            _ => Ok(()),
-        }
+        let checked = convert::stored_condition(condition).check_early(current.as_ref());
+        checked.map_err(|e| target.error(e))
     }
 }

@@ -43,8 +43,10 @@ impl Gateway {
             ..Candidate::new(&command.key, &command.attributes, 0)
         };
         self.plan(policy, &bucket, &object)?;
-        let begun = self.metadata.create_upload(command).await;
         let target = Target::object(&input.bucket, &input.key, None);
+        let algorithm = input.checksum.map(|(algorithm, _)| algorithm);
+        self.check_algorithm(algorithm, target).await?;
+        let begun = self.metadata.create_upload(command).await;
         let begun = begun.map_err(|error| match (error, class) {
             // It was deleted since it was looked at.
             (MetadataError::NotFound("policy"), Some(class)) => {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use holdfast_metadata::model::{Bucket, Detail, LocatedSlice, ObjectPart, Version};
 use holdfast_metadata::regions::Replication;
 use holdfast_types::Region;
+use http::header::{CACHE_CONTROL, EXPIRES};
 
 use super::Gateway;
 use super::convert;
@@ -15,7 +16,7 @@ use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::{BucketName, ObjectKey, PartNumber, VersionId};
 use crate::s3::op::{
     ByteRange, ChecksumType, GetObjectInput, HeadObjectInput, HeadObjectOutput, ObjectChecksum,
-    ObjectHead, ReplicationStatus, Select,
+    ObjectHead, ReplicationStatus, ResponseOverrides, Select,
 };
 use crate::s3::time::Timestamp;
 
@@ -40,7 +41,7 @@ pub(super) struct Found {
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) head: ObjectHead,
-    /// The bytes that are sent, if they are not simply all.
+    /// The bytes that are sent, if a range or a part was selected. Empty only for an empty part.
     pub(super) range: Option<Range<u64>>,
 }
 
@@ -176,15 +177,21 @@ impl Gateway {
         let encryption = check_key(&found.version.attributes, key)?;
         let (etag, last_modified) = found.validators();
         let conditions = input.conditions.at(self.now());
-        conditions.check_read(&etag, last_modified)?;
+        conditions
+            .check_read(&etag, last_modified)
+            .map_err(|error| with_freshness(error, found, &input.overrides))?;
+        let select = match input.select {
+            Select::Range(_) if !conditions.allows_range(&etag, last_modified) => Select::All,
+            select => select,
+        };
         let mut head = ObjectHead {
             encryption,
             expiration: self.expiration_of(&found.bucket, &found.version).await,
             ..found.head()?
         };
-        let range = match (input.select, found.version.parts) {
+        let range = match (select, found.version.parts) {
             (Select::All, _) => None,
-            // The end of nothing is all of it.
+            // A suffix range of an empty object returns the whole object.
             (Select::Range(ByteRange::Last { len: 1.. }), _) if found.version.size == 0 => None,
             (Select::Range(range), _) => Some(range.resolve(found.version.size)?),
             (Select::Part(number), None) => whole_as_part(&found.version, number)?,
@@ -192,7 +199,7 @@ impl Gateway {
                 head.parts_count = Some(count);
                 match self.part(input, &found.version, number).await? {
                     Some(part) => {
-                        head.checksum = checksum_of_part(head.checksum.as_ref(), &part)?;
+                        head.checksum = checksum_of_part(&head, &part)?;
                         Some(part.start..part.start + part.size)
                     }
                     None if self.is_gone(input, &found.version).await? => return Ok(None),
@@ -203,8 +210,7 @@ impl Gateway {
         Ok(Some(View { head, range }))
     }
 
-    /// A part; `None` if there is no such part, or it is an empty last one, of which a 206 could name
-    /// no byte.
+    /// A part; `None` if there is no such part.
     async fn part(
         &self,
         input: &GetObjectInput,
@@ -214,8 +220,7 @@ impl Gateway {
         let number = u32::from(number.get());
         let part = self.metadata.object_part(version.uid, number).await;
         let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
-        let part = part.map_err(|e| target.error(e))?;
-        Ok(part.filter(|part| part.size > 0))
+        part.map_err(|e| target.error(e))
     }
 
     async fn is_gone(&self, input: &GetObjectInput, version: &Version) -> Result<bool, S3Error> {
@@ -233,13 +238,34 @@ impl Gateway {
     }
 }
 
-/// What is sent as the checksum of a part: its own, where the object's is over those of its parts.
+/// Adds to a 304 the headers that tell a cache how long its copy stays fresh: RFC 9110 (15.4.5).
+fn with_freshness(mut error: S3Error, found: &Found, overrides: &ResponseOverrides) -> S3Error {
+    if error.code() != ErrorCode::NotModified {
+        return error;
+    }
+    let stored = &found.version.attributes.headers;
+    for (name, chosen) in [
+        (CACHE_CONTROL, &overrides.cache_control),
+        (EXPIRES, &overrides.expires),
+    ] {
+        if let Some(text) = chosen.as_ref().or_else(|| stored.get(name.as_str())) {
+            error = error.with_text_header(name, text);
+        }
+    }
+    error
+}
+
+/// The checksum that is sent with a part: the part's own if the object's is composite, and the object's
+/// if the part holds all its bytes.
 fn checksum_of_part(
-    of_object: Option<&ObjectChecksum>,
+    head: &ObjectHead,
     part: &ObjectPart,
 ) -> Result<Option<ObjectChecksum>, S3Error> {
-    let is_composite = of_object.is_some_and(|checksum| checksum.kind == ChecksumType::Composite);
-    let own = part.checksum.as_ref().filter(|_| is_composite);
+    let of_object = head.checksum.as_ref();
+    if !of_object.is_some_and(|checksum| checksum.kind == ChecksumType::Composite) {
+        return Ok(of_object.filter(|_| part.size == head.object_len).cloned());
+    }
+    let own = part.checksum.as_ref();
     let own = own.map(convert::part_checksum).transpose()?;
     Ok(own.map(|checksum| ObjectChecksum {
         checksum,

@@ -13,7 +13,7 @@ use super::convert;
 use crate::s3::checksum::ChecksumHasher;
 use crate::s3::error::S3Error;
 use crate::s3::op::ByteStream;
-use crate::s3::op::checksum::{Checksum, ChecksumAlgorithm, ChecksumType};
+use crate::s3::op::checksum::{Checksum, ChecksumType};
 
 /// The bytes that were read are not those that were written.
 #[derive(Debug, thiserror::Error)]
@@ -74,12 +74,11 @@ fn sum_of(version: &Version) -> Result<Option<(ChecksumHasher, Checksum)>, S3Err
     };
     let stored = convert::object_checksum(stored)?;
     let algorithm = stored.checksum.algorithm;
-    let is_crc = match algorithm {
-        ChecksumAlgorithm::Crc32 | ChecksumAlgorithm::Crc32c | ChecksumAlgorithm::Crc64Nvme => true,
-        ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => false,
-    };
     let is_of_all = stored.kind == ChecksumType::FullObject;
-    Ok((is_crc && is_of_all).then(|| (ChecksumHasher::new(algorithm), stored.checksum)))
+    Ok(
+        (algorithm.is_crc() && is_of_all)
+            .then(|| (ChecksumHasher::new(algorithm), stored.checksum)),
+    )
 }
 
 impl Whole {

@@ -125,9 +125,12 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, matched: OriginMatch, origin:
     vary(headers);
 }
 
-fn vary(headers: &mut HeaderMap) {
+/// Tells caches that the response depends on the request's origin.
+pub fn vary(headers: &mut HeaderMap) {
     let names = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
-    headers.insert(VARY, HeaderValue::from_static(names));
+    if !headers.get_all(VARY).iter().any(|value| value == names) {
+        headers.append(VARY, HeaderValue::from_static(names));
+    }
 }
 
 /// A list. Its names were checked when the rule was put.

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::{ErrorCode, S3Error};
 use super::header;
-use super::op::OWNER_ID;
+use super::op::{ChecksumAlgorithm, OWNER_ID};
 use super::query::Query;
 use super::time::Timestamp;
 
@@ -87,13 +87,13 @@ impl Headers {
         Ok((!values.is_empty()).then(|| values.join(",")))
     }
 
-    /// A header's date; one that can't be read is ignored, as RFC 9110 says of If-Modified-Since:
-    /// the client then gets more than it needs.
+    /// A header's date. An invalid date or a list of dates is ignored, as RFC 9110 (13.1.3) requires.
     ///
     /// # Errors
-    /// `InvalidArgument` as [`Self::get`].
+    /// `InvalidArgument` as [`Self::joined`].
     pub fn date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
-        Ok(self.get(name)?.and_then(Timestamp::from_http_date))
+        let text = self.joined(name)?;
+        Ok(text.as_deref().and_then(Timestamp::from_http_date))
     }
 
     /// A header's date on which it depends whether something is done.
@@ -186,7 +186,7 @@ const DESCRIBING: [&str; 6] = [
 /// something is done, and what is stored with an object.
 #[must_use]
 pub fn is_hoisted(name: &str) -> bool {
-    const HOISTED: [&str; 12] = [
+    const HOISTED: [&str; 13] = [
         "cache-control",
         "content-disposition",
         "content-encoding",
@@ -197,6 +197,7 @@ pub fn is_hoisted(name: &str) -> bool {
         "if-match",
         "if-modified-since",
         "if-none-match",
+        "if-range",
         "if-unmodified-since",
         "range",
     ];
@@ -396,19 +397,10 @@ fn no_acl(name: &str, value: &str) -> S3Error {
 
 /// A checksum by an algorithm that is not built would be stored unverified.
 fn check_checksum_name(name: &str, value: &str) -> Result<(), S3Error> {
-    const KNOWN: [&str; 8] = [
-        "algorithm",
-        "mode",
-        "type",
-        "crc32",
-        "crc32c",
-        "crc64nvme",
-        "sha1",
-        "sha256",
-    ];
     match name.strip_prefix("x-amz-checksum-") {
-        Some(rest) if !KNOWN.contains(&rest) => Err(S3Error::header_not_implemented(name, value)),
-        _ => Ok(()),
+        None | Some("algorithm" | "mode" | "type") => Ok(()),
+        Some(_) if ChecksumAlgorithm::from_header(name).is_some() => Ok(()),
+        Some(_) => Err(S3Error::header_not_implemented(name, value)),
     }
 }
 
@@ -441,7 +433,7 @@ mod tests {
             ("x-amz-object-lock-event-hold-duration-days", "3"),
             ("x-amz-object-if-match", "x"),
             ("x-amz-bucket-namespace", "account-regional"),
-            ("x-amz-checksum-xxhash64", "AAAAAAAAAAA="),
+            ("x-amz-checksum-blake3", "AAAAAAAAAAA="),
         ] {
             let error = headers("/b/k", &[(name, value)]).unwrap_err();
             assert_eq!(error.code(), ErrorCode::NotImplemented, "{name}: {value}");

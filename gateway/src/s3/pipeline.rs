@@ -395,6 +395,11 @@ impl Pipeline {
         addressing: &Addressing,
         response: &mut Response<ResponseBody>,
     ) {
+        // Without it a browser reuses the response to an `<img>`, which has no CORS headers, for a script's
+        // request. It is sent whether the bucket has rules or not, which saves a query for each read.
+        if matches!(head.method, Method::GET | Method::HEAD) {
+            cors::vary(response.headers_mut());
+        }
         let Some((method, origin)) = cors::asked_by(&head.method, &head.headers) else {
             return;
         };

@@ -244,7 +244,10 @@ async fn a_copy_onto_itself_encrypts_what_is_older_than_the_default() {
     let copied = copy().await.unwrap();
     assert_eq!(copied.encryption, Some(AppliedEncryption::ServerKey));
     assert_eq!(lab.get("k").await.unwrap(), bytes);
-    assert_eq!(code(copy().await), ErrorCode::InvalidRequest, "it is done");
+    assert!(
+        copy().await.unwrap().encryption.is_some(),
+        "it can be repeated"
+    );
     lab.default_encryption(None).await;
     assert_eq!(code(copy().await), ErrorCode::InvalidRequest);
     let head = lab.head(get_input("k")).await.unwrap().head;

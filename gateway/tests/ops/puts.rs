@@ -290,3 +290,38 @@ async fn what_pads_the_file_of_a_form_is_never_seen() {
         "an empty file keeps no byte"
     );
 }
+
+#[tokio::test]
+async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
+    use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
+
+    let lab = Lab::new().await;
+    let older = ClusterProcess {
+        id: uuid::Uuid::now_v7(),
+        role: ProcessRole::Gateway,
+        name: "g1".to_owned(),
+        version: "0.4.0".to_owned(),
+        admin_address: String::new(),
+        region: None,
+        reaches: Vec::new(),
+        master_keys: None,
+    };
+    lab.metadata.announce(older).await.unwrap();
+    let put = |algorithm| {
+        let mut input = put_input("k");
+        input.claims.checksum = holdfast_gateway::s3::op::ChecksumClaim::Algorithm(algorithm);
+        lab.put_as(input, body_by(b"bytes", Some(algorithm)))
+    };
+    put(ChecksumAlgorithm::Sha256).await.unwrap();
+    let refused = put(ChecksumAlgorithm::Sha512).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::NotImplemented);
+    assert!(refused.text().contains("finish the upgrade"), "{refused}");
+    let upload = lab.begin("k", None).await;
+    let part = lab.put_part_by("k", &upload, 1, b"bytes", Some(ChecksumAlgorithm::Md5));
+    assert_eq!(code(part.await), ErrorCode::NotImplemented);
+
+    // The older gateway has not been seen for two minutes.
+    lab.clock.advance_ms(120_000);
+    put(ChecksumAlgorithm::Sha512).await.unwrap();
+    assert_eq!(lab.get("k").await.unwrap(), b"bytes");
+}

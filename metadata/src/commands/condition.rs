@@ -1,35 +1,96 @@
 //! Decides conditional writes, under the key's lock.
 
-use crate::command::WriteCondition;
+use crate::command::{EtagSet, WriteCondition};
 use crate::commands::write::Existing;
 use crate::error::MetadataError;
+use crate::model::Version;
 
-/// Whether a write or a delete of what is there (`None`: nothing) may happen. A marker counts as
-/// nothing.
-///
-/// `If-Match` and the conditions of deletes on an absent key are `NoSuchKey`, as AWS answers them.
+/// The fields of an object that conditions compare. A delete marker has none.
+struct Validators<'v> {
+    etag: &'v str,
+    last_modified_ms: u64,
+    size: u64,
+}
+
+impl<'v> Validators<'v> {
+    fn of(existing: &'v Existing) -> Option<Self> {
+        (!existing.is_marker).then_some(Self {
+            etag: &existing.etag,
+            last_modified_ms: existing.last_modified_ms,
+            size: existing.size,
+        })
+    }
+}
+
+impl WriteCondition {
+    /// Checks a write against a version that was read without the key's lock, so that a request can
+    /// fail before its body is uploaded. The command that publishes checks again.
+    ///
+    /// # Errors
+    /// `PreconditionFailed`, `NoSuchKey`.
+    pub fn check_early(&self, current: Option<&Version>) -> Result<(), MetadataError> {
+        let object = current.filter(|version| !version.is_delete_marker);
+        let object = object.map(|version| Validators {
+            etag: &version.etag,
+            last_modified_ms: version.last_modified_ms,
+            size: version.size,
+        });
+        check_write(self, object)
+    }
+}
+
+/// Whether `existing` (`None`: nothing) may be overwritten.
 pub(crate) fn check(
     condition: &WriteCondition,
     existing: Option<&Existing>,
 ) -> Result<(), MetadataError> {
-    let object = existing.filter(|existing| !existing.is_marker);
-    if let Some(object) = object
-        && let Some(etags) = &condition.if_none_match
-        && etags.contains(&object.etag)
+    check_write(condition, existing.and_then(Validators::of))
+}
+
+/// Whether `existing` (`None`: nothing) may be deleted.
+pub(crate) fn check_delete(
+    condition: &WriteCondition,
+    existing: Option<&Existing>,
+) -> Result<(), MetadataError> {
+    evaluate(condition, existing.and_then(Validators::of))
+}
+
+fn check_write(
+    condition: &WriteCondition,
+    object: Option<Validators<'_>>,
+) -> Result<(), MetadataError> {
+    // AWS has no `If-Match: *` on writes, so RFC 9110 (13.1.1) decides.
+    if object.is_none() && condition.if_match == Some(EtagSet::Any) {
+        return failed("If-Match");
+    }
+    evaluate(condition, object)
+}
+
+/// In the order of RFC 9110 (13.2.2). A condition that needs an object is `NoSuchKey` without one, as at AWS.
+fn evaluate(
+    condition: &WriteCondition,
+    object: Option<Validators<'_>>,
+) -> Result<(), MetadataError> {
+    let Some(object) = object else {
+        let needs_object = condition.if_match.is_some()
+            || condition.if_last_modified_s.is_some()
+            || condition.if_size.is_some();
+        return match needs_object {
+            true => Err(MetadataError::NoSuchKey),
+            false => Ok(()),
+        };
+    };
+    match (&condition.if_match, condition.if_unmodified_since_s) {
+        (Some(etags), _) if !etags.contains(object.etag) => return failed("If-Match"),
+        (None, Some(seconds)) if object.last_modified_ms / 1000 > seconds => {
+            return failed("If-Unmodified-Since");
+        }
+        _ => {}
+    }
+    if let Some(etags) = &condition.if_none_match
+        && etags.contains(object.etag)
     {
         return failed("If-None-Match");
-    }
-    let needs_object = condition.if_match.is_some()
-        || condition.if_last_modified_s.is_some()
-        || condition.if_size.is_some();
-    if !needs_object {
-        return Ok(());
-    }
-    let object = object.ok_or(MetadataError::NoSuchKey)?;
-    if let Some(etags) = &condition.if_match
-        && !etags.contains(&object.etag)
-    {
-        return failed("If-Match");
     }
     if let Some(seconds) = condition.if_last_modified_s
         && seconds != object.last_modified_ms / 1000

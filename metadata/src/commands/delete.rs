@@ -32,7 +32,7 @@ impl Apply for DeleteObject {
         let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
         let opened = open.run(tx).await?;
         let existing = opened.existing.as_ref();
-        condition::check(&self.condition, existing)?;
+        condition::check_delete(&self.condition, existing)?;
         let record = outcomes::record(&self.op, tx.now_ms());
         let (changed, outcome) = match (version, opened.bucket.versioning) {
             (Some(version_id), _) => {

@@ -175,7 +175,10 @@ impl<'c> Commit<'c> {
         let head = write::read_head(row(0).ok_or(MetadataError::NoSuchBucket)?)?;
         let current = row(1).map(Existing::read).transpose()?;
         let null = row(2).map(Existing::read).transpose()?;
-        condition::check(&write.condition, current.as_ref())?;
+        match write.is_delete() {
+            true => condition::check_delete(&write.condition, current.as_ref())?,
+            false => condition::check(&write.condition, current.as_ref())?,
+        }
         // Versioning was switched since the client was told the id, which another write of the group may hold.
         if shown_version_id(bucket, &write.uid) != write.version_id {
             return Err(MetadataError::ChangedMeanwhile);

@@ -1,19 +1,39 @@
 //! The first use of a feature that older releases would mishandle locks them out of the metadata.
 
+use async_trait::async_trait;
+
+use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::queries::cluster;
 use crate::schema::at_least;
 use crate::sql::{Tx, values};
 
-/// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
-pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<(), MetadataError> {
+/// [`require`] as a command of its own.
+pub(crate) struct RequireRelease(pub(crate) &'static str);
+
+#[async_trait]
+impl Apply for RequireRelease {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        require(tx, self.0).await
+    }
+}
+
+/// The oldest release that may open the metadata.
+pub(crate) async fn current(tx: &mut Tx<'_>) -> Result<String, MetadataError> {
     let row = tx
         .fetch_one(
             "SELECT value FROM meta WHERE name = 'oldest_binary'",
             values![],
         )
         .await?;
-    let oldest = row.map(|row| row.text(0)).transpose()?.unwrap_or_default();
+    Ok(row.map(|row| row.text(0)).transpose()?.unwrap_or_default())
+}
+
+/// Keeps binaries older than `release` from starting. `OlderProcess` while one still runs.
+pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<(), MetadataError> {
+    let oldest = current(tx).await?;
     if at_least(&oldest, release) {
         return Ok(());
     }

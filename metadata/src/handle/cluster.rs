@@ -7,8 +7,10 @@ use crate::cluster::{
     ClusterProcess, GatewayReads, MasterKeysInUse, ReadsReport, SeenProcess, StorageNode,
 };
 use crate::commands::cluster::{Announce, Leave, PutNode, RemoveNode, ReportReads};
+use crate::commands::oldest_binary::{self, RequireRelease};
 use crate::commands::wrapping_key::DecideWrappingKey;
 use crate::queries::cluster;
+use crate::schema::at_least;
 
 /// Storage nodes and processes.
 impl Metadata {
@@ -34,6 +36,19 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     pub async fn remove_node(&self, name: &str) -> Result<bool> {
         self.run(RemoveNode(name.to_owned())).await
+    }
+
+    /// Keeps binaries older than `release` from starting. Call it before storing a row that they can't read.
+    /// Costs one query once it has succeeded.
+    ///
+    /// # Errors
+    /// `OlderProcess` while such a binary runs; `Unavailable`, `Database`.
+    pub async fn require_release(&self, release: &'static str) -> Result<()> {
+        let oldest = query!(self.reader, oldest_binary::current())?;
+        if at_least(&oldest, release) {
+            return Ok(());
+        }
+        self.run(RequireRelease(release)).await
     }
 
     /// Says that a process runs, and which master keys it has; which are in use. To be called every few

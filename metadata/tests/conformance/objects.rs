@@ -169,10 +169,7 @@ async fn put_if(world: &World, key: &str, condition: WriteCondition) -> Result<u
 async fn conditions_decide_puts(world: World) {
     let bucket = world.bucket("b").await;
     let failed = |name: &str| Err(format!("the condition {name} does not hold"));
-    assert_eq!(
-        put_if(&world, "k", if_match("*")).await,
-        Err("no such key".to_owned())
-    );
+    assert_eq!(put_if(&world, "k", if_match("*")).await, failed("If-Match"));
     assert_eq!(
         put_if(&world, "k", if_match("e")).await,
         Err("no such key".to_owned())
@@ -220,10 +217,7 @@ async fn conditions_decide_puts(world: World) {
         .await
         .unwrap();
     world.delete("b", "k").await;
-    assert_eq!(
-        put_if(&world, "k", if_match("*")).await,
-        Err("no such key".to_owned())
-    );
+    assert_eq!(put_if(&world, "k", if_match("*")).await, failed("If-Match"));
     assert_eq!(
         put_if(&world, "k", if_none_match("*")).await,
         Ok(6),

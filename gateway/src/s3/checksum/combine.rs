@@ -58,9 +58,7 @@ pub fn full_object(
         ChecksumAlgorithm::Crc32 => Polynomial::CRC32,
         ChecksumAlgorithm::Crc32c => Polynomial::CRC32C,
         ChecksumAlgorithm::Crc64Nvme => Polynomial::CRC64_NVME,
-        ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => {
-            return Err(CombineError::NotACrc(algorithm));
-        }
+        _ => return Err(CombineError::NotACrc(algorithm)),
     };
     check(algorithm, parts)?;
     let (first, rest) = parts.split_first().ok_or(CombineError::NoParts)?;

@@ -3,10 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest as CrcDigest};
-use holdfast_digest::Crc64;
-use sha1::Sha1;
-use sha2::{Digest, Sha256};
+use holdfast_digest::Hasher;
 
 use crate::s3::op::checksum::{Checksum, ChecksumAlgorithm};
 
@@ -14,60 +11,34 @@ use crate::s3::op::checksum::{Checksum, ChecksumAlgorithm};
 #[derive(Clone)]
 pub struct ChecksumHasher {
     algorithm: ChecksumAlgorithm,
-    state: State,
-}
-
-#[derive(Clone)]
-enum State {
-    Crc(CrcDigest),
-    Crc64(Crc64),
-    Sha1(Sha1),
-    Sha256(Sha256),
+    state: Hasher,
 }
 
 impl ChecksumHasher {
     /// Starts with no bytes.
     #[must_use]
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
-        let state = match crc_algorithm(algorithm) {
-            Some(CrcAlgorithm::Crc64Nvme) => State::Crc64(Crc64::default()),
-            Some(crc) => State::Crc(CrcDigest::new(crc)),
-            None if algorithm == ChecksumAlgorithm::Sha1 => State::Sha1(Sha1::new()),
-            None => State::Sha256(Sha256::new()),
-        };
+        let state =
+            Hasher::by_name(algorithm.as_str()).expect("every algorithm of S3 has a hasher");
         Self { algorithm, state }
     }
 
     /// Takes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        match &mut self.state {
-            State::Crc(digest) => digest.update(bytes),
-            State::Crc64(digest) => digest.update(bytes),
-            State::Sha1(digest) => digest.update(bytes),
-            State::Sha256(digest) => digest.update(bytes),
-        }
+        self.state.update(bytes);
     }
 
-    /// The same for bytes that are also a block on a drive: see [`Crc64::update_shared`].
+    /// The same for bytes that are also a block on a drive: see [`Hasher::update_shared`].
     pub fn update_shared(&mut self, bytes: &Bytes) {
-        match &mut self.state {
-            State::Crc64(digest) => digest.update_shared(bytes),
-            State::Crc(_) | State::Sha1(_) | State::Sha256(_) => self.update(bytes),
-        }
+        self.state.update_shared(bytes);
     }
 
     /// The checksum of all bytes.
     #[must_use]
     pub fn finish(self) -> Checksum {
-        let digest = match self.state {
-            State::Crc(digest) => return from_crc(self.algorithm, digest.finalize()),
-            State::Crc64(digest) => return from_crc(self.algorithm, digest.finalize()),
-            State::Sha1(digest) => digest.finalize().to_vec(),
-            State::Sha256(digest) => digest.finalize().to_vec(),
-        };
         Checksum {
             algorithm: self.algorithm,
-            digest: digest.into(),
+            digest: self.state.finish().into(),
         }
     }
 
@@ -86,16 +57,6 @@ impl fmt::Debug for ChecksumHasher {
     }
 }
 
-/// The catalogue's name of a CRC; `None` for a SHA.
-const fn crc_algorithm(algorithm: ChecksumAlgorithm) -> Option<CrcAlgorithm> {
-    match algorithm {
-        ChecksumAlgorithm::Crc32 => Some(CrcAlgorithm::Crc32IsoHdlc),
-        ChecksumAlgorithm::Crc32c => Some(CrcAlgorithm::Crc32Iscsi),
-        ChecksumAlgorithm::Crc64Nvme => Some(CrcAlgorithm::Crc64Nvme),
-        ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => None,
-    }
-}
-
 /// A CRC's number as a checksum: big-endian, as many bytes as the algorithm has.
 pub(super) fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Checksum {
     let bytes = crc.to_be_bytes();
@@ -107,7 +68,7 @@ pub(super) fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Checksum {
 mod tests {
     use super::*;
 
-    /// Check values of the CRC catalogue ("123456789") and FIPS 180.
+    /// Check values of the CRC catalogue ("123456789") and, for the others, of Python's hashlib and AWS's CRT.
     #[test]
     fn published_check_values_hold() {
         for (algorithm, hex_value) in [
@@ -121,6 +82,18 @@ mod tests {
             (
                 ChecksumAlgorithm::Sha256,
                 "15e2b0d3c33891ebb0f1ef609ec419420c20e320ce94c65fbc8c3312448eb225",
+            ),
+            (
+                ChecksumAlgorithm::Sha512,
+                "d9e6762dd1c8eaf6d61b3c6192fc408d4d6d5f1176d0c29169bc24e71c3f274a\
+                 d27fcd5811b313d681f7e55ec02d73d499c95455b6b5bb503acf574fba8ffe85",
+            ),
+            (ChecksumAlgorithm::Md5, "25f9e794323b453885f5181f1b624d0b"),
+            (ChecksumAlgorithm::XxHash64, "8cb841db40e6ae83"),
+            (ChecksumAlgorithm::XxHash3, "72dcb18b67a17dff"),
+            (
+                ChecksumAlgorithm::XxHash128,
+                "33119477ede5dcd5e9716427681d5860",
             ),
         ] {
             let checksum = ChecksumHasher::checksum(algorithm, b"123456789");

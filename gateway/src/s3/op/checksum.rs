@@ -24,16 +24,31 @@ pub enum ChecksumAlgorithm {
     Sha1,
     /// SHA-256.
     Sha256,
+    /// SHA-512.
+    Sha512,
+    /// MD5.
+    Md5,
+    /// XXH64 with seed 0.
+    XxHash64,
+    /// XXH3, 64 bits.
+    XxHash3,
+    /// XXH3, 128 bits.
+    XxHash128,
 }
 
 impl ChecksumAlgorithm {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 10] = [
         Self::Crc32,
         Self::Crc32c,
         Self::Crc64Nvme,
         Self::Sha1,
         Self::Sha256,
+        Self::Sha512,
+        Self::Md5,
+        Self::XxHash64,
+        Self::XxHash3,
+        Self::XxHash128,
     ];
 
     /// As in `x-amz-checksum-algorithm`: `CRC32`, ...
@@ -45,6 +60,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => "CRC64NVME",
             Self::Sha1 => "SHA1",
             Self::Sha256 => "SHA256",
+            Self::Sha512 => "SHA512",
+            Self::Md5 => "MD5",
+            Self::XxHash64 => "XXHASH64",
+            Self::XxHash3 => "XXHASH3",
+            Self::XxHash128 => "XXHASH128",
         }
     }
 
@@ -57,6 +77,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => "ChecksumCRC64NVME",
             Self::Sha1 => "ChecksumSHA1",
             Self::Sha256 => "ChecksumSHA256",
+            Self::Sha512 => "ChecksumSHA512",
+            Self::Md5 => "ChecksumMD5",
+            Self::XxHash64 => "ChecksumXXHASH64",
+            Self::XxHash3 => "ChecksumXXHASH3",
+            Self::XxHash128 => "ChecksumXXHASH128",
         }
     }
 
@@ -69,6 +94,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => HeaderName::from_static("x-amz-checksum-crc64nvme"),
             Self::Sha1 => HeaderName::from_static("x-amz-checksum-sha1"),
             Self::Sha256 => HeaderName::from_static("x-amz-checksum-sha256"),
+            Self::Sha512 => HeaderName::from_static("x-amz-checksum-sha512"),
+            Self::Md5 => HeaderName::from_static("x-amz-checksum-md5"),
+            Self::XxHash64 => HeaderName::from_static("x-amz-checksum-xxhash64"),
+            Self::XxHash3 => HeaderName::from_static("x-amz-checksum-xxhash3"),
+            Self::XxHash128 => HeaderName::from_static("x-amz-checksum-xxhash128"),
         }
     }
 
@@ -77,10 +107,18 @@ impl ChecksumAlgorithm {
     pub const fn digest_len(self) -> usize {
         match self {
             Self::Crc32 | Self::Crc32c => 4,
-            Self::Crc64Nvme => 8,
+            Self::Crc64Nvme | Self::XxHash64 | Self::XxHash3 => 8,
+            Self::Md5 | Self::XxHash128 => 16,
             Self::Sha1 => 20,
             Self::Sha256 => 32,
+            Self::Sha512 => 64,
         }
+    }
+
+    /// True for the CRCs, which are cheap to compute, and computable from the CRCs of parts.
+    #[must_use]
+    pub const fn is_crc(self) -> bool {
+        matches!(self, Self::Crc32 | Self::Crc32c | Self::Crc64Nvme)
     }
 
     /// The algorithm of this name, in any case.
@@ -114,7 +152,7 @@ impl ChecksumAlgorithm {
         match self {
             Self::Crc32 | Self::Crc32c => true,
             Self::Crc64Nvme => matches!(kind, ChecksumType::FullObject),
-            Self::Sha1 | Self::Sha256 => matches!(kind, ChecksumType::Composite),
+            _ => matches!(kind, ChecksumType::Composite),
         }
     }
 }
@@ -286,6 +324,6 @@ mod tests {
             );
             assert!(algorithm.allows(algorithm.default_type()));
         }
-        assert_eq!(ChecksumAlgorithm::from_name("MD5"), None);
+        assert_eq!(ChecksumAlgorithm::from_name("MD4"), None);
     }
 }

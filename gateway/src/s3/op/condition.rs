@@ -73,6 +73,17 @@ pub struct ReadConditions {
     pub if_modified_since: Option<Timestamp>,
     /// Go on only if the object is not newer.
     pub if_unmodified_since: Option<Timestamp>,
+    /// Send the range only if the object is this one; otherwise send the whole object.
+    pub if_range: Option<IfRange>,
+}
+
+/// The validator of an If-Range.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IfRange {
+    /// Compared strongly.
+    ETag(ETag),
+    /// Must equal Last-Modified; a later date does not match.
+    Date(Timestamp),
 }
 
 /// What the conditions of a read come to.
@@ -93,7 +104,17 @@ pub enum Verdict {
 }
 
 impl ReadConditions {
-    /// Without an If-Modified-Since that lies ahead, which RFC 9110 (13.1.3) has ignored.
+    /// Whether a Range header applies to this object: RFC 9110 (13.1.5).
+    #[must_use]
+    pub fn allows_range(&self, etag: &ETag, last_modified: Timestamp) -> bool {
+        match &self.if_range {
+            None => true,
+            Some(IfRange::ETag(wanted)) => wanted == etag,
+            Some(IfRange::Date(date)) => date.as_seconds() == last_modified.as_seconds(),
+        }
+    }
+
+    /// Without an If-Modified-Since in the future, which AWS ignores.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Self {
         Self {
@@ -158,7 +179,7 @@ impl ReadConditions {
     }
 }
 
-/// The condition of a write on the current version of its key. At most one is set.
+/// The condition of a write on the current version of its key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum WriteCondition {
     /// None.
@@ -167,11 +188,32 @@ pub enum WriteCondition {
     /// `If-None-Match: *`: there is no current object (a delete marker is none). Else 412 with
     /// Condition `If-None-Match`.
     IfAbsent,
-    /// `If-Match: *`, of a delete: there is a current object. Else `NoSuchKey`.
+    /// `If-Match: *`: there is a current object. Else 412, or `NoSuchKey` for a delete.
     IfPresent,
     /// `If-Match: "..."`: the current object is this. Else 412 with `If-Match`, or `NoSuchKey`
     /// where there is none.
     IfETag(ETag),
+    /// Any other combination of headers, evaluated as RFC 9110 (13.2.2) says.
+    Other {
+        /// `If-Match`.
+        if_match: Option<ETagCondition>,
+        /// `If-None-Match`.
+        if_none_match: Option<ETagCondition>,
+        /// `If-Unmodified-Since`.
+        if_unmodified_since: Option<Timestamp>,
+    },
+}
+
+impl WriteCondition {
+    /// Whether the condition fails for a key without an object.
+    #[must_use]
+    pub const fn needs_object(&self) -> bool {
+        match self {
+            Self::Always | Self::IfAbsent => false,
+            Self::IfPresent | Self::IfETag(_) => true,
+            Self::Other { if_match, .. } => if_match.is_some(),
+        }
+    }
 }
 
 #[cfg(test)]

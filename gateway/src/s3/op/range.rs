@@ -38,7 +38,8 @@ impl ByteRange {
         if !unit.trim().eq_ignore_ascii_case("bytes") {
             return None;
         }
-        let (first, last) = spec.trim().split_once('-')?;
+        // Empty elements of a list do not count: RFC 9110 (5.6.1.2).
+        let (first, last) = spec.trim_matches([',', ' ', '\t']).split_once('-')?;
         match (first.trim(), last.trim()) {
             ("", len) => Some(Self::Last { len: number(len)? }),
             (first, "") => Some(Self::From {
@@ -97,6 +98,7 @@ mod tests {
             ("bytes=0-99", 10, 0..10),
             ("bytes=3-5", 10, 3..6),
             ("bytes=3-", 10, 3..10),
+            ("bytes=, 3-5,", 10, 3..6),
             ("bytes=-3", 10, 7..10),
             ("bytes=-99", 10, 0..10),
             ("BYTES = 3 - 5", 10, 3..6),

@@ -132,8 +132,8 @@ fn named_algorithm(
 /// The algorithm of this name.
 pub(super) fn algorithm(header: &str, text: &str) -> Result<ChecksumAlgorithm, S3Error> {
     ChecksumAlgorithm::from_name(text).ok_or_else(|| {
-        let all = "[CRC32, CRC32C, CRC64NVME, SHA1, SHA256]";
-        let message = format!("Checksum algorithm provided is unsupported. Please try again with any of the valid types: {all}");
+        let all = ChecksumAlgorithm::ALL.map(ChecksumAlgorithm::as_str).join(", ");
+        let message = format!("Checksum algorithm provided is unsupported. Please try again with any of the valid types: [{all}]");
         S3Error::message(ErrorCode::InvalidRequest, message).with("Header", header)
     })
 }

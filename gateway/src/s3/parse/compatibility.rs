@@ -220,7 +220,13 @@ fn sample_of_header(name: &str) -> &'static str {
         "x-amz-checksum-algorithm" => "SHA256",
         "x-amz-checksum-mode" => "ENABLED",
         "x-amz-checksum-crc32" | "x-amz-checksum-crc32c" => "AAAAAQ==",
-        "x-amz-checksum-crc64nvme" => "AAAAAAAAAAA=",
+        "x-amz-checksum-crc64nvme" | "x-amz-checksum-xxhash64" | "x-amz-checksum-xxhash3" => {
+            "AAAAAAAAAAA="
+        }
+        "x-amz-checksum-md5" | "x-amz-checksum-xxhash128" => "AAAAAAAAAAAAAAAAAAAAAA==",
+        "x-amz-checksum-sha512" => {
+            "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=="
+        }
         "x-amz-checksum-sha1" => "AAAAAAAAAAAAAAAAAAAAAAAAAAA=",
         "x-amz-checksum-sha256" => "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
         "x-amz-copy-source" => "/other/k",

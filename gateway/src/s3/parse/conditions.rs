@@ -1,12 +1,13 @@
 //! The conditions of reads and writes.
 
 use http::HeaderName;
-use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE};
 
 use crate::s3::error::S3Error;
 use crate::s3::head::Headers;
 use crate::s3::header;
-use crate::s3::op::{ETag, ETagCondition, ReadConditions, WriteCondition};
+use crate::s3::op::{ETag, ETagCondition, IfRange, ReadConditions, WriteCondition};
+use crate::s3::time::Timestamp;
 
 /// The most tags that one condition may list: a header has no room for many more.
 const MAX_ETAGS: usize = 256;
@@ -23,7 +24,7 @@ pub enum Comparison {
 /// Reads `*` or a list of tags. Quotes may be left out, as clients of S3 do.
 ///
 /// # Errors
-/// `InvalidArgument` for an empty list or one of too many.
+/// `InvalidArgument` for a list of too many.
 pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagCondition, S3Error> {
     let text = text.trim();
     if text == "*" {
@@ -34,13 +35,18 @@ pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagConditio
         Comparison::Strong => tag,
         Comparison::Weak => str::strip_prefix(tag, "W/").unwrap_or(tag),
     };
+    // A comma inside quotes belongs to its tag.
+    let mut is_quoted = false;
     let tags: Vec<ETag> = text
-        .split(',')
+        .split(|character: char| {
+            is_quoted ^= character == '"';
+            character == ',' && !is_quoted
+        })
         .map(|tag| unmarked(tag.trim()))
         .filter(|tag| !tag.is_empty())
         .map(ETag::from_text)
         .collect();
-    if tags.is_empty() || tags.len() > MAX_ETAGS {
+    if tags.len() > MAX_ETAGS {
         return Err(S3Error::invalid_argument(
             "Invalid list of entity tags",
             "ETag",
@@ -52,81 +58,64 @@ pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagConditio
 
 /// The conditions of a read.
 pub(super) fn read(headers: &Headers) -> Result<ReadConditions, S3Error> {
-    of(
-        headers,
-        [
-            IF_MATCH,
-            IF_NONE_MATCH,
-            IF_MODIFIED_SINCE,
-            IF_UNMODIFIED_SINCE,
-        ],
-    )
+    // A weak tag keeps its `W/`, so it matches no object.
+    let if_range = headers.joined(&IF_RANGE)?.map(|text| {
+        let date = Timestamp::from_http_date(&text);
+        date.map_or_else(|| IfRange::ETag(ETag::from_text(&text)), IfRange::Date)
+    });
+    Ok(ReadConditions {
+        if_match: tags(headers, &IF_MATCH, Comparison::Strong)?,
+        if_none_match: tags(headers, &IF_NONE_MATCH, Comparison::Weak)?,
+        if_modified_since: headers.date(&IF_MODIFIED_SINCE)?,
+        if_unmodified_since: headers.date(&IF_UNMODIFIED_SINCE)?,
+        if_range,
+    })
 }
 
 /// The conditions of a copy on its source.
 pub(super) fn copy_source(headers: &Headers) -> Result<ReadConditions, S3Error> {
-    of(
-        headers,
-        [
-            header::COPY_SOURCE_IF_MATCH,
-            header::COPY_SOURCE_IF_NONE_MATCH,
-            header::COPY_SOURCE_IF_MODIFIED_SINCE,
-            header::COPY_SOURCE_IF_UNMODIFIED_SINCE,
-        ],
-    )
-}
-
-fn of(headers: &Headers, names: [HeaderName; 4]) -> Result<ReadConditions, S3Error> {
-    let [if_match, if_none_match, modified, unmodified] = names;
-    let tags = |name, comparison| {
-        let text = headers.joined(name)?;
-        text.map(|text| etag_condition(&text, comparison))
-            .transpose()
-    };
     Ok(ReadConditions {
-        if_match: tags(&if_match, Comparison::Strong)?,
-        if_none_match: tags(&if_none_match, Comparison::Weak)?,
-        if_modified_since: headers.date(&modified)?,
-        if_unmodified_since: headers.deciding_date(&unmodified)?,
+        if_match: tags(headers, &header::COPY_SOURCE_IF_MATCH, Comparison::Strong)?,
+        if_none_match: tags(
+            headers,
+            &header::COPY_SOURCE_IF_NONE_MATCH,
+            Comparison::Weak,
+        )?,
+        if_modified_since: headers.date(&header::COPY_SOURCE_IF_MODIFIED_SINCE)?,
+        if_unmodified_since: headers.deciding_date(&header::COPY_SOURCE_IF_UNMODIFIED_SINCE)?,
+        if_range: None,
     })
 }
 
-/// The condition of a write that makes an object: `If-None-Match: *`, or one tag in If-Match.
+/// The condition of a write or a delete.
 pub(super) fn publish(headers: &Headers) -> Result<WriteCondition, S3Error> {
-    let if_match = headers.joined(&IF_MATCH)?;
-    let if_none_match = headers.joined(&IF_NONE_MATCH)?;
-    match (if_match.as_deref(), if_none_match.as_deref()) {
-        (None, None) => Ok(WriteCondition::Always),
-        (None, Some("*")) => Ok(WriteCondition::IfAbsent),
-        (Some(text), None) => match one_tag(text)? {
-            Some(etag) => Ok(WriteCondition::IfETag(etag)),
-            None => Err(S3Error::header_not_implemented("If-Match", text)),
-        },
-        (_, Some(text)) => Err(S3Error::header_not_implemented("If-None-Match", text)),
-    }
-}
-
-/// The condition of a delete: If-Match with `*` or one tag.
-pub(super) fn delete(headers: &Headers) -> Result<WriteCondition, S3Error> {
-    if let Some(text) = headers.joined(&IF_NONE_MATCH)? {
-        return Err(S3Error::header_not_implemented("If-None-Match", &text));
-    }
-    let Some(text) = headers.joined(&IF_MATCH)? else {
-        return Ok(WriteCondition::Always);
+    let if_match = tags(headers, &IF_MATCH, Comparison::Strong)?;
+    let if_none_match = tags(headers, &IF_NONE_MATCH, Comparison::Weak)?;
+    let if_unmodified_since = match if_match {
+        Some(_) => None,
+        None => headers.deciding_date(&IF_UNMODIFIED_SINCE)?,
     };
-    Ok(match one_tag(&text)? {
-        Some(etag) => WriteCondition::IfETag(etag),
-        None => WriteCondition::IfPresent,
+    Ok(match (if_match, if_none_match, if_unmodified_since) {
+        (None, None, None) => WriteCondition::Always,
+        (None, Some(ETagCondition::Any), None) => WriteCondition::IfAbsent,
+        (Some(ETagCondition::Any), None, None) => WriteCondition::IfPresent,
+        (Some(ETagCondition::OneOf(mut tags)), None, None) if tags.len() == 1 => {
+            WriteCondition::IfETag(tags.remove(0))
+        }
+        (if_match, if_none_match, if_unmodified_since) => WriteCondition::Other {
+            if_match,
+            if_none_match,
+            if_unmodified_since,
+        },
     })
 }
 
-/// One tag, or `*`.
-fn one_tag(text: &str) -> Result<Option<ETag>, S3Error> {
-    match etag_condition(text, Comparison::Strong)? {
-        ETagCondition::Any => Ok(None),
-        ETagCondition::OneOf(tags) => match <[ETag; 1]>::try_from(tags) {
-            Ok([etag]) => Ok(Some(etag)),
-            Err(_) => Err(S3Error::header_not_implemented("If-Match", text)),
-        },
-    }
+fn tags(
+    headers: &Headers,
+    name: &HeaderName,
+    comparison: Comparison,
+) -> Result<Option<ETagCondition>, S3Error> {
+    let text = headers.joined(name)?;
+    text.map(|text| etag_condition(&text, comparison))
+        .transpose()
 }

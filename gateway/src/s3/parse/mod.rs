@@ -171,30 +171,12 @@ fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> 
             return Err(S3Error::header_not_implemented(name.as_str(), value));
         }
     }
-    // `false` asks for nothing.
-    for (name, has_a_use) in [
-        (
-            header::BUCKET_OBJECT_LOCK_ENABLED,
-            kind == OperationKind::CreateBucket,
-        ),
-        (header::BYPASS_GOVERNANCE, bypasses_governance(kind)),
-    ] {
-        let value = headers.get(&name)?.unwrap_or_default();
-        if !has_a_use && value.eq_ignore_ascii_case("true") {
-            return Err(S3Error::header_not_implemented(name.as_str(), value));
-        }
+    let name = header::BUCKET_OBJECT_LOCK_ENABLED;
+    let value = headers.get(&name)?.unwrap_or_default();
+    if kind != OperationKind::CreateBucket && value.eq_ignore_ascii_case("true") {
+        return Err(S3Error::header_not_implemented(name.as_str(), value));
     }
     Ok(())
-}
-
-/// What may weaken a lock.
-const fn bypasses_governance(kind: OperationKind) -> bool {
-    matches!(
-        kind,
-        OperationKind::DeleteObject
-            | OperationKind::DeleteObjects
-            | OperationKind::PutObjectRetention
-    )
 }
 
 /// What a form puts, whose fields count as headers.

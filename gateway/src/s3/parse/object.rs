@@ -3,7 +3,7 @@
 use http::HeaderName;
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES,
-    IF_RANGE, RANGE,
+    RANGE,
 };
 
 use super::claims::{algorithm, body_claims};
@@ -130,17 +130,14 @@ fn select(request: &Request<'_>) -> Result<Select, S3Error> {
         .get("partNumber")?
         .map(PartNumber::parse)
         .transpose()?;
-    let range = request.headers.get(&RANGE)?;
+    let range = request.headers.joined(&RANGE)?;
     match (part, range) {
         (Some(_), Some(_)) => Err(S3Error::invalid_request(
             "Cannot specify both Range header and partNumber query parameter",
         )),
         (Some(part), None) => Ok(Select::Part(part)),
-        // A range that depends on If-Range may always be answered with all: it is not evaluated.
-        (None, Some(text)) if request.headers.get(&IF_RANGE)?.is_none() => {
-            Ok(ByteRange::parse(text).map_or(Select::All, Select::Range))
-        }
-        _ => Ok(Select::All),
+        (None, Some(text)) => Ok(ByteRange::parse(&text).map_or(Select::All, Select::Range)),
+        (None, None) => Ok(Select::All),
     }
 }
 
@@ -180,7 +177,7 @@ impl FromRequest for DeleteObjectInput {
             bucket: request.bucket()?,
             key: request.key()?,
             version_id: request.version_id()?,
-            condition: conditions::delete(request.headers)?,
+            condition: conditions::publish(request.headers)?,
             bypass: object_lock::bypass(request.headers)?,
         })
     }

@@ -142,7 +142,7 @@ fn what_a_put_claims_of_its_body_must_make_sense() {
             ErrorCode::InvalidRequest,
         ),
         (
-            &[("x-amz-sdk-checksum-algorithm", "MD5")],
+            &[("x-amz-sdk-checksum-algorithm", "MD4")],
             ErrorCode::InvalidRequest,
         ),
         (
@@ -154,7 +154,7 @@ fn what_a_put_claims_of_its_body_must_make_sense() {
             ErrorCode::InvalidRequest,
         ),
         (
-            &[("x-amz-checksum-xxhash3", "AAAAAQ==")],
+            &[("x-amz-checksum-blake3", "AAAAAQ==")],
             ErrorCode::NotImplemented,
         ),
     ] {
@@ -187,7 +187,7 @@ fn metadata_over_2_kib_is_refused() {
 }
 
 #[test]
-fn a_write_has_one_condition_that_can_be_kept() {
+fn writes_and_deletes_have_conditions() {
     let condition = |name: &'static str, value: &'static str| {
         parsed!(PutObject, "PUT", "/buc/k", &[(name, value)]).condition
     };
@@ -195,18 +195,16 @@ fn a_write_has_one_condition_that_can_be_kept() {
     assert_eq!(condition("if-match", "\"aa\""), tag());
     assert_eq!(condition("if-match", "aa"), tag());
     assert_eq!(condition("if-none-match", "*"), WriteCondition::IfAbsent);
-    for headers in [
-        &[("if-none-match", "\"aa\"")][..],
-        &[("if-match", "*")],
-        &[("if-match", "\"aa\", \"bb\"")],
-        &[("if-match", "\"aa\""), ("if-none-match", "*")],
-    ] {
-        assert_eq!(
-            refused("PUT", "/buc/k", headers),
-            ErrorCode::NotImplemented,
-            "{headers:?}"
-        );
-    }
+    assert_eq!(condition("if-match", "*"), WriteCondition::IfPresent);
+    let tags = ["aa", "b,c"].map(ETag::from_text).to_vec();
+    assert_eq!(
+        condition("if-none-match", "W/\"aa\", , \"b,c\""),
+        WriteCondition::Other {
+            if_match: None,
+            if_none_match: Some(ETagCondition::OneOf(tags)),
+            if_unmodified_since: None,
+        }
+    );
     let delete =
         |value| parsed!(DeleteObject, "DELETE", "/buc/k", &[("if-match", value)]).condition;
     assert_eq!(delete("*"), WriteCondition::IfPresent);
@@ -259,7 +257,7 @@ fn a_read_selects_bytes() {
     assert_eq!(select("/buc/k", &[("range", "bytes=5-1")]), Select::All);
     assert_eq!(select("/buc/k", &[("range", "bytes=0-1,3-4")]), Select::All);
     let conditional = [("range", "bytes=1-5"), ("if-range", "\"aa\"")];
-    assert_eq!(select("/buc/k", &conditional), Select::All);
+    assert_eq!(select("/buc/k", &conditional), Select::Range(range));
     assert!(matches!(select("/buc/k?partNumber=7", &[]), Select::Part(part) if part.get() == 7));
     let both = refused("GET", "/buc/k?partNumber=7", &[("range", "bytes=0-1")]);
     assert_eq!(both, ErrorCode::InvalidRequest);
@@ -442,7 +440,13 @@ fn a_date_that_decides_is_read_or_refused() {
         }
     }
     let bad = [("if-unmodified-since", "yesterday")];
-    assert_eq!(refused("GET", "/buc/k", &bad), ErrorCode::InvalidArgument);
+    assert_eq!(refused("PUT", "/buc/k", &bad), ErrorCode::InvalidArgument);
+    assert_eq!(
+        parsed!(GetObject, "GET", "/buc/k", &bad)
+            .conditions
+            .if_unmodified_since,
+        None
+    );
     let ignored = parsed!(
         GetObject,
         "GET",
@@ -579,7 +583,8 @@ fn an_upload_names_a_checksum_that_exists() {
     for headers in [
         &[algorithm("SHA256"), kind("FULL_OBJECT")][..],
         &[algorithm("CRC64NVME"), kind("COMPOSITE")],
-        &[algorithm("MD5")],
+        &[algorithm("MD4")],
+        &[algorithm("XXHASH3"), kind("FULL_OBJECT")],
         &[kind("COMPOSITE")],
         &[algorithm("CRC32"), kind("HALF")],
     ] {

@@ -342,11 +342,6 @@ async fn what_is_not_built_is_501_and_touches_nothing() {
         ("PUT", "/bucket?policy", &[]),
         ("GET", "/bucket/k?torrent", &[]),
         (
-            "PUT",
-            "/bucket/k",
-            &[("x-amz-bypass-governance-retention", "true")],
-        ),
-        (
             "GET",
             "/bucket/k",
             &[("x-amz-object-lock-legal-hold", "ON")],

@@ -25,8 +25,8 @@ pub(super) trait HeadersExt {
         self.put_if(header::VERSION_ID, version.map(VersionId::as_str));
     }
 
-    /// `x-amz-version-id` of what was written: the null version that a suspended bucket makes is not
-    /// named, as at AWS.
+    /// `x-amz-version-id` of an upload: the null version that a suspended bucket makes is not
+    /// named, as at AWS. CopyObject does name it.
     fn put_new_version(&mut self, version: Option<&VersionId>) {
         self.put_version(version.filter(|version| !version.is_null()));
     }

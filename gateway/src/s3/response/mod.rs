@@ -107,7 +107,7 @@ pub(super) fn delete_objects(output: &DeleteObjectsOutput, quiet: bool) -> Respo
 pub(super) fn copy_object(output: &CopyObjectOutput) -> Response<ResponseBody> {
     let mut response = document(xml::copy_object(output));
     let headers = response.headers_mut();
-    headers.put_new_version(output.version_id.as_ref());
+    headers.put_version(output.version_id.as_ref());
     if let Some(version) = &output.source_version_id {
         headers.put(header::COPY_SOURCE_VERSION_ID, version.as_str());
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use futures::TryStreamExt;
 use http::header::{
     ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
-    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED,
+    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES, LAST_MODIFIED, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::Frame;
@@ -73,15 +73,20 @@ fn head(
     if let Some(parts) = object.parts_count {
         headers.put(header::MP_PARTS_COUNT, &parts.to_string());
     }
-    // Of a range there is no checksum that the client could compare; of a part there may be.
+    let len = range.map_or(object.object_len, |range| range.end - range.start);
+    // No stored checksum covers a range that leaves bytes out. A part may have its own.
     let is_part = matches!(input.select, Select::Part(_));
-    if input.checksum_mode == ChecksumMode::Enabled && (range.is_none() || is_part) {
+    if input.checksum_mode == ChecksumMode::Enabled && (len == object.object_len || is_part) {
         headers.put_object_checksum(object.checksum.as_ref());
     }
-    let len = range.map_or(object.object_len, |range| range.end - range.start);
+    if input.customer_key.is_some() {
+        // A cache must not serve these bytes to a client that has the URL but not the key.
+        headers.append(VARY, header::CUSTOMER_KEY.into());
+    }
     headers.insert(CONTENT_LENGTH, HeaderValue::from(len));
-    if let Some(range) = range {
-        let last = range.end.saturating_sub(1);
+    // Content-Range can't describe an empty part, so that is a 200.
+    if let Some(range) = range.filter(|range| !range.is_empty()) {
+        let last = range.end - 1;
         headers.put(
             CONTENT_RANGE,
             &format!("bytes {}-{last}/{}", range.start, object.object_len),

@@ -76,12 +76,11 @@ impl Run {
             _ => {}
         }
         let onto_itself = from == to && source_key == key && id.is_none();
-        // But for what is encrypted otherwise by it: as its bucket was told since it was written.
-        let encrypts = self.buckets[&to].encrypts();
-        let is_encrypted_anew = source.as_ref().is_some_and(|source| {
-            let by_server = source.headers.contains_key(ENCRYPTION);
-            source.customer_key.is_some() || (encrypts && !by_server)
-        });
+        // A bucket's default encryption counts as a change, and so does dropping a customer's key.
+        let is_encrypted_anew = self.buckets[&to].encrypts()
+            || source
+                .as_ref()
+                .is_some_and(|source| source.customer_key.is_some());
         let illegal = onto_itself && copy.changes_nothing() && !is_encrypted_anew;
         refusals.add_if(illegal, (400, "InvalidRequest"));
         let fails = source_condition.is_some_and(|(_, _, holds)| !holds);
@@ -168,7 +167,11 @@ impl Run {
             lock: wish.lock,
             ..written
         };
-        self.publish(to, key, copied, answer.header("x-amz-version-id"));
+        let mut id = answer.header("x-amz-version-id");
+        if self.buckets[to].versioning == Versioning::Suspended {
+            assert_eq!(id.take(), Some("null"), "unlike a PUT, a copy names it");
+        }
+        self.publish(to, key, copied, id);
     }
 
     /// A condition on the source of a copy, and whether it holds.

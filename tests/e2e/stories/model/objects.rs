@@ -50,12 +50,16 @@ impl Run {
         let quoted = |etag: &str| format!("\"{etag}\"");
         let failed = Some((412, "PreconditionFailed"));
         let absent = Some((404, "NoSuchKey"));
-        let (header, refusal) = match (self.random.below(12), current) {
+        let (header, refusal) = match (self.random.below(16), current) {
             (0, Some(_)) => (Some(("if-none-match", "*".to_owned())), failed),
             (0, None) => (Some(("if-none-match", "*".to_owned())), None),
             (1, Some(etag)) => (Some(("if-match", quoted(&etag))), None),
             (1, None) => (Some(("if-match", quoted(&wrong))), absent),
             (2, Some(_)) => (Some(("if-match", quoted(&wrong))), failed),
+            (3, Some(_)) => (Some(("if-match", "*".to_owned())), None),
+            (3, None) => (Some(("if-match", "*".to_owned())), failed),
+            (4, Some(etag)) => (Some(("if-none-match", quoted(&etag))), failed),
+            (5, _) => (Some(("if-none-match", quoted(&wrong))), None),
             _ => (None, None),
         };
         Condition { header, refusal }
@@ -237,11 +241,10 @@ impl Run {
 
     /// Reads an object that is there in one of many ways.
     fn read(&mut self, bucket: &str, key: &str, version: &Version, call: Call) {
-        let size = version.body.len() as u64;
         match self.random.below(10) {
             0..3 => self.read_range(bucket, key, version, call),
             3 => self.read_condition(version, call),
-            4 if size > 0 => self.read_part(bucket, key, version, call),
+            4 => self.read_part(bucket, key, version, call),
             _ => {
                 let call = call.header("x-amz-checksum-mode", "ENABLED");
                 let answer = self.call(&call);
@@ -260,7 +263,17 @@ impl Run {
     fn read_range(&mut self, bucket: &str, key: &str, version: &Version, call: Call) {
         let size = version.body.len() as u64;
         let (range, expected) = self.some_range(size);
-        let call = call.header("range", &range);
+        let mut call = call.header("range", &range);
+        match self.random.below(8) {
+            0 => call = call.header("if-range", &format!("\"{}\"", version.etag)),
+            1 => {
+                let call = call.header("if-range", "\"0123456789abcdef0123456789abcdef\"");
+                let answer = self.call(&call);
+                assert_eq!(answer.status, 200, "{}", answer.shown());
+                return self.compare_body(&call.method, &answer, &version.body);
+            }
+            _ => {}
+        }
         let answer = self.call(&call);
         if size == 0 && range.starts_with("bytes=-") && range != "bytes=-0" {
             // The end of nothing is all of it.
@@ -365,7 +378,8 @@ impl Run {
         let first: u64 = parts[..number as usize - 1].iter().sum();
         let len = parts[number as usize - 1];
         if len == 0 {
-            return;
+            assert_eq!(answer.status, 200, "{}", answer.shown());
+            return self.compare_body(&call.method, &answer, &[]);
         }
         let last = first + len - 1;
         assert_eq!(answer.status, 206, "{}", answer.shown());
@@ -439,13 +453,10 @@ impl Run {
         if let Some(id) = self.some_version(&bucket, &key) {
             return self.delete_version(&bucket, &key, &id);
         }
-        let condition = self.some_condition(&bucket, &key);
-        if condition
-            .header
-            .as_ref()
-            .is_some_and(|(n, _)| *n == "if-none-match")
-        {
-            return;
+        let mut condition = self.some_condition(&bucket, &key);
+        if condition.refusal.is_some() && self.buckets[&bucket].current(&key).is_none() {
+            // For a delete, `If-Match: *` without an object is 404 too.
+            condition.refusal = Some((404, "NoSuchKey"));
         }
         let answer = self.call(&condition.on(Call::object("DELETE", &bucket, &key)));
         let mut refusals = Refusals::default();
@@ -468,7 +479,6 @@ impl Run {
         let mut refusals = Refusals::default();
         let locked = self.is_locked(bucket, key, id, bypass);
         refusals.add_as(locked, (403, "AccessDenied"));
-        refusals.add_if(bypass && !self.has_locks(bucket), (400, "InvalidArgument"));
         if !refusals.done(&answer) {
             return;
         }
@@ -479,10 +489,6 @@ impl Run {
         if was_marker.is_some() {
             assert_eq!(answer.header("x-amz-version-id"), Some(id));
         }
-    }
-
-    fn has_locks(&self, bucket: &str) -> bool {
-        self.buckets[bucket].object_lock.is_some()
     }
 
     /// Whether a version may not go, as of the last request.
@@ -521,9 +527,6 @@ impl Run {
             .header("content-md5", &md5_base64(xml.as_bytes()))
             .body(xml.as_bytes());
         let answer = self.call(&with_bypass(call, bypass));
-        if bypass && !self.has_locks(&bucket) {
-            return self.refused(&answer, (400, "InvalidArgument"));
-        }
         assert_eq!(answer.status, 200, "{}", answer.shown());
         let result = Element::parse(&answer.body);
         let kept = self.kept_of_batch(&bucket, &result, bypass);

@@ -203,9 +203,9 @@ async fn an_answer_may_be_read_by_a_page_that_a_rule_names() {
         .await;
     assert_eq!((evil.status, allowed(&evil)), (200, vec![("vary", VARY)]));
     let nobody = bench.ask("GET", "/bucket/k", &[], "").await;
-    assert_eq!(allowed(&nobody), []);
+    assert_eq!(allowed(&nobody), [("vary", VARY)]);
     let elsewhere = bench.ask("GET", "/another/k", &app, "").await;
-    assert_eq!(allowed(&elsewhere), []);
+    assert_eq!(allowed(&elsewhere), [("vary", VARY)]);
 
     let rules = bench.ask("GET", "/bucket?cors", &[], "").await;
     assert_eq!(rules.status, 200);
@@ -221,7 +221,7 @@ async fn an_answer_may_be_read_by_a_page_that_a_rule_names() {
     let gone = bench.ask("GET", "/bucket?cors", &[], "").await;
     assert_eq!((gone.status, gone.code()), (404, "NoSuchCORSConfiguration"));
     let after = bench.ask("GET", "/bucket/k", &app, "").await;
-    assert_eq!(allowed(&after), []);
+    assert_eq!(allowed(&after), [("vary", VARY)]);
 }
 
 #[tokio::test]
