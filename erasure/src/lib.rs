@@ -18,6 +18,7 @@ mod delete;
 pub mod durability;
 mod failure;
 mod get;
+mod get_small;
 mod health;
 mod location;
 mod nearest;

@@ -100,6 +100,21 @@ impl Sample {
     }
 }
 
+async fn many_fragments_are_read_at_once(store: &dyn FragmentStore, drive: DriveId) {
+    let [one, absent, two] =
+        [(4096, 1), (10, 2), (1, 3)].map(|(len, seed)| Sample::new("copies:3", len, seed));
+    for sample in [&one, &two] {
+        sample.put(store, drive).await.expect("the drive is well");
+    }
+    let headers = [&one, &absent, &two, &one].map(|sample| sample.header.clone());
+    let read = store.read_many(drive, &headers).await;
+    let expected = [one.whole(), vec![None], two.whole(), one.whole()].concat();
+    assert_eq!(read.expect("the drive is well"), expected);
+    for sample in [&one, &two] {
+        sample.remove(store, drive).await;
+    }
+}
+
 /// Runs all stories.
 ///
 /// # Panics
@@ -122,6 +137,7 @@ pub async fn all(store: &dyn FragmentStore) {
     what_was_deleted_is_gone(store, drive).await;
     a_listing_is_in_order_and_complete(store, drive).await;
     many_at_once_do_not_mix(store, drive).await;
+    many_fragments_are_read_at_once(store, drive).await;
     an_unknown_drive_is_unavailable(store).await;
     if let Some(other) = online.get(1) {
         drives_are_apart(store, drive, *other).await;

@@ -472,6 +472,18 @@ impl FragmentStore for LocalStore {
             .await
     }
 
+    async fn read_many(
+        &self,
+        drive: DriveId,
+        headers: &[FragmentHeader],
+    ) -> Result<Vec<Option<bytes::Bytes>>, StoreError> {
+        let drive = self.drive(drive)?;
+        // Reads that are started together share their hand-over to the drive's thread.
+        let reads = headers.iter().map(|it| drive.read(it, 0, 1, Cache::Use));
+        let reads = futures::future::join_all(reads).await.into_iter();
+        Ok(reads.map(|read| read.ok()?.blocks.pop()?).collect())
+    }
+
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
         self.drive(drive)?.stat(id).await
     }

@@ -182,6 +182,24 @@ pub trait FragmentStore: Send + Sync + 'static {
         self.read(drive, header, first, count).await
     }
 
+    /// Reads and verifies the first block of each of several small fragments, in one request where the drive is
+    /// remote. `None` for a block that could not be read: [`FragmentStore::read`] says why.
+    ///
+    /// # Errors
+    /// `Unavailable` or `Io` if the drive could not be reached.
+    async fn read_many(
+        &self,
+        drive: DriveId,
+        headers: &[FragmentHeader],
+    ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let mut blocks = Vec::with_capacity(headers.len());
+        for header in headers {
+            let read = self.read(drive, header, 0, 1).await;
+            blocks.push(read.ok().and_then(|mut read| read.blocks.pop()?));
+        }
+        Ok(blocks)
+    }
+
     /// What the fragment says of itself.
     ///
     /// # Errors

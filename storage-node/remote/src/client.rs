@@ -18,13 +18,15 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId, FragmentStore,
     FragmentWriter, ReadBlocks, Region, StoreError, ZoneTraffic,
 };
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, Response};
+use hyper::body::Incoming;
 use tokio::time::{Instant, timeout};
 
 use self::link::Link;
@@ -34,10 +36,11 @@ use self::writer::RemoteWriter;
 use self::zones::{Zone, Zones};
 use crate::frame::Frames;
 use crate::message::{
-    BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, SLOW_WRITE, TakeFolders,
-    describe, described, fragment_path, fragments_path, io_error,
+    BAD_BLOCKS, DELETED, Failure, GENERATION, MAX_LISTED, NodeView, PROTOCOL, SLOW_WRITE,
+    TakeFolders, describe, described, fragment_path, fragments_path, io_error,
 };
 use crate::server::BadFragment;
+use crate::wanted::WantedFragment;
 
 pub use self::link::{NodeAddress, NodeAddressError, Unreached};
 pub use self::seen::DriveConflict;
@@ -345,6 +348,33 @@ async fn name_cluster(link: Arc<Link>, cluster: ClusterId) {
     }
 }
 
+/// The blocks of a response, which have these lengths and are numbered from `first`. `None` for a damaged one.
+async fn take_blocks(
+    answer: Response<Incoming>,
+    first: u64,
+    lens: Vec<u32>,
+    drive: DriveId,
+) -> Result<Vec<Option<Bytes>>, StoreError> {
+    let bad: Vec<u64> = match answer.headers().get(BAD_BLOCKS) {
+        None => Vec::new(),
+        Some(bad) => {
+            let bad = bad.to_str().unwrap_or_default().split(',');
+            bad.filter_map(|at| at.parse().ok()).collect()
+        }
+    };
+    let mut frames = Frames::new(answer.into_body());
+    let mut blocks = Vec::with_capacity(lens.len());
+    for (at, len) in (0..).zip(lens) {
+        if bad.contains(&at) {
+            blocks.push(None);
+            continue;
+        }
+        let block = frames.block(first + at, len as usize).await;
+        blocks.push(Some(block.map_err(|error| io_error(drive, error))?));
+    }
+    Ok(blocks)
+}
+
 #[async_trait]
 impl FragmentStore for RemoteStore {
     async fn create(
@@ -391,27 +421,37 @@ impl FragmentStore for RemoteStore {
             Sent::nothing(),
         );
         let answer = answered(asked.await, drive, &header.id)?;
-        let bad: Vec<u64> = match answer.headers().get(BAD_BLOCKS) {
-            None => Vec::new(),
-            Some(bad) => {
-                let bad = bad.to_str().unwrap_or_default().split(',');
-                bad.filter_map(|at| at.parse().ok()).collect()
-            }
-        };
-        let mut frames = Frames::new(answer.into_body());
-        let mut blocks = Vec::with_capacity(count as usize);
-        for at in 0..count {
-            if bad.contains(&at) {
-                blocks.push(None);
-                continue;
-            }
-            let number = first + at;
-            let block = frames.block(number, header.block_len(number) as usize);
-            let block = block.await.map_err(|error| io_error(drive, error))?;
+        let lens = (first..first + count).map(|number| header.block_len(number));
+        let blocks = take_blocks(answer, first, lens.collect(), drive).await?;
+        for block in blocks.iter().flatten() {
             zone.count_read(block.len());
-            blocks.push(Some(block));
         }
         Ok(ReadBlocks { blocks })
+    }
+
+    async fn read_many(
+        &self,
+        drive: DriveId,
+        headers: &[FragmentHeader],
+    ) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let wanted: Vec<_> = headers.iter().map(WantedFragment::of).collect();
+        let sent = serde_json::to_vec(&wanted).expect("texts and numbers are JSON");
+        let path = format!("/v{PROTOCOL}/drives/{drive}/reads");
+        let Place { link, zone } = self.place(drive)?;
+        let asked = link.ask(Method::POST, &path, |_| {}, Sent::Whole(sent.into()));
+        let answer = match asked.await {
+            Ok(answer) => answer,
+            // A node of release 0.4.0 does not know the request.
+            Err(AskError::Failed(Failure::Invalid { .. })) => return Ok(vec![None; headers.len()]),
+            Err(AskError::Failed(failure)) => return Err(io_error(drive, format!("{failure:?}"))),
+            Err(AskError::Unreached(error)) => return Err(io_error(drive, error)),
+        };
+        let lens = headers.iter().map(|header| header.block_len(0));
+        let blocks = take_blocks(answer, 0, lens.collect(), drive).await?;
+        for block in blocks.iter().flatten() {
+            zone.count_read(block.len());
+        }
+        Ok(blocks)
     }
 
     async fn stat(&self, drive: DriveId, id: &FragmentId) -> Result<FragmentHeader, StoreError> {

@@ -11,6 +11,7 @@ mod client;
 mod frame;
 mod message;
 mod server;
+mod wanted;
 
 pub use client::{
     DriveConflict, Member, Members, NodeAddress, NodeAddressError, RemoteStore, Unreached,

@@ -79,6 +79,11 @@ impl NodeApi {
                 self.marks.advance(&store, drive, read(body).await?).await?;
                 Ok(Answer::json(&()))
             }
+            (&Method::POST, ["drives", drive, "reads"]) => {
+                let drive = drive.parse().map_err(Failure::invalid)?;
+                let store = self.node.opened_store()?;
+                fragments::read_many(&*store, drive, read(body).await?).await
+            }
             (&Method::GET, ["node"]) => {
                 let mut view = self.node.view();
                 view.certificate_seconds = self.peers.certificate_seconds_left();

@@ -12,6 +12,7 @@ use http_body::Body;
 use super::answer::Answer;
 use crate::frame::{COMMIT, Frames, checksum};
 use crate::message::{BAD_BLOCKS, DELETED, Failure, MAX_LISTED, describe, described};
+use crate::wanted::WantedFragment;
 
 /// Answers a request for the fragments of a drive, or for one of them.
 pub(super) async fn answer<B>(
@@ -100,6 +101,29 @@ async fn read(
     count: u64,
 ) -> Result<Response<Answer>, Failure> {
     let blocks = store.read(drive, header, first, count).await?.blocks;
+    Ok(with_blocks(first, blocks))
+}
+
+/// Answers with the first block of each fragment, numbered by its place in the request.
+pub(super) async fn read_many(
+    store: &dyn FragmentStore,
+    drive: DriveId,
+    wanted: Vec<WantedFragment>,
+) -> Result<Response<Answer>, Failure> {
+    let headers = wanted.iter().map(WantedFragment::header);
+    let headers = headers.collect::<Result<Vec<_>, _>>()?;
+    let lens = headers.iter().map(|it| it.blob_len);
+    if headers.len() > WantedFragment::MAX_COUNT
+        || lens.fold(0, u64::saturating_add) > WantedFragment::MAX_BYTES
+    {
+        return Err(Failure::invalid(
+            "a request reads at most 1000 fragments, of 16 MiB in all",
+        ));
+    }
+    Ok(with_blocks(0, store.read_many(drive, &headers).await?))
+}
+
+fn with_blocks(first: u64, blocks: Vec<Option<Bytes>>) -> Response<Answer> {
     let bad: Vec<String> = (0..)
         .zip(&blocks)
         .filter(|(_, block)| block.is_none())
@@ -114,7 +138,7 @@ async fn read(
         let bad = bad.expect("numbers and commas");
         response.headers_mut().insert(BAD_BLOCKS, bad);
     }
-    Ok(response)
+    response
 }
 
 async fn list(
