@@ -245,6 +245,7 @@ mod cluster;
 mod copying;
 mod dead_letters;
 mod duty;
+mod find_many;
 mod groups;
 mod housekeeping;
 mod inventory;

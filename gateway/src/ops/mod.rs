@@ -19,6 +19,7 @@ mod delete;
 mod encryption;
 mod error;
 mod fixed_settings;
+mod get_objects;
 mod group;
 mod lifecycle;
 mod list;
@@ -76,6 +77,7 @@ pub struct Gateway {
     metrics: Metrics,
     keyring: Keyring,
     tasks: TaskTracker,
+    batch_memory: Arc<get_objects::BatchMemory>,
     /// Whose request this clone works for: it goes into the change log.
     origin: Origin,
     /// When that request came.
@@ -116,6 +118,7 @@ impl Gateway {
             metrics: parts.metrics,
             keyring: parts.keyring,
             tasks: TaskTracker::new(),
+            batch_memory: Arc::default(),
             origin: Origin::default(),
             asked_at: Timestamp::default(),
             permissions: Permissions::default(),

@@ -83,6 +83,13 @@ macro_rules! operations {
                 answer: response::get_object,
             }
 
+            /// Reads many objects. The store authorizes each key.
+            read GetObjects(GetObjectsInput) -> GetObjectsOutput {
+                action: "s3:GetObject",
+                method: get_objects,
+                answer: |_, objects| response::get_objects(objects),
+            }
+
             /// Reads an object's headers.
             read HeadObject(HeadObjectInput) -> HeadObjectOutput {
                 action: "s3:GetObject",

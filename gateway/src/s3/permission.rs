@@ -77,6 +77,12 @@ impl Permissions {
         match target {
             // Whoever asks gets a list of what they may see.
             Target::Service => Ok(()),
+            // Its keys are checked one by one.
+            Target::Bucket(bucket)
+                if kind == OperationKind::GetObjects && self.allow_some(kind.action(), bucket) =>
+            {
+                Ok(())
+            }
             Target::Bucket(bucket) if is_of_objects(kind) => {
                 self.require(kind.action(), &format!("{}/*", bucket.as_str()))
             }
@@ -107,6 +113,18 @@ impl Permissions {
             Self::Everything => true,
             Self::Policy(policy) => policy.allows(action, resource),
         }
+    }
+
+    /// Whether a statement allows the action on a resource that names objects of this bucket.
+    fn allow_some(&self, action: &str, bucket: &BucketName) -> bool {
+        let Self::Policy(policy) = self else {
+            return true;
+        };
+        let objects = format!("{ARN}{}/", bucket.as_str());
+        policy.statement.iter().any(|statement| {
+            statement.action.iter().any(|it| matches(it, action))
+                && statement.resource.iter().any(|it| it.starts_with(&objects))
+        })
     }
 
     fn require(&self, action: &str, resource: &str) -> Result<(), S3Error> {
@@ -214,6 +232,7 @@ const fn is_of_objects(kind: OperationKind) -> bool {
     matches!(
         kind,
         OperationKind::DeleteObjects
+            | OperationKind::GetObjects
             | OperationKind::PostObject
             | OperationKind::CreateGroup
             | OperationKind::CommitGroup
@@ -263,8 +282,21 @@ mod tests {
         let reads = of(true, &[]);
         for entry in OPERATIONS {
             let Some(kind) = entry.built else { continue };
-            let is_read = matches!(entry.verb, Verb::Get | Verb::Head);
+            let is_read =
+                matches!(entry.verb, Verb::Get | Verb::Head) || kind == OperationKind::GetObjects;
             assert_eq!(reads.allows(kind.action(), "b"), is_read, "{}", entry.name);
+        }
+    }
+
+    #[test]
+    fn a_key_for_some_objects_of_a_bucket_may_send_get_objects() {
+        let mut policy = of(true, &[]);
+        policy.statement[0].resource = vec![format!("{ARN}photos/public/*")];
+        let permissions = Permissions::Policy(Arc::new(policy));
+        for (bucket, allowed) in [("photos", true), ("photo", false)] {
+            let target = Target::Bucket(BucketName::parse(bucket).unwrap());
+            let checked = permissions.check(OperationKind::GetObjects, &target);
+            assert_eq!(checked.is_ok(), allowed, "{bucket}");
         }
     }
 

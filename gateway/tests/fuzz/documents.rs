@@ -39,7 +39,8 @@ const WORDS: [&str; 24] = [
 ];
 
 /// A document of each kind that parses. A kind without one is fed all of them.
-const DOCUMENTS: [&str; 9] = [
+const DOCUMENTS: [&str; 10] = [
+    "<GetObjects><Object><Key>a</Key><Range>bytes=0-9</Range></Object></GetObjects>",
     "<CreateBucketConfiguration><LocationConstraint>us-east-1</LocationConstraint></CreateBucketConfiguration>",
     "<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Status>Enabled</Status></VersioningConfiguration>",
     "<Delete><Quiet>true</Quiet><Object><Key>a&amp;b</Key><VersionId>null</VersionId></Object><Object><Key>c</Key></Object></Delete>",

@@ -8,6 +8,7 @@ mod copies;
 mod deletes;
 mod drives;
 mod encrypted;
+mod get_objects;
 mod lab;
 mod lists;
 mod meetings;

@@ -18,6 +18,8 @@ macro_rules! of_table {
     };
 }
 
+pub(crate) mod many;
+
 /// The bucket named $1, a version of key $2 that `$version` chooses, the slice with its byte $3, which is
 /// `$placed` (see [`slices`]), and `$more`.
 macro_rules! found {

@@ -193,6 +193,15 @@ pub struct GetObjectOutput {
     pub body: ByteStream,
 }
 
+impl GetObjectOutput {
+    /// How many bytes the body has.
+    #[must_use]
+    pub fn body_len(&self) -> u64 {
+        let range = self.range.as_ref();
+        range.map_or(self.head.object_len, |range| range.end - range.start)
+    }
+}
+
 impl fmt::Debug for GetObjectOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GetObjectOutput")

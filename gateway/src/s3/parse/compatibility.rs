@@ -125,6 +125,7 @@ fn document(kind: OperationKind) -> &'static str {
             "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
              <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>"
         }
+        OperationKind::GetObjects => "<GetObjects><Object><Key>k</Key></Object></GetObjects>",
         OperationKind::DeleteObjects => "<Delete><Object><Key>k</Key></Object></Delete>",
         OperationKind::CompleteMultipartUpload => {
             "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>a</ETag></Part>\

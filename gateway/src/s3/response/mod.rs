@@ -1,5 +1,6 @@
 //! From what an operation answers to the HTTP response.
 
+mod archive;
 mod configuration;
 mod headers;
 mod object;
@@ -23,6 +24,7 @@ use super::op::{
 use super::xml;
 use headers::HeadersExt;
 
+pub use archive::get_objects;
 pub use configuration::not_configured;
 pub use object::{get_object, head_object};
 pub use object_lock::{get_object_legal_hold, get_object_retention};

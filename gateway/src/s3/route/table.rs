@@ -384,6 +384,7 @@ pub const OPERATIONS: &[Entry] = &[
     entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
     entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
     entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
+    entry("GetObjects", Post, Bucket, &["x-holdfast-get-objects"]),
 ];
 
 /// `annotationName` names one of an object's annotations.
@@ -444,6 +445,7 @@ pub const WORDS: &[&str] = &[
     "versioning",
     "versions",
     "website",
+    "x-holdfast-get-objects",
     "x-holdfast-group",
     "x-holdfast-group-abort",
     "x-holdfast-group-commit",

@@ -4,6 +4,7 @@ pub mod configuration;
 pub mod cors;
 pub mod encryption;
 mod error;
+mod get_objects;
 pub mod group;
 pub mod lifecycle;
 mod listing;

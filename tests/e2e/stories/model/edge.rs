@@ -13,9 +13,10 @@ use crate::support::xml::{Element, escape};
 
 impl Run {
     pub(crate) fn edge(&mut self) {
-        match self.random.below(10) {
+        match self.random.below(13) {
             0..4 => self.tags(),
             4..8 => self.copy_part(),
+            8..11 => self.get_objects(),
             _ => self.attributes(),
         }
     }

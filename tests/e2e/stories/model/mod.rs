@@ -14,6 +14,7 @@ mod edge;
 mod expiry;
 pub(crate) mod faults;
 mod forms;
+mod get_objects;
 mod lifecycle;
 mod lists;
 mod locks;

@@ -47,6 +47,7 @@ const STEPS: &[&str] = &[
     "GetObjectLockConfiguration",
     "GetObjectRetention",
     "GetObjectTagging",
+    "GetObjects",
     "GetPublicAccessBlock",
     "HeadBucket",
     "HeadObject",

@@ -1,0 +1,257 @@
+//! GetObjects: many objects in request order, with few queries and few calls to drives.
+//!
+//! Keys are looked up a window at a time, by one statement. Small objects are then read together, one call per drive.
+//! Everything else is an ordinary GetObject: larger objects, objects in other regions, and small objects that failed at
+//! the first try. So this file needs no retries of its own, and a row that has become stale does no harm: a blob's
+//! id is never used again, and GetObject looks the key up anew. Nothing is read ahead of the current window.
+
+mod memory;
+mod small;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::BucketId;
+use tokio::sync::OwnedSemaphorePermit;
+
+pub(super) use self::memory::BatchMemory;
+use self::memory::Window;
+use self::small::SmallRead;
+use super::Gateway;
+use super::error::Target;
+use crate::s3::address;
+use crate::s3::error::S3Error;
+use crate::s3::name::BucketName;
+use crate::s3::op::{
+    BufferedObject, ChecksumMode, GetObjectInput, GetObjectOutput, GetObjectsInput,
+    GetObjectsOutput, ObjectToGet, ObjectsPiece, OperationKind, ReadConditions, ResponseOverrides,
+    Select,
+};
+
+/// How many ordinary GetObjects of one request run at once.
+const CONCURRENT_GETS: usize = 16;
+
+/// A request in progress.
+struct Batch {
+    gateway: Gateway,
+    input: GetObjectsInput,
+    bucket: BucketId,
+    /// How many objects have been handed out.
+    sent: usize,
+    /// For the objects from `sent` on that have been looked up.
+    plans: VecDeque<Plan>,
+    window: Window,
+    _list_memory: Option<OwnedSemaphorePermit>,
+}
+
+/// How one object is read.
+enum Plan {
+    Failed(S3Error),
+    Small(Box<SmallRead>),
+    /// By GetObject, which is expected to return `len` bytes.
+    Get {
+        len: u64,
+    },
+}
+
+impl Plan {
+    /// By GetObject, and never into memory.
+    const STREAM: Self = Self::Get { len: u64::MAX };
+
+    fn memory_bytes(&self) -> u64 {
+        match self {
+            Self::Failed(_) => 0,
+            Self::Small(read) => read.location().len,
+            Self::Get { len } => *len,
+        }
+    }
+}
+
+impl Gateway {
+    pub(super) async fn get_objects(
+        &self,
+        input: &GetObjectsInput,
+    ) -> Result<GetObjectsOutput, S3Error> {
+        let bucket = self.bucket(&input.bucket).await?;
+        self.check_region(&bucket)?;
+        let mut batch = Batch {
+            gateway: self.clone(),
+            input: input.clone(),
+            bucket: bucket.id,
+            sent: 0,
+            plans: VecDeque::new(),
+            window: Window::SMALL,
+            _list_memory: self.batch_memory.reserve_list(&input.objects)?,
+        };
+        // Until the response begins, a failure of the metadata can still be an S3 error.
+        batch.plan_window().await?;
+        let pieces = stream::try_unfold(batch, |mut batch| async move {
+            let piece = batch.next().await.inspect_err(|error| {
+                tracing::warn!(%error, cause = ?error.cause(), sent = batch.sent, "GetObjects was cut off");
+            });
+            piece.map(|piece| piece.map(|piece| (piece, batch)))
+        });
+        Ok(pieces.boxed())
+    }
+
+    async fn get_listed(
+        &self,
+        bucket: &BucketName,
+        object: &ObjectToGet,
+    ) -> Result<GetObjectOutput, S3Error> {
+        let input = GetObjectInput {
+            bucket: bucket.clone(),
+            key: object.key.clone(),
+            version_id: None,
+            select: object.range.map_or(Select::All, Select::Range),
+            conditions: ReadConditions::default(),
+            overrides: ResponseOverrides::default(),
+            checksum_mode: ChecksumMode::Disabled,
+            customer_key: None,
+        };
+        Box::pin(self.get_object(&input)).await
+    }
+
+    /// `None` if the object has been replaced by one of more than `max_len` bytes since it was looked up.
+    async fn get_buffered(
+        &self,
+        bucket: &BucketName,
+        object: &ObjectToGet,
+        max_len: u64,
+    ) -> Result<Option<BufferedObject>, S3Error> {
+        let output = self.get_listed(bucket, object).await?;
+        if output.body_len() > max_len {
+            return Ok(None);
+        }
+        Ok(Some(BufferedObject {
+            last_modified: output.head.last_modified,
+            bytes: output.body.try_collect().await?,
+        }))
+    }
+}
+
+impl Batch {
+    async fn next(&mut self) -> Result<Option<ObjectsPiece>, S3Error> {
+        if self.sent == self.input.objects.len() {
+            return Ok(None);
+        }
+        if self.plans.is_empty() {
+            self.plan_window().await?;
+        }
+        let mut left = Some(self.window.bytes);
+        let fitting = self.plans.iter().take_while(|plan| {
+            left = left.and_then(|left| left.checked_sub(plan.memory_bytes()));
+            left.is_some()
+        });
+        Ok(Some(match fitting.count() {
+            0 => self.stream_one().await,
+            count => self.buffer(count).await,
+        }))
+    }
+
+    /// Authorizes and looks up the next keys.
+    async fn plan_window(&mut self) -> Result<(), S3Error> {
+        // The previous window's memory is returned first.
+        self.window = Window::SMALL;
+        self.window = self.gateway.batch_memory.window();
+        let (gateway, bucket) = (&self.gateway, &self.input.bucket);
+        let rest = &self.input.objects[self.sent..];
+        let objects = &rest[..rest.len().min(self.window.keys)];
+        let keys: Vec<&[u8]> = objects.iter().map(|object| object.key.as_bytes()).collect();
+        let found = gateway
+            .metadata
+            .find_many(self.bucket, &keys, self.window.bytes);
+        let found = match found.await {
+            Ok(found) => Some(found),
+            // One damaged row must not fail the other objects.
+            Err(MetadataError::Corrupt(_)) => None,
+            Err(error) => return Err(Target::bucket(bucket).error(error)),
+        };
+        let by_key: Option<HashMap<_, _>> = found.map(|found| {
+            let rows = found.into_iter();
+            rows.map(|row| (row.0.key.clone(), Arc::new(row))).collect()
+        });
+        for object in objects {
+            let target = address::Target::Object(bucket.clone(), object.key.clone());
+            let allowed = gateway.permissions.check(OperationKind::GetObject, &target);
+            let row = by_key.as_ref().map(|rows| rows.get(object.key.as_bytes()));
+            self.plans.push_back(match (allowed, row) {
+                (Err(denied), _) => Plan::Failed(denied),
+                (Ok(()), None) => Plan::STREAM,
+                (Ok(()), Some(None)) => Plan::Failed(S3Error::no_such_key(&object.key)),
+                (Ok(()), Some(Some(row))) => {
+                    let size = row.0.size;
+                    // GetObject decides about a range that holds no byte.
+                    let range = object
+                        .range
+                        .map_or(0..size, |it| it.resolve(size).unwrap_or(0..0));
+                    let len = range.end - range.start;
+                    SmallRead::new(row, range)
+                        .map_or(Plan::Get { len }, |it| Plan::Small(Box::new(it)))
+                }
+            });
+        }
+        Ok(())
+    }
+
+    async fn stream_one(&mut self) -> ObjectsPiece {
+        let object = &self.input.objects[self.sent];
+        let output = self.gateway.get_listed(&self.input.bucket, object).await;
+        self.plans.pop_front();
+        self.sent += 1;
+        match output {
+            Ok(output) => ObjectsPiece::Streamed(object.key.clone(), Box::new(output)),
+            Err(error) => ObjectsPiece::Buffered(vec![(object.key.clone(), Err(logged(error)))]),
+        }
+    }
+
+    /// Reads the next `count` objects into memory.
+    async fn buffer(&mut self, count: usize) -> ObjectsPiece {
+        let (gateway, bucket) = (&self.gateway, &self.input.bucket);
+        let objects = &self.input.objects[self.sent..][..count];
+        let plans = &self.plans.make_contiguous()[..count];
+        let mut small = Vec::new();
+        for plan in plans {
+            if let Plan::Small(read) = plan {
+                small.push(&**read);
+            }
+        }
+        let mut small = gateway.read_small(&small).await.into_iter();
+        let (mut outcomes, mut gets) = (Vec::with_capacity(count), Vec::new());
+        for (object, plan) in objects.iter().zip(plans) {
+            let outcome = match plan {
+                Plan::Failed(error) => Some(Err(error.clone())),
+                Plan::Small(_) => small.next().flatten().map(Ok),
+                Plan::Get { .. } => None,
+            };
+            if outcome.is_none() {
+                gets.push(gateway.get_buffered(bucket, object, plan.memory_bytes()));
+            }
+            outcomes.push(outcome);
+        }
+        let got: Vec<_> = stream::iter(gets).buffered(CONCURRENT_GETS).collect().await;
+        let mut got = got.into_iter();
+        let mut read = Vec::with_capacity(count);
+        for (object, outcome) in objects.iter().zip(outcomes) {
+            let Some(outcome) = outcome.or_else(|| got.next()?.map_err(logged).transpose()) else {
+                // It has grown. It is streamed next, and the objects after it are read again.
+                self.plans[read.len()] = Plan::STREAM;
+                break;
+            };
+            read.push((object.key.clone(), outcome));
+        }
+        self.plans.drain(..read.len());
+        self.sent += read.len();
+        ObjectsPiece::Buffered(read)
+    }
+}
+
+/// The request's own log line says 200, so the server's failures are logged here.
+fn logged(error: S3Error) -> S3Error {
+    if error.status().is_server_error() {
+        tracing::warn!(%error, cause = ?error.cause(), "GetObjects could not read an object");
+    }
+    error
+}

@@ -1,0 +1,95 @@
+//! The current versions of many keys and the places of their bytes, in one statement.
+
+use holdfast_types::Region;
+
+use crate::error::MetadataError;
+use crate::model::{BucketId, Version};
+use crate::queries::slices::{self, PackedSlice, placed_here};
+use crate::queries::versions;
+use crate::sql::{Tx, values};
+
+/// The newest version in bucket $1 of each `$key` of `$wanted`. A slice is joined only if it is the whole version, so
+/// it has no neighbours to be compared with, and only for versions of up to $3 bytes.
+macro_rules! found_many {
+    ($wanted:literal, $key:literal) => {
+        concat!(
+            "SELECT ",
+            of_table!(
+                "versions",
+                "uid",
+                "bucket_id",
+                "key",
+                "sequence",
+                "version_id",
+                "is_current",
+                "is_marker",
+                "size",
+                "etag",
+                "last_modified_ms",
+                "parts",
+                "attributes",
+                "lock_mode",
+                "retain_until_ms",
+                "legal_hold"
+            ),
+            ", slices.start, slices.len, slices.blob_offset, slices.blob_id, blobs.len, \
+             placements.generation, placements.layout, placements.drives, \
+             blobs.content_len, blobs.wrapped_key, blobs.master_key, slices.part_number, \
+             slices.start, versions.size, placements.region FROM ",
+            $wanted,
+            " LEFT JOIN versions ON versions.uid = (SELECT found.uid FROM versions AS found \
+             WHERE found.bucket_id = $1 AND found.key = ",
+            $key,
+            " ORDER BY found.sequence DESC LIMIT 1) \
+             LEFT JOIN slices ON versions.size <= $3 AND slices.owner = versions.uid \
+             AND slices.start = 0 AND slices.len = versions.size \
+             LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
+            placed_here!()
+        )
+    };
+}
+
+/// How many columns a version has.
+const VERSION: usize = 15;
+/// The column of a slice that holds its placement's region.
+const REGION: usize = 14;
+
+/// The current objects of `keys`, in no order. Each has its slice if that is its only one, is at most `max_len` bytes
+/// long and has a placement in `region`.
+pub(crate) async fn found_many(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    keys: &[&[u8]],
+    max_len: u64,
+    region: &Region,
+) -> Result<Vec<(Version, Option<PackedSlice>)>, MetadataError> {
+    let keys: Vec<String> = keys.iter().map(hex::encode).collect();
+    let keys = crate::commands::json(&keys)?;
+    let sql = tx.dialect().pick(
+        found_many!("json_each($2) AS wanted", "unhex(wanted.value)"),
+        found_many!(
+            "json_array_elements_text(CAST($2 AS JSON)) AS wanted (value)",
+            "decode(wanted.value, 'hex')"
+        ),
+    );
+    let rows = tx
+        .fetch(sql, values![bucket.0, &keys, max_len, region.as_str()])
+        .await?;
+    let mut found = Vec::with_capacity(rows.len());
+    for row in rows {
+        if row.optional_bytes(0)?.is_none() {
+            continue;
+        }
+        let version = versions::read(&row)?;
+        if version.is_delete_marker {
+            continue;
+        }
+        let row = row.without(VERSION);
+        let slice = match row.optional_text(REGION)? {
+            Some(_) => Some(slices::placed(tx, &row, &version.uid, region).await?),
+            None => None,
+        };
+        found.push((version, slice));
+    }
+    Ok(found)
+}
