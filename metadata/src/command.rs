@@ -24,7 +24,7 @@ pub const GARBAGE_GRACE: Duration = Duration::from_secs(3600);
 /// How long a completed upload remembers its outcome.
 pub const COMPLETED_UPLOAD_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long an open upload without Complete or Abort is kept.
+/// How long an open upload is kept after its last part, unless a lifecycle rule decides.
 pub const UPLOAD_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// How long outcome rows and dead or condemned blob rows are kept: far longer than any COMMIT can

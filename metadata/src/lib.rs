@@ -46,6 +46,7 @@ mod schema;
 mod servers;
 mod session;
 mod sql;
+pub mod storage_class;
 mod tables;
 pub mod transfer;
 pub mod walk;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::model::BucketId;
+use crate::storage_class;
 
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,37 @@ pub struct LifecycleRule {
     /// Uploads that were begun so many days ago are aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abort_upload_days: Option<u32>,
+    /// When versions get another storage class.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transitions: Vec<Transition>,
+}
+
+/// Gives versions another storage class.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transition {
+    /// The class, as the client spelled it.
+    pub storage_class: String,
+    /// Which versions, and when.
+    pub time: TransitionTime,
+    /// Smaller versions keep their class.
+    pub at_least_bytes: u64,
+}
+
+/// When a transition is due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TransitionTime {
+    /// For a current version, so many days after it was written.
+    Days(u32),
+    /// For a current version, from this moment on (milliseconds since 1970).
+    AtMs(u64),
+    /// For a noncurrent version.
+    Noncurrent {
+        /// Days after its successor was written.
+        days: u32,
+        /// How many noncurrent versions of its key must be newer.
+        keep_newer: u32,
+    },
 }
 
 /// What a version must be like for a rule to be about it. All of it must hold.
@@ -152,7 +184,7 @@ pub struct Subject<'s> {
 /// What the rules say of a version now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict<'r> {
-    /// Its time has come, by this rule.
+    /// It expires now, by this rule.
     Now(&'r LifecycleRule),
     /// Not before this time.
     NotBefore(u64),
@@ -161,7 +193,7 @@ pub enum Verdict<'r> {
 }
 
 impl LifecycleRule {
-    /// When this rule acts on a version, but for how many newer ones there must be.
+    /// When this rule expires a version, but for how many newer ones there must be.
     fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
         let due_ms = match (subject.standing, self.expiration, self.noncurrent) {
             (Standing::Current { written_ms }, Some(Expiration::Days(days)), _)
@@ -187,12 +219,36 @@ impl LifecycleRule {
     }
 
     const fn looks_at_versions(&self) -> bool {
-        self.expiration.is_some() || self.noncurrent.is_some()
+        self.expiration.is_some() || self.noncurrent.is_some() || !self.transitions.is_empty()
     }
 
     fn keep_newer(&self) -> u32 {
         self.noncurrent
             .map_or(0, |noncurrent| noncurrent.keep_newer)
+    }
+}
+
+impl Transition {
+    /// When it is due for a version that passes its rule's filter, but for how many newer ones there must be.
+    fn due_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
+        let due_ms = match (subject.standing, self.time) {
+            (Standing::Current { written_ms }, TransitionTime::Days(days)) => {
+                day.midnight_after(written_ms, days)
+            }
+            (Standing::Current { .. }, TransitionTime::AtMs(at_ms)) => at_ms,
+            (Standing::Noncurrent { since_ms }, TransitionTime::Noncurrent { days, .. }) => {
+                day.midnight_after(since_ms, days)
+            }
+            _ => return None,
+        };
+        (subject.size >= self.at_least_bytes).then_some(due_ms)
+    }
+
+    const fn keep_newer(&self) -> u32 {
+        match self.time {
+            TransitionTime::Noncurrent { keep_newer, .. } => keep_newer,
+            TransitionTime::Days(_) | TransitionTime::AtMs(_) => 0,
+        }
     }
 }
 
@@ -219,13 +275,15 @@ impl LifecycleRules {
     /// When a version is to be looked at: the earliest time at which a rule may act on it.
     #[must_use]
     pub fn look_at_ms(&self, subject: &Subject<'_>, day: LifecycleDay) -> Option<u64> {
-        self.0
-            .iter()
-            .filter_map(|rule| rule.due_ms(subject, day))
+        let expirations = self.0.iter().filter_map(|rule| rule.due_ms(subject, day));
+        let transitions = self.transitions(subject, day);
+        expirations
+            .chain(transitions.into_iter().map(|(due_ms, _)| due_ms))
             .min()
     }
 
-    /// What is to become of a version that has `newer` newer noncurrent ones of its key.
+    /// Whether a version expires now, or else when its next expiration or transition is due. `newer` noncurrent
+    /// versions of its key are newer.
     #[must_use]
     pub fn decide(
         &self,
@@ -234,18 +292,59 @@ impl LifecycleRules {
         day: LifecycleDay,
         now_ms: u64,
     ) -> Verdict<'_> {
-        let mut not_before: Option<u64> = None;
+        let is_noncurrent = matches!(subject.standing, Standing::Noncurrent { .. });
+        let transitions = self.transitions(subject, day).into_iter();
+        let mut not_before = transitions.map(|due| due.0).find(|due_ms| *due_ms > now_ms);
         for rule in &self.0 {
             match rule.due_ms(subject, day) {
                 Some(due_ms) if due_ms > now_ms => {
                     not_before = Some(not_before.map_or(due_ms, |earliest| earliest.min(due_ms)));
                 }
-                Some(_) if newer >= rule.keep_newer() => return Verdict::Now(rule),
+                Some(_) if !is_noncurrent || newer >= rule.keep_newer() => {
+                    return Verdict::Now(rule);
+                }
                 // The write that makes it one too many dates it anew.
                 Some(_) | None => {}
             }
         }
         not_before.map_or(Verdict::Never, Verdict::NotBefore)
+    }
+
+    /// The storage class that a version of `class` should have by now, if that is another one.
+    ///
+    /// The transitions that are due apply in the order of their dates, and none leads to a hotter class. So the result
+    /// is the same whether the worker saw each of them in its time or all at once.
+    #[must_use]
+    pub fn next_class<'r>(
+        &'r self,
+        subject: &Subject<'_>,
+        class: Option<&'r str>,
+        newer: u32,
+        day: LifecycleDay,
+        now_ms: u64,
+    ) -> Option<&'r str> {
+        let mut next = class;
+        for (due_ms, transition) in self.transitions(subject, day) {
+            let to = Some(transition.storage_class.as_str());
+            let is_due = due_ms <= now_ms && newer >= transition.keep_newer();
+            if is_due && !storage_class::is_hotter(to, next) {
+                next = to;
+            }
+        }
+        next.filter(|_| !storage_class::is_same(next, class))
+    }
+
+    /// The transitions that apply to a version, with their dates, the earliest first.
+    fn transitions(&self, subject: &Subject<'_>, day: LifecycleDay) -> Vec<(u64, &Transition)> {
+        let mut dated: Vec<_> = self
+            .0
+            .iter()
+            .filter(|rule| !rule.transitions.is_empty() && rule.filter.fits(subject))
+            .flat_map(|rule| &rule.transitions)
+            .filter_map(|transition| Some((transition.due_ms(subject, day)?, transition)))
+            .collect();
+        dated.sort_by_key(|due| due.0);
+        dated
     }
 
     /// When an object that is current and stays so expires, and by which rule.
@@ -282,7 +381,10 @@ impl LifecycleRules {
         self.0
             .iter()
             .filter(|rule| rule.filter.fits_key(key))
-            .map(LifecycleRule::keep_newer)
+            .flat_map(|rule| {
+                let transitions = rule.transitions.iter().map(Transition::keep_newer);
+                transitions.chain([rule.keep_newer()])
+            })
             .filter(|keep| *keep > 0)
             .collect()
     }
@@ -291,6 +393,12 @@ impl LifecycleRules {
     #[must_use]
     pub fn look_at_versions(&self) -> bool {
         self.0.iter().any(LifecycleRule::looks_at_versions)
+    }
+
+    /// Whether any rule has a transition.
+    #[must_use]
+    pub fn have_transitions(&self) -> bool {
+        self.0.iter().any(|rule| !rule.transitions.is_empty())
     }
 
     /// Whether any rule aborts uploads.
@@ -368,6 +476,8 @@ pub enum LifecycleTurn {
     NoncurrentRemoved,
     /// A delete marker that was alone was removed.
     MarkerRemoved,
+    /// A version got another storage class.
+    Transitioned,
     /// An upload was aborted.
     UploadAborted,
     /// Object lock holds the version: it is looked at again in a day.

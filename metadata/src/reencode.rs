@@ -9,7 +9,8 @@
 //! that fragments of different layouts can never be taken for one another.
 //!
 //! The jobs that bring a bucket's old objects over are rows too: who works at one holds a lease,
-//! and saves a cursor and counts with it.
+//! and saves a cursor and counts with it. Single blobs whose owners got another storage class are queued as
+//! [`LayoutCheck`]s.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::model::BucketId;
+use crate::storage_class;
 
 /// Asks for drives to write a new generation of a blob to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +81,62 @@ pub struct MetBlob {
     pub blob: BlobLocation,
     /// The job that made this placement; 0: no job.
     pub made_by: u64,
+}
+
+/// An entry of the queue of blobs whose owners' storage classes have changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LayoutCheck {
+    /// Identifies the entry; a blob may have several.
+    pub number: u64,
+    /// How often it was postponed.
+    pub attempts: u32,
+    /// Whether the region is still to get the blob.
+    pub is_owed: bool,
+    /// The blob, if it is live and in the region.
+    pub placed: Option<BlobLocation>,
+}
+
+/// Ends layout checks, or postpones them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SettleLayoutChecks {
+    /// The numbers of those that are done.
+    pub done: Vec<u64>,
+    /// The numbers of the others, each with its delay in milliseconds.
+    pub postponed: Vec<(u64, u64)>,
+}
+
+/// A version, part or staged write that refers to a blob.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlobOwner {
+    /// Its key.
+    pub key: Vec<u8>,
+    /// Its storage class, where it is not `STANDARD`.
+    pub storage_class: Option<String>,
+    /// The name of its bucket's policy.
+    pub bucket_policy: String,
+}
+
+/// The owners of one blob.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlobOwners {
+    /// The oldest first.
+    pub known: Vec<BlobOwner>,
+    /// Whether the blob has more than [`Self::LIMIT`], so that some may be missing.
+    pub is_truncated: bool,
+}
+
+impl BlobOwners {
+    /// Each copy into another class causes a check, so reading all owners would be quadratic in their number.
+    pub const LIMIT: usize = 100;
+
+    /// Whether an owner of this class may decide the layout: no other is hotter. Unknown owners count as `STANDARD`.
+    #[must_use]
+    pub fn is_hottest(&self, class: Option<&str>) -> bool {
+        let known = self.known.iter().map(|it| it.storage_class.as_deref());
+        !known
+            .chain(self.is_truncated.then_some(None))
+            .any(|other| storage_class::is_hotter(other, class))
+    }
 }
 
 /// Where a walk over a bucket's blobs is. Parts of open uploads come first: completed later, they

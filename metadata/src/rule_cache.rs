@@ -75,6 +75,7 @@ mod tests {
             expiration: None,
             noncurrent: None,
             abort_upload_days: None,
+            transitions: Vec::new(),
         };
         let many = LifecycleRules(vec![rule; 1000]);
         for generation in 0..100 {

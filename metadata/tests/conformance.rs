@@ -127,5 +127,7 @@ mod sweep;
 mod together;
 #[path = "conformance/transfer.rs"]
 mod transfer;
+#[path = "conformance/transitions.rs"]
+mod transitions;
 #[path = "conformance/versions.rs"]
 mod versions;

@@ -178,6 +178,10 @@ impl Worker for Lifecycle {
             count(LifecycleTurn::NoncurrentRemoved),
             count(LifecycleTurn::UploadAborted),
         );
+        let transitioned = count(LifecycleTurn::Transitioned);
+        if transitioned > 0 {
+            text.push_str(&format!(", {transitioned} versions transitioned"));
+        }
         let locked = count(LifecycleTurn::Locked);
         if locked > 0 {
             text.push_str(&format!(", {locked} times held by object lock"));

@@ -5,35 +5,39 @@
 //! is counted, then moved: parts of open uploads, then every version of every key. A blob whose
 //! layout is not the policy's for its key, class and size is read, written as a new generation of
 //! its placement, and switched to when that is durable (`one.rs`); whoever reads or writes goes on.
-//! A blob that several objects share is moved once a job, through the first of them that is met:
-//! each placement says which job has made it. With several regions, each one's worker does this for the
+//! A blob that several objects share is moved once a job, through the first of its hottest owners that is met
+//! (`target.rs`): each placement says which job has made it. With several regions, each one's worker does this for the
 //! placements of its own region.
 //!
 //! Drives that are too few, or a store that is busy, only make the job wait; a blob that can't be
 //! read is counted, named, and passed over.
+//!
+//! Between the steps of a job, the same worker moves the blobs whose storage class has changed (`checks.rs`).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
-use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{
     JobError, JobKind, JobProgress, JobState, MetBlob, ReencodeJob, SaveJob, Stage,
 };
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{Layout, Region};
+use holdfast_types::Region;
 use uuid::Uuid;
 
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
+mod checks;
 mod one;
 mod status;
+mod target;
 
 use self::one::{Move, Outcome};
 pub use self::status::{ReencodeHandle, ReencodeStatus};
+use self::target::{JobTargets, Target};
 
 /// The worker that re-encodes.
 pub struct Reencoder {
@@ -44,12 +48,13 @@ pub struct Reencoder {
     /// Who holds the leases: another process, or this one after a restart, is somebody else.
     holder: Uuid,
     active: Option<Active>,
+    /// Why a layout check was last postponed, while some are pending.
+    check_failure: Option<String>,
 }
 
 /// The job that is worked at.
 struct Active {
     job: ReencodeJob,
-    policies: BTreeMap<String, Policy>,
     /// When the last step ended, to count the time that the job takes, rests and all.
     since: Instant,
     /// How often the blob behind the cursor was tried in vain.
@@ -78,11 +83,12 @@ impl Reencoder {
             handle: handle.clone(),
             holder: Uuid::now_v7(),
             active: None,
+            check_failure: None,
         };
         (reencoder, handle)
     }
 
-    /// The job to work at, with the policies as they are now.
+    /// Takes a job, unless it has one; whether it has one now.
     async fn activate(&mut self) -> Result<bool, WorkError> {
         if self.active.is_none() {
             let jobs = self.metadata.reencodes(JOBS).await?;
@@ -95,12 +101,51 @@ impl Reencoder {
             };
             self.active = Some(Active {
                 job,
-                policies: BTreeMap::new(),
                 since: Instant::now(),
                 attempts: 0,
             });
         }
         Ok(true)
+    }
+
+    async fn work_at_job(&mut self) -> Result<Progress, WorkError> {
+        if !self.activate().await? {
+            self.handle.at(None);
+            return Ok(Progress::Idle);
+        }
+        let Some(mut active) = self.active.take() else {
+            return Ok(Progress::Idle);
+        };
+        // What fails here was not saved: the job is taken anew, from its last saved state.
+        let step = self.step(&mut active).await?;
+        let worked = active.since.elapsed();
+        active.since = Instant::now();
+        let progress = &mut active.job.progress;
+        if progress.stage == Stage::Moving {
+            progress.worked_ms += u64::try_from(worked.as_millis()).unwrap_or(u64::MAX);
+        }
+        progress.waiting_for = match &step {
+            Step::Blocked(reason) => reason.clone(),
+            Step::On | Step::Done => String::new(),
+        };
+        let done = matches!(step, Step::Done);
+        let state = self
+            .metadata
+            .save_reencode(self.save(&active.job, done))
+            .await?;
+        self.handle.at(Some(&active.job.progress));
+        match state {
+            Some(JobState::Running) => self.active = Some(active),
+            Some(state) => {
+                let bucket = &active.job.bucket_name;
+                tracing::info!(bucket, state = state.as_str(), "a re-encode stands still");
+            }
+            None => tracing::info!("a re-encode is worked at by somebody else"),
+        }
+        match step {
+            Step::Blocked(reason) => Err(WorkError::Waiting(reason)),
+            Step::On | Step::Done => Ok(Progress::Busy),
+        }
     }
 
     async fn step(&self, active: &mut Active) -> Result<Step, WorkError> {
@@ -109,10 +154,6 @@ impl Reencoder {
             Ok(_) | Err(MetadataError::NoSuchBucket) => return Ok(Step::Done),
             Err(error) => return Err(error.into()),
         };
-        let policies = self.metadata.policies().await?.into_iter();
-        active.policies = policies
-            .map(|policy| (policy.name.clone(), policy))
-            .collect();
         let page = self
             .metadata
             .met_blobs(
@@ -133,18 +174,14 @@ impl Reencoder {
                 (Stage::Counting, JobKind::DryRun) | (Stage::Moving, _) => Step::Done,
             });
         }
+        let targets =
+            JobTargets::read(&self.metadata, bucket.policy, active.job.number, &page).await?;
         match progress.stage {
             Stage::Counting => {
-                count(
-                    progress,
-                    &active.policies,
-                    &bucket.policy,
-                    active.job.number,
-                    page,
-                );
+                count(progress, &targets, page);
                 Ok(Step::On)
             }
-            Stage::Moving => self.move_some(active, &bucket.policy, page).await,
+            Stage::Moving => self.move_some(active, &targets, page).await,
         }
     }
 
@@ -152,16 +189,11 @@ impl Reencoder {
     async fn move_some(
         &self,
         active: &mut Active,
-        bucket_policy: &str,
+        targets: &JobTargets,
         page: Vec<MetBlob>,
     ) -> Result<Step, WorkError> {
-        let Active {
-            job,
-            policies,
-            attempts,
-            ..
-        } = active;
-        let batch = Batch::of(page, policies, bucket_policy, job.number);
+        let Active { job, attempts, .. } = active;
+        let batch = Batch::of(page, targets, job.number);
         let moving = self.run(job.number, batch.moves);
         let outcomes = self.keeping_the_lease(job, moving).await;
         let mut blocked = None;
@@ -217,7 +249,7 @@ impl Reencoder {
         let one = &one;
         stream::iter(moves)
             .map(|wanted| async move {
-                let outcome = one.run(&wanted).await;
+                let outcome = one.run(&wanted.met.blob, &wanted.target).await;
                 (wanted.met, outcome)
             })
             .buffer_unordered(AT_ONCE)
@@ -267,43 +299,15 @@ impl Worker for Reencoder {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        if !self.activate().await? {
-            self.handle.at(None);
-            return Ok(Progress::Idle);
-        }
-        let Some(mut active) = self.active.take() else {
-            return Ok(Progress::Idle);
-        };
-        // What fails here was not saved: the job is taken anew, from its last saved state.
-        let step = self.step(&mut active).await?;
-        let worked = active.since.elapsed();
-        active.since = Instant::now();
-        let progress = &mut active.job.progress;
-        if progress.stage == Stage::Moving {
-            progress.worked_ms += u64::try_from(worked.as_millis()).unwrap_or(u64::MAX);
-        }
-        progress.waiting_for = match &step {
-            Step::Blocked(reason) => reason.clone(),
-            Step::On | Step::Done => String::new(),
-        };
-        let done = matches!(step, Step::Done);
-        let state = self
-            .metadata
-            .save_reencode(self.save(&active.job, done))
-            .await?;
-        self.handle.at(Some(&active.job.progress));
-        match state {
-            Some(JobState::Running) => self.active = Some(active),
-            Some(state) => {
-                let bucket = &active.job.bucket_name;
-                tracing::info!(bucket, state = state.as_str(), "a re-encode stands still");
-            }
-            None => tracing::info!("a re-encode is worked at by somebody else"),
-        }
-        match step {
-            Step::Blocked(reason) => Err(WorkError::Waiting(reason)),
-            Step::On | Step::Done => Ok(Progress::Busy),
-        }
+        let checks = self.check_layouts().await?;
+        Ok(match self.work_at_job().await? {
+            Progress::Busy => Progress::Busy,
+            Progress::Idle => checks,
+        })
+    }
+
+    fn lease_lost(&mut self) {
+        self.handle.set_pending_checks(0);
     }
 
     async fn wait(&mut self) {
@@ -312,7 +316,7 @@ impl Worker for Reencoder {
 
     fn doing(&self) -> String {
         let status = self.handle.status();
-        match &self.active {
+        let mut text = match &self.active {
             None => format!("{} blobs moved", status.moved_blobs),
             Some(active) => {
                 let progress = &active.job.progress;
@@ -329,7 +333,17 @@ impl Worker for Reencoder {
                     progress.failed.blobs
                 )
             }
+        };
+        if status.pending_checks > 0 {
+            let pending = status.pending_checks;
+            text.push_str(&format!(
+                "; {pending} blobs queued for another storage class"
+            ));
         }
+        if let Some(reason) = &self.check_failure {
+            text.push_str(&format!(", last postponed because: {reason}"));
+        }
+        text
     }
 
     fn subject(&self) -> Option<String> {
@@ -362,8 +376,7 @@ type Done = (MetBlob, Result<Outcome, MetadataError>);
 /// A blob that is to be moved.
 struct Wanted {
     met: MetBlob,
-    layout: Layout,
-    policy: Policy,
+    target: Target,
 }
 
 /// As much of a page as one step takes.
@@ -377,12 +390,7 @@ struct Batch {
 }
 
 impl Batch {
-    fn of(
-        page: Vec<MetBlob>,
-        policies: &BTreeMap<String, Policy>,
-        bucket_policy: &str,
-        job: u64,
-    ) -> Self {
+    fn of(page: Vec<MetBlob>, targets: &JobTargets, job: u64) -> Self {
         let mut batch = Self {
             moves: Vec::new(),
             met: Vec::new(),
@@ -392,7 +400,7 @@ impl Batch {
         let mut taken = HashSet::new();
         let mut bytes = 0;
         for met in page {
-            let wanted = wanted(&met, policies, bucket_policy, job);
+            let wanted = targets.of(&met);
             let is_new = wanted.is_some() && !taken.contains(&met.blob.blob);
             let is_full = batch.moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES;
             if is_new && is_full {
@@ -403,51 +411,21 @@ impl Batch {
             if wanted.is_some() || met.made_by == job {
                 batch.settled.push(met.blob.len);
             }
-            if let Some((layout, policy)) = wanted
+            if let Some(target) = wanted
                 && is_new
             {
                 taken.insert(met.blob.blob);
                 bytes += met.blob.len;
-                batch.moves.push(Wanted {
-                    met,
-                    layout,
-                    policy,
-                });
+                batch.moves.push(Wanted { met, target });
             }
         }
         batch
     }
 }
 
-/// What the policy of a blob's class (or, where that is no policy any more, of its bucket) says;
-/// `None` if it is kept so already, or this job has moved it.
-fn wanted(
-    met: &MetBlob,
-    policies: &BTreeMap<String, Policy>,
-    bucket_policy: &str,
-    job: u64,
-) -> Option<(Layout, Policy)> {
-    if met.made_by == job {
-        return None;
-    }
-    let of_class = met.storage_class.as_deref();
-    let policy = of_class
-        .and_then(|class| policies.get(&Policy::name_of_class(class)))
-        .or_else(|| policies.get(bucket_policy))?;
-    let policy = policy.clone().for_key(&met.key);
-    let layout = policy.layout_in(&met.blob.placement.region, met.blob.len);
-    (layout != met.blob.placement.layout).then_some((layout, policy))
-}
-
-fn count(
-    progress: &mut JobProgress,
-    policies: &BTreeMap<String, Policy>,
-    bucket_policy: &str,
-    job: u64,
-    page: Vec<MetBlob>,
-) {
+fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<MetBlob>) {
     for met in page {
-        if let Some((layout, _)) = wanted(&met, policies, bucket_policy, job) {
+        if let Some(Target { layout, .. }) = targets.of(&met) {
             let change = format!("{} -> {layout}", met.blob.placement.layout);
             progress
                 .planned

@@ -168,6 +168,7 @@ async fn furnish(url: &str, port: u16) -> Metadata {
         expiration: Some(Expiration::Days(1)),
         noncurrent: None,
         abort_upload_days: None,
+        transitions: Vec::new(),
     };
     let change = LifecycleChange {
         rules: LifecycleRules(vec![rule]),

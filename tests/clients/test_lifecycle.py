@@ -109,7 +109,7 @@ def test_whatever_makes_an_object_says_when_it_expires(s3, bucket):
      (400, "MalformedXML")),
     ({"Expiration": {"Days": 1}}, (400, "MalformedXML")),
     ({"Filter": {}, "Status": "enabled", "Expiration": {"Days": 1}}, (400, "MalformedXML")),
-    ({"Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}, (501, "NotImplemented")),
+    ({"Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "NO_POLICY"}]}, (400, "InvalidStorageClass")),
 ])
 def test_what_is_no_rule_is_refused(s3, bucket, rule, expected):
     rules = [{"Status": "Enabled", **rule}]

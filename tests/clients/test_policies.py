@@ -80,11 +80,11 @@ def test_a_class_that_is_no_policy_is_refused(s3, bucket, call):
     s3.put_object(Bucket=bucket, Key="source", Body=b"x")
     with pytest.raises(ClientError) as error:
         if call == "put":
-            s3.put_object(Bucket=bucket, Key="k", Body=b"x", StorageClass="GLACIER")
+            s3.put_object(Bucket=bucket, Key="k", Body=b"x", StorageClass="NO_POLICY")
         elif call == "copy":
-            s3.copy_object(Bucket=bucket, Key="k", StorageClass="GLACIER",
+            s3.copy_object(Bucket=bucket, Key="k", StorageClass="NO_POLICY",
                            CopySource={"Bucket": bucket, "Key": "source"})
         else:
-            s3.create_multipart_upload(Bucket=bucket, Key="k", StorageClass="GLACIER")
+            s3.create_multipart_upload(Bucket=bucket, Key="k", StorageClass="NO_POLICY")
     assert error.value.response["Error"]["Code"] == "InvalidStorageClass"
     assert error.value.response["ResponseMetadata"]["HTTPStatusCode"] == 400

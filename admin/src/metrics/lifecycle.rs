@@ -13,11 +13,12 @@ const DONE: [Row<u64>; 1] = [counter(
 )];
 
 /// What a look can have done, and its label.
-const ACTIONS: [(LifecycleTurn, &str); 7] = [
+const ACTIONS: [(LifecycleTurn, &str); 8] = [
     (LifecycleTurn::Expired, "expire"),
     (LifecycleTurn::MarkerPut, "put_marker"),
     (LifecycleTurn::MarkerRemoved, "remove_marker"),
     (LifecycleTurn::NoncurrentRemoved, "remove_noncurrent"),
+    (LifecycleTurn::Transitioned, "transition"),
     (LifecycleTurn::UploadAborted, "abort_upload"),
     (LifecycleTurn::Locked, "held_by_lock"),
     (LifecycleTurn::Nothing, "none"),
@@ -50,7 +51,7 @@ const BACKLOG: [Row<(LifecycleReport, u64)>; 4] = [
     ),
 ];
 
-const REENCODE: [Row<ReencodeStatus>; 6] = [
+const REENCODE: [Row<ReencodeStatus>; 7] = [
     counter(
         "holdfast_reencode_blobs_total",
         "Blobs that were brought over to another layout.",
@@ -80,6 +81,11 @@ const REENCODE: [Row<ReencodeStatus>; 6] = [
         "holdfast_reencode_remaining_bytes",
         "Bytes that the re-encode at hand has still to move.",
         |status| status.remaining_bytes,
+    ),
+    gauge(
+        "holdfast_reencode_queued_blobs",
+        "Blobs of this region that wait for the layout of another storage class; counted up to 10,000.",
+        |status| status.pending_checks,
     ),
 ];
 

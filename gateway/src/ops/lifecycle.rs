@@ -3,13 +3,15 @@
 //! The rules are decided in the metadata, where versions are dated by them; here they are only
 //! translated, and asked what to tell a client of one object.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_metadata::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules,
-    NoncurrentExpiration, Standing, Subject,
+    NoncurrentExpiration, Standing, Subject, Transition, TransitionTime,
 };
-use holdfast_metadata::model::{Bucket, Version};
+use holdfast_metadata::model::{Bucket, Policy, Version};
+use holdfast_metadata::storage_class::is_aws_class;
 
 use super::Gateway;
 use super::error::{Target, corrupt};
@@ -18,7 +20,7 @@ use crate::s3::name::BucketName;
 use crate::s3::op;
 use crate::s3::op::{
     BucketInput, LifecycleConfiguration, LifecycleExpiration, LifecycleNotice, LifecycleStatus,
-    PutBucketLifecycleInput,
+    PutBucketLifecycleInput, StorageClass, TransitionMinimum,
 };
 use crate::s3::time::Timestamp;
 
@@ -27,11 +29,28 @@ impl Gateway {
         &self,
         input: PutBucketLifecycleInput,
     ) -> Result<(), S3Error> {
+        self.check_transition_classes(&input).await?;
         let change = LifecycleChange {
             rules: enabled(&input.configuration),
             document: serde_json::to_string(&input.configuration).map_err(corrupt)?,
         };
         self.set_lifecycle(&input.bucket, Some(change)).await
+    }
+
+    async fn check_transition_classes(
+        &self,
+        input: &PutBucketLifecycleInput,
+    ) -> Result<(), S3Error> {
+        let rules = input.configuration.rules().iter();
+        let transitions = rules.flat_map(|rule| &rule.transitions);
+        let classes: BTreeSet<&str> = transitions.map(|it| it.storage_class.as_str()).collect();
+        for class in classes.into_iter().filter(|class| !is_aws_class(class)) {
+            let name = Policy::name_of_class(class);
+            if self.policy_called(&input.bucket, &name).await?.is_none() {
+                return Err(StorageClass::invalid(class));
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn delete_bucket_lifecycle(&self, input: BucketInput) -> Result<(), S3Error> {
@@ -129,11 +148,15 @@ fn enabled(configuration: &LifecycleConfiguration) -> LifecycleRules {
         .rules()
         .iter()
         .filter(|rule| rule.status == LifecycleStatus::Enabled);
-    LifecycleRules(enabled.map(stored).collect())
+    let minimum = configuration.transition_minimum;
+    LifecycleRules(enabled.map(|rule| stored(rule, minimum)).collect())
 }
 
-fn stored(rule: &op::LifecycleRule) -> LifecycleRule {
+fn stored(rule: &op::LifecycleRule, minimum: TransitionMinimum) -> LifecycleRule {
     let filter = rule.filter();
+    let has_size_filter = filter.larger_than.is_some() || filter.smaller_than.is_some();
+    let minimum = (!has_size_filter).then_some(minimum);
+    let transitions = rule.transitions.iter();
     LifecycleRule {
         id: rule.id.clone(),
         filter: LifecycleFilter {
@@ -152,5 +175,34 @@ fn stored(rule: &op::LifecycleRule) -> LifecycleRule {
             keep_newer: noncurrent.newer.unwrap_or_default(),
         }),
         abort_upload_days: rule.abort_days,
+        transitions: transitions
+            .map(|it| stored_transition(it, minimum))
+            .collect(),
     }
 }
+
+fn stored_transition(
+    transition: &op::LifecycleTransition,
+    minimum: Option<TransitionMinimum>,
+) -> Transition {
+    let is_archive = StorageClass::parse(&transition.storage_class).is_ok_and(|it| it.is_archive());
+    Transition {
+        storage_class: transition.storage_class.clone(),
+        time: match transition.time {
+            op::TransitionTime::Days(days) => TransitionTime::Days(days),
+            op::TransitionTime::Date(at_ms) => TransitionTime::AtMs(at_ms),
+            op::TransitionTime::Noncurrent { days, newer } => TransitionTime::Noncurrent {
+                days,
+                keep_newer: newer.unwrap_or_default(),
+            },
+        },
+        at_least_bytes: match minimum {
+            None => 0,
+            Some(TransitionMinimum::VariesByStorageClass) if is_archive => 0,
+            Some(_) => DEFAULT_MINIMUM_BYTES,
+        },
+    }
+}
+
+/// AWS's default: smaller objects do not transition.
+const DEFAULT_MINIMUM_BYTES: u64 = 128 << 10;

@@ -35,6 +35,7 @@ mod quota;
 mod read;
 mod regions;
 mod replication;
+mod restore;
 mod service;
 mod stream_in;
 mod tags;

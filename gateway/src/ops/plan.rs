@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use holdfast_metadata::destinations::{Candidate, Destination, destinations};
 use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
 use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_metadata::storage_class::is_aws_class;
 use holdfast_types::Region;
 
 use super::error::{Target, corrupt};
@@ -58,8 +59,10 @@ impl Gateway {
         if let Some(class) = class.filter(|class| !class.is_standard()) {
             let called = Policy::name_of_class(class.as_str());
             if called != of_bucket.name {
-                let found = self.policy_called(name, &called).await?;
-                of_class = Some(found.ok_or_else(|| StorageClass::invalid(class.as_str()))?);
+                of_class = self.policy_called(name, &called).await?;
+                if of_class.is_none() && !is_aws_class(class.as_str()) {
+                    return Err(StorageClass::invalid(class.as_str()));
+                }
             }
         }
         Ok(WritePolicies {
@@ -68,7 +71,7 @@ impl Gateway {
         })
     }
 
-    async fn policy_called(
+    pub(super) async fn policy_called(
         &self,
         bucket: &BucketName,
         policy: &str,

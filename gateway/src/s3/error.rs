@@ -378,12 +378,6 @@ impl S3Error {
             .with_text_header(CONTENT_RANGE, &format!("bytes */{object_len}"))
     }
 
-    /// `MalformedXML`.
-    #[must_use]
-    pub const fn malformed_xml() -> Self {
-        Self::new(ErrorCode::MalformedXML)
-    }
-
     /// `MalformedXML` that names the element. `problem` continues a sentence that begins with `path`.
     #[must_use]
     pub fn malformed_element(path: &str, problem: &str) -> Self {

@@ -62,6 +62,7 @@ headers! {
     PART_NUMBER_MARKER "x-amz-part-number-marker"
     REPLICATION_STATUS "x-amz-replication-status"
     REQUEST_ID "x-amz-request-id"
+    RESTORE "x-amz-restore"
     SDK_CHECKSUM_ALGORITHM "x-amz-sdk-checksum-algorithm"
     SECURITY_TOKEN "x-amz-security-token"
     SERVED_FROM "x-holdfast-served-from"

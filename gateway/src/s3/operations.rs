@@ -117,6 +117,13 @@ macro_rules! operations {
                 answer: response::copy_object,
             }
 
+            /// Confirms that an archived object can be read.
+            read RestoreObject(RestoreObjectInput) {
+                action: "s3:RestoreObject",
+                method: restore_object,
+                answer: |_, ()| response::bare(StatusCode::OK),
+            }
+
             /// Lists objects, version 1.
             read ListObjects(ListObjectsInput) -> ListObjectsOutput {
                 action: "s3:ListBucket",

@@ -84,7 +84,7 @@ async fn a_copy_can_carry_other_metadata_even_onto_itself() {
         "the old version let go, the new one holds"
     );
     let unknown = CopyObjectInput {
-        storage_class: Some(StorageClass::parse("GLACIER").unwrap()),
+        storage_class: Some(StorageClass::parse("NO_SUCH_CLASS").unwrap()),
         ..copy_input("a", "b")
     };
     let refused = lab.gateway.copy_object(&lab.context, unknown).await;

@@ -409,7 +409,7 @@ async fn an_upload_follows_its_storage_class_and_its_object_keeps_it() {
         encryption: Default::default(),
     };
     let unknown = CreateMultipartUploadInput {
-        storage_class: Some(StorageClass::parse("GLACIER").unwrap()),
+        storage_class: Some(StorageClass::parse("NO_SUCH_CLASS").unwrap()),
         ..input.clone()
     };
     let refused = lab

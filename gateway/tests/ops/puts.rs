@@ -82,12 +82,15 @@ async fn what_is_said_of_an_object_is_kept_with_it() {
 async fn an_unknown_storage_class_is_refused() {
     let lab = Lab::new().await;
     let input = PutObjectInput {
-        storage_class: Some(StorageClass::parse("GLACIER").unwrap()),
+        storage_class: Some(StorageClass::parse("NO_SUCH_CLASS").unwrap()),
         ..put_input("a")
     };
     let refused = lab.put_as(input, body(b"x")).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::InvalidStorageClass);
-    assert_eq!(refused.extra("StorageClassRequested"), Some("GLACIER"));
+    assert_eq!(
+        refused.extra("StorageClassRequested"),
+        Some("NO_SUCH_CLASS")
+    );
     let standard = PutObjectInput {
         storage_class: Some(StorageClass::standard()),
         ..put_input("a")

@@ -17,6 +17,7 @@ use crate::error::MetadataError;
 use crate::model::{OpId, Part};
 use crate::sql::{Statement, Tx, values};
 use crate::tables::copies;
+use crate::tables::layout_checks::{check_slices, has_class};
 
 #[async_trait]
 impl Apply for CopyPart {
@@ -58,6 +59,7 @@ impl Apply for CopyPart {
         let mut writes = vec![outcomes::record(&self.op, tx.now_ms())];
         if part.size > 0 {
             writes.push(take_references(source, range, &part));
+            writes.push(check_layouts(source, range));
         }
         let changed = insert_part(tx, &bucket, &self.upload, &part, writes).await?;
         outcomes::check_fence(&changed)?;
@@ -117,5 +119,16 @@ fn take_references<'s>(source: &'s Uuid, range: &Range<u64>, part: &'s Part) -> 
             overlap!()
         ),
         values![source, range.start, range.end, &part.uid, part.part_number],
+    )
+}
+
+/// Queues the blobs of the range if the source has a storage class: the part may be a hotter owner.
+fn check_layouts<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
+    Statement::new(
+        check_slices!(
+            overlap!(),
+            has_class!("SELECT attributes FROM versions WHERE uid = $1")
+        ),
+        values![source, range.start, range.end],
     )
 }

@@ -7,8 +7,10 @@ use uuid::Uuid;
 use crate::command::{COMPLETED_UPLOAD_KEPT, OUTCOME_KEPT, UPLOAD_EXPIRY};
 use crate::commands::Apply;
 use crate::commands::drop_bytes::ROWS_AT_ONCE;
-use crate::commands::{locks, release};
+use crate::commands::lifecycle::Dating;
+use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
+use crate::model::BucketId;
 use crate::sql::{Dialect, Row, Statement, Tx, values};
 use crate::tables::{blobs, group_writes};
 
@@ -27,9 +29,19 @@ impl Apply for ExpireUploads {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
         let now_ms = tx.trusted_ms();
-        let abandoned = self.lock_abandoned(tx, now_ms).await?;
-        for upload in &abandoned {
-            release::end(tx, upload).await?;
+        let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
+        let old = self.lock_old(tx, before_ms).await?;
+        let mut abandoned = Vec::new();
+        for upload in &old {
+            let active_ms = last_active_ms(tx, upload).await?;
+            if active_ms > before_ms {
+                // Requests leave the row alone, because the parts of one upload arrive concurrently.
+                let sql = "UPDATE uploads SET since_ms = $2 WHERE upload_id = $1";
+                tx.execute(sql, values![upload, active_ms]).await?;
+            } else {
+                release::end(tx, upload).await?;
+                abandoned.push(*upload);
+            }
         }
         let room = release::release_each(tx, &abandoned, ROWS_AT_ONCE).await?;
         let released = release::step(tx, room).await?;
@@ -47,12 +59,12 @@ impl Apply for ExpireUploads {
                 )
                 .await?;
         }
-        Ok(abandoned.len() as u64 + released + forgotten)
+        Ok(old.len() as u64 + released + forgotten)
     }
 }
 
-/// Uploads that were left open for too long.
-macro_rules! abandoned {
+/// Open uploads that are not known to have been active since `$1`.
+macro_rules! old {
     () => {
         "SELECT upload_id FROM uploads WHERE state = 'open' AND since_ms <= $1 \
          ORDER BY since_ms, upload_id LIMIT $2"
@@ -60,27 +72,40 @@ macro_rules! abandoned {
 }
 
 impl ExpireUploads {
-    /// Locks the next uploads that were left open.
-    async fn lock_abandoned(
-        &self,
-        tx: &mut Tx<'_>,
-        now_ms: u64,
-    ) -> Result<Vec<Uuid>, MetadataError> {
-        let before_ms = now_ms.saturating_sub(UPLOAD_EXPIRY.as_millis() as u64);
+    /// Locks the next uploads that may be abandoned.
+    async fn lock_old(&self, tx: &mut Tx<'_>, before_ms: u64) -> Result<Vec<Uuid>, MetadataError> {
         let values = values![before_ms, self.limit.min(ABORTED_AT_ONCE)];
-        let found = ids(&tx.fetch(abandoned!(), values).await?)?;
+        let found = ids(&tx.fetch(old!(), values).await?)?;
         if found.is_empty() || tx.dialect() == Dialect::Sqlite {
             return Ok(found);
         }
         // Others may have ended some of them, or may be putting a part there.
         let mut statements: Vec<_> = found.iter().map(locks::upload_alone).collect();
-        let still = Statement::new(concat!(abandoned!(), " FOR UPDATE"), values);
+        let still = Statement::new(concat!(old!(), " FOR UPDATE"), values);
         statements.push(still);
         let mut answers = tx.fetch_in_turn(&statements).await?;
         let mut still = ids(&answers.pop().unwrap_or_default())?;
         still.retain(|upload| found.contains(upload));
         Ok(still)
     }
+}
+
+/// When a locked upload got its last part, or 0. One that a lifecycle rule will abort counts as active now.
+async fn last_active_ms(tx: &mut Tx<'_>, upload: &Uuid) -> Result<u64, MetadataError> {
+    let sql = "SELECT bucket_id, key, created_ms, (SELECT MAX(last_modified_ms) FROM parts \
+               WHERE parts.upload_id = $1) FROM uploads WHERE upload_id = $1";
+    let Some(row) = tx.fetch_one(sql, values![upload]).await? else {
+        return Ok(0);
+    };
+    let bucket = buckets::by_id(BucketId(row.signed(0)?));
+    let Some(bucket) = tx.fetch_statement(&bucket).await?.pop() else {
+        return Ok(0);
+    };
+    let dating = Dating::of(tx, &buckets::read(&bucket)?).await?;
+    Ok(match dating.of_upload(&row.bytes(1)?, row.number(2)?) {
+        Some(_) => tx.trusted_ms(),
+        None => row.optional_number(3)?.unwrap_or(0).min(tx.trusted_ms()),
+    })
 }
 
 fn ids(rows: &[Row]) -> Result<Vec<Uuid>, MetadataError> {

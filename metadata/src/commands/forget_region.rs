@@ -94,6 +94,7 @@ impl Apply for ForgetRegion {
         if !is_cut {
             for sql in [
                 "DELETE FROM region_searches WHERE region = $1",
+                "DELETE FROM layout_checks WHERE region = $1",
                 "DELETE FROM missed_objectives WHERE region = $1",
                 "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
                 "DELETE FROM regions WHERE name = $1",

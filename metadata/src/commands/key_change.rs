@@ -108,6 +108,7 @@ impl<'c> KeyChange<'c> {
                 version_id: &new.version_id,
                 size: new.size,
                 etag: new.etag,
+                storage_class: None,
                 removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
             },
             logged: new.logged,

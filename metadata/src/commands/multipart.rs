@@ -16,6 +16,7 @@ use crate::commands::{Apply, buckets, policies};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Policy, Upload, UploadState};
 use crate::sql::{Row, Statement, Tx, values};
+use crate::storage_class::is_aws_class;
 use crate::tables::copies;
 
 /// Begins an upload with an id that is given, so that a lost reply leaves at most one.
@@ -94,7 +95,9 @@ async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucke
     let policy = answers.pop().and_then(|mut rows| rows.pop());
     let bucket = answers.pop().and_then(|mut rows| rows.pop());
     let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
-    policy.ok_or(MetadataError::NotFound("policy"))?;
+    if policy.is_none() && !class.is_some_and(is_aws_class) {
+        return Err(MetadataError::NotFound("policy"));
+    }
     buckets::read(&bucket)
 }
 

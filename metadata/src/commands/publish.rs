@@ -18,6 +18,7 @@ use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::copies::{self, Policies};
+use crate::tables::layout_checks::ClassChange;
 
 /// What a publishing command answers.
 pub(crate) fn published(
@@ -189,7 +190,7 @@ impl Apply for CopyObject {
         condition::check(&self.condition, current)?;
         let writing = opened.writing(&self.key)?;
         let lock = object_lock::of_new(bucket, writing.head, &self.lock)?;
-        let (found, slices) = self.read_source(tx, found, slices).await?;
+        let (found, slices) = read_source(tx, source, found, slices).await?;
         let uid = Uuid::now_v7();
         let owed = policies.owed(
             bucket,
@@ -209,7 +210,9 @@ impl Apply for CopyObject {
             logged: self.origin.logs(ChangeEvent::Copy),
         };
         let taken = BytesOf::Version(*source);
-        let mut writes = self.sharing(&uid, tx.now_ms());
+        let classes = ClassChange::between(&found.attributes, &self.attributes);
+        let mut writes = sharing(&self.op, source, &uid, tx.now_ms());
+        writes.extend(classes.check_blobs_of(source));
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
         let changed = write::replace(tx, writing, current, &new, writes).await?;
         check_shared(&changed, slices)?;
@@ -242,7 +245,7 @@ impl Apply for Staged<CopyObject> {
         if !rows[2].is_empty() {
             return Err(MetadataError::SourceChanged);
         }
-        let (found, slices) = copy.read_source(tx, rows[0].pop(), rows[1].pop()).await?;
+        let (found, slices) = read_source(tx, source, rows[0].pop(), rows[1].pop()).await?;
         let write = GroupWrite {
             size: found.size,
             etag: found.etag,
@@ -252,56 +255,61 @@ impl Apply for Staged<CopyObject> {
             lock: copy.lock,
             ..staging.write(ChangeEvent::Copy)
         };
-        let writes = copy.sharing(&staging.uid, tx.now_ms());
+        let classes = ClassChange::between(&found.attributes, &copy.attributes);
+        let mut writes = sharing(&copy.op, source, &staging.uid, tx.now_ms());
+        writes.extend(classes.check_blobs_of(source));
         let (changed, staged) = staging.finish(tx, write, writes).await?;
         check_shared(&changed, slices)?;
         Ok(staged)
     }
 }
 
-impl CopyObject {
-    /// The source, which must still be whole, and how many slices it has.
-    async fn read_source(
-        &self,
-        tx: &mut Tx<'_>,
-        found: Option<Row>,
-        slices: Option<Row>,
-    ) -> Result<(Version, u64), MetadataError> {
-        let found = found.as_ref().map(versions::read).transpose()?;
-        let found = found
-            .filter(|found| !found.is_delete_marker)
-            .ok_or(MetadataError::SourceChanged)?;
-        let slices = match count_whole(slices.as_ref(), found.size) {
-            Err(MetadataError::SourceChanged) if copies::has_lost(tx, &self.source).await? => {
-                return Err(MetadataError::Lost);
-            }
-            slices => slices?,
-        };
-        Ok((found, slices))
-    }
+/// The source, which must still be whole, and how many slices it has.
+pub(super) async fn read_source(
+    tx: &mut Tx<'_>,
+    source: &Uuid,
+    found: Option<Row>,
+    slices: Option<Row>,
+) -> Result<(Version, u64), MetadataError> {
+    let found = found.as_ref().map(versions::read).transpose()?;
+    let found = found
+        .filter(|found| !found.is_delete_marker)
+        .ok_or(MetadataError::SourceChanged)?;
+    let slices = match count_whole(slices.as_ref(), found.size) {
+        Err(MetadataError::SourceChanged) if copies::has_lost(tx, source).await? => {
+            return Err(MetadataError::Lost);
+        }
+        slices => slices?,
+    };
+    Ok((found, slices))
+}
 
-    /// Records the attempt, and gives `uid` the source's bytes. See [`check_shared`].
-    fn sharing<'w>(&'w self, uid: &'w Uuid, now_ms: u64) -> Vec<Statement<'w>> {
-        vec![
-            outcomes::record(&self.op, now_ms),
-            Statement::new(
-                "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
-                 SELECT $2, start, part_number, blob_id, blob_offset, len FROM slices \
-                 WHERE owner = $1",
-                values![&self.source, uid],
-            ),
-            Statement::new(
-                "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
-                 SELECT $2, part_number, start, size, checksum FROM object_parts \
-                 WHERE owner = $1",
-                values![&self.source, uid],
-            ),
-        ]
-    }
+/// Records the attempt, and gives `uid` the source's bytes. See [`check_shared`].
+pub(super) fn sharing<'w>(
+    op: &'w OpId,
+    source: &'w Uuid,
+    uid: &'w Uuid,
+    now_ms: u64,
+) -> Vec<Statement<'w>> {
+    vec![
+        outcomes::record(op, now_ms),
+        Statement::new(
+            "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
+             SELECT $2, start, part_number, blob_id, blob_offset, len FROM slices \
+             WHERE owner = $1",
+            values![source, uid],
+        ),
+        Statement::new(
+            "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
+             SELECT $2, part_number, start, size, checksum FROM object_parts \
+             WHERE owner = $1",
+            values![source, uid],
+        ),
+    ]
 }
 
 /// Whether a copy has got all `slices` of its source, by how many rows its writes have changed.
-fn check_shared(changed: &[u64], slices: u64) -> Result<(), MetadataError> {
+pub(super) fn check_shared(changed: &[u64], slices: u64) -> Result<(), MetadataError> {
     outcomes::check_fence(changed)?;
     if changed.get(1) != Some(&slices) {
         return Err(MetadataError::SourceChanged);
@@ -314,7 +322,7 @@ fn check_shared(changed: &[u64], slices: u64) -> Result<(), MetadataError> {
 /// The source's row is not locked, because a copy in the other direction would then be a deadlock: what
 /// must not go away meanwhile are its blobs, whose locks the caller shares. The source itself may be
 /// deleted between any two statements: then fewer slices are copied than were counted here.
-fn live_slices(source: &Uuid) -> Statement<'_> {
+pub(super) fn live_slices(source: &Uuid) -> Statement<'_> {
     Statement::new(
         "SELECT COUNT(*), CAST(COALESCE(SUM(slices.len), 0) AS BIGINT) FROM slices \
          JOIN blobs ON blobs.blob_id = slices.blob_id \

@@ -11,10 +11,10 @@ use crate::commands::Apply;
 use crate::commands::duty;
 use crate::error::MetadataError;
 use crate::model::DebtKind;
-use crate::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
+use crate::reencode::{BeginMove, Begun, SettleLayoutChecks, SwitchPlacement, Switched};
 use crate::sql::Tx;
 use crate::tables::placements::{Newest, numbers};
-use crate::tables::{blobs, debts, placements, strays};
+use crate::tables::{blobs, debts, layout_checks, placements, strays};
 
 /// How long an attempt's fragments are left alone, unless it says that it is over: longer than the
 /// largest blob takes.
@@ -140,6 +140,25 @@ impl Apply for AbandonMove {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         strays::hasten(tx, &self.blob, &self.region, self.generation).await
+    }
+}
+
+#[async_trait]
+impl Apply for SettleLayoutChecks {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let now_ms = tx.now_ms();
+        let done = self.done.iter().map(|check| layout_checks::remove(*check));
+        let postponed = self.postponed.iter().map(|(check, delay_ms)| {
+            layout_checks::postpone(*check, now_ms.saturating_add(*delay_ms))
+        });
+        let writes: Vec<_> = done.chain(postponed).collect();
+        if !writes.is_empty() {
+            tx.fetch_in_turn(&writes).await?;
+        }
+        Ok(())
     }
 }
 

@@ -21,7 +21,7 @@ use crate::error::MetadataError;
 use crate::model::Garbage;
 use crate::queries::horizon;
 use crate::sql::{Tx, values};
-use crate::tables::{blobs, copies, debts, placements};
+use crate::tables::{blobs, copies, debts, layout_checks, placements};
 
 /// See [`crate::command::SweepOutcome`].
 #[derive(Debug, PartialEq, Eq)]
@@ -97,6 +97,9 @@ impl BeginSweep {
 
     async fn drop_due(&self, tx: &mut Tx<'_>, garbage: &[GarbageRow]) -> Result<(), MetadataError> {
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
+        if garbage.iter().any(|row| self.is_due(row, due_ms)) {
+            layout_checks::check_after_drop(tx, &self.blob).await?;
+        }
         for row in garbage.iter().filter(|row| self.is_due(row, due_ms)) {
             tx.execute(
                 "DELETE FROM garbage WHERE not_before_ms = $1 AND blob_id = $2 AND owner = $3",

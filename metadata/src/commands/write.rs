@@ -273,6 +273,8 @@ pub(crate) struct Changed<'v> {
     pub(crate) etag: &'v str,
     /// Of the version that was removed or replaced: a `RemovedLock` as JSON.
     pub(crate) removed_lock: Option<String>,
+    /// Only of a transition.
+    pub(crate) storage_class: Option<&'v str>,
 }
 
 impl Existing {
@@ -297,6 +299,7 @@ impl Existing {
             size: self.size,
             etag: &self.etag,
             removed_lock: None,
+            storage_class: None,
         }
     }
 }
@@ -312,7 +315,8 @@ impl Changed<'_> {
         Statement::new(
             "INSERT INTO changes (transaction_id, bucket_id, key, sequence, kind, event, \
              version_id, size, etag, principal, source_address, request_id, at_ms, removed_lock, \
-             notification) VALUES ($13, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $14, \
+             storage_class, notification) \
+             VALUES ($13, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $14, $15, \
              COALESCE((SELECT notification FROM buckets WHERE bucket_id = $1), 0))",
             values![
                 bucket.id.0,
@@ -328,7 +332,8 @@ impl Changed<'_> {
                 asked(|origin| &origin.request_id),
                 head.last_modified_ms,
                 head.transaction_id,
-                self.removed_lock.as_deref()
+                self.removed_lock.as_deref(),
+                self.storage_class
             ],
         )
     }

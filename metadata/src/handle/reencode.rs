@@ -8,11 +8,12 @@ use crate::commands::reencode::AbandonMove;
 use crate::commands::reencode_jobs::{StartJob, TakeJob, TellJob};
 use crate::error::MetadataError;
 use crate::model::BucketId;
-use crate::queries::reencode;
+use crate::queries::{owners, reencode};
 use crate::reencode::{
-    BeginMove, Begun, Cursor, JobKind, JobState, MetBlob, ReencodeJob, SaveJob, SwitchPlacement,
-    Switched,
+    BeginMove, Begun, BlobOwners, Cursor, JobKind, JobState, LayoutCheck, MetBlob, ReencodeJob,
+    SaveJob, SettleLayoutChecks, SwitchPlacement, Switched,
 };
+use crate::tables::layout_checks;
 
 /// Re-encode.
 impl Metadata {
@@ -57,6 +58,55 @@ impl Metadata {
                 .collect()
         })
         .await
+    }
+
+    /// The owners of each of these blobs, in the same order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn blob_owners(&self, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
+        if blobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        query!(self.reader, owners::of_blobs(blobs))
+    }
+
+    /// This region's layout checks that are due.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn due_layout_checks(&self, limit: usize) -> Result<Vec<LayoutCheck>> {
+        let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
+        let due = query!(self.reader, layout_checks::due(region, limit))?;
+        self.named(|numbers| {
+            due.iter()
+                .map(|(check, packed)| {
+                    let placed = packed.as_ref().map(|blob| unpack_blob(numbers, blob));
+                    Ok(LayoutCheck {
+                        placed: placed.transpose()?,
+                        ..check.clone()
+                    })
+                })
+                .collect()
+        })
+        .await
+    }
+
+    /// How many layout checks this region has, postponed ones included. The count stops at 10,000.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn pending_layout_checks(&self) -> Result<u64> {
+        let region = &self.inner.region;
+        query!(self.reader, layout_checks::count(region, MAX_ROWS))
+    }
+
+    /// Ends or postpones layout checks.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`: they are still due.
+    pub async fn settle_layout_checks(&self, settle: SettleLayoutChecks) -> Result<()> {
+        self.run(settle).await
     }
 
     /// Asks for drives for a new generation of a blob, before anything is written there.

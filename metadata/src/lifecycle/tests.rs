@@ -16,6 +16,7 @@ fn rule(id: &str) -> LifecycleRule {
         expiration: None,
         noncurrent: None,
         abort_upload_days: None,
+        transitions: Vec::new(),
     }
 }
 

@@ -29,6 +29,8 @@ pub struct Change {
     pub size: u64,
     /// That version's ETag without quotes; empty for a marker.
     pub etag: String,
+    /// The class that a [`ChangeEvent::Transition`] gave the version.
+    pub storage_class: Option<String>,
     /// The access key that asked for it; `None` where nobody did (lifecycle).
     pub principal: Option<String>,
     /// Where that request came from; `None` where there was none.
@@ -51,7 +53,7 @@ pub enum ChangeKind {
     Marker,
     /// A version or marker is gone.
     Delete,
-    /// A version is as it was but for what is kept with it: tags, retention, legal hold.
+    /// A version is as it was but for what is kept with it: tags, retention, legal hold, storage class.
     Update,
 }
 
@@ -103,11 +105,13 @@ pub enum ChangeEvent {
     PutRetention,
     /// The version's legal hold was put on or taken off.
     PutLegalHold,
+    /// Lifecycle gave the version another storage class.
+    Transition,
 }
 
 impl ChangeEvent {
-    /// All of them.
-    pub const ALL: [Self; 12] = [
+    /// Those that have a text of their own in the column.
+    const STORED: [Self; 12] = [
         Self::Put,
         Self::Post,
         Self::Copy,
@@ -129,9 +133,11 @@ impl ChangeEvent {
             Self::Put | Self::Post | Self::Copy | Self::Complete => ChangeKind::Put,
             Self::Marker | Self::ExpireMarker => ChangeKind::Marker,
             Self::Delete | Self::ExpireDelete => ChangeKind::Delete,
-            Self::PutTags | Self::DeleteTags | Self::PutRetention | Self::PutLegalHold => {
-                ChangeKind::Update
-            }
+            Self::PutTags
+            | Self::DeleteTags
+            | Self::PutRetention
+            | Self::PutLegalHold
+            | Self::Transition => ChangeKind::Update,
         }
     }
 
@@ -146,7 +152,8 @@ impl ChangeEvent {
             Self::Marker => "marker",
             Self::ExpireDelete => "expire_delete",
             Self::ExpireMarker => "expire_marker",
-            Self::PutTags => "put_tags",
+            // A transition is recognised by the row's `storage_class`: see the schema.
+            Self::PutTags | Self::Transition => "put_tags",
             Self::DeleteTags => "delete_tags",
             Self::PutRetention => "put_retention",
             Self::PutLegalHold => "put_legal_hold",
@@ -155,7 +162,7 @@ impl ChangeEvent {
 
     /// From its column.
     pub(crate) fn parse(text: &str) -> Result<Self, MetadataError> {
-        Self::ALL
+        Self::STORED
             .into_iter()
             .find(|event| event.text() == text)
             .ok_or_else(|| MetadataError::Corrupt(format!("a change's event is `{text}`")))
@@ -225,7 +232,7 @@ mod tests {
         let schema = include_str!("../schema/0001_first.sql");
         let changes = schema.split("CREATE TABLE changes").nth(1).unwrap();
         let table = changes.split("CREATE ").next().unwrap();
-        for event in ChangeEvent::ALL {
+        for event in ChangeEvent::STORED {
             assert_eq!(ChangeEvent::parse(event.text()).unwrap(), event);
             let kind = event.kind();
             assert_eq!(ChangeKind::parse(kind.text()).unwrap(), kind);

@@ -182,14 +182,14 @@ pub(crate) async fn changes(
     limit: usize,
 ) -> Result<Vec<Change>, MetadataError> {
     let numbers_alone = "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, \
-         event, version_id, size, etag, principal, source_address, request_id, at_ms, notification \
+         event, version_id, size, etag, principal, source_address, request_id, at_ms, notification, storage_class \
          FROM changes WHERE (transaction_id, change_number) > ($1, $2) \
          ORDER BY transaction_id, change_number LIMIT $3";
     let sql = tx.dialect().pick(
         numbers_alone,
         concat!(
             "SELECT transaction_id, change_number, bucket_id, key, sequence, kind, event, version_id, \
-             size, etag, principal, source_address, request_id, at_ms, notification \
+             size, etag, principal, source_address, request_id, at_ms, notification, storage_class \
              FROM changes WHERE (transaction_id, change_number) > ($1, $2) AND transaction_id < ",
             oldest_running!(),
             " ORDER BY transaction_id, change_number LIMIT $3"
@@ -207,6 +207,7 @@ pub(crate) async fn changes(
 }
 
 fn read_change(row: &Row) -> Result<Change, MetadataError> {
+    let storage_class = row.optional_text(15)?;
     Ok(Change {
         cursor: ChangeCursor {
             transaction: row.number(0)?,
@@ -216,7 +217,11 @@ fn read_change(row: &Row) -> Result<Change, MetadataError> {
         key: row.bytes(3)?,
         sequence: row.number(4)?,
         kind: ChangeKind::parse(&row.text(5)?)?,
-        event: ChangeEvent::parse(&row.text(6)?)?,
+        event: match storage_class {
+            Some(_) => ChangeEvent::Transition,
+            None => ChangeEvent::parse(&row.text(6)?)?,
+        },
+        storage_class,
         version_id: VersionId(row.text(7)?),
         size: row.number(8)?,
         etag: row.text(9)?,

@@ -19,6 +19,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod listing;
 pub(crate) mod marks;
 pub(crate) mod notifications;
+pub(crate) mod owners;
 pub(crate) mod rate_limits;
 pub(crate) mod reencode;
 pub(crate) mod regions;

@@ -91,17 +91,23 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0011_safety.sql"),
     },
+    Step {
+        version: 12,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0012_transitions.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 12,
+        version: 13,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 13,
+        version: 14,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -116,6 +122,9 @@ pub(crate) const OLDEST_WITH_RULES: &str = "0.4.0";
 
 /// The oldest binary that knows atomic groups: others would list them as multipart uploads.
 pub(crate) const OLDEST_WITH_GROUPS: &str = "0.4.0";
+
+/// The oldest binary that knows lifecycle transitions: others would take versions out of the queue without them.
+pub(crate) const OLDEST_WITH_TRANSITIONS: &str = "0.5.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");

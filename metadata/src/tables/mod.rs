@@ -13,6 +13,7 @@ pub(crate) mod debts;
 pub(crate) mod fallbacks;
 pub(crate) mod group_writes;
 pub(crate) mod intact;
+pub(crate) mod layout_checks;
 pub(crate) mod objectives;
 pub(crate) mod placements;
 pub(crate) mod reencode_regions;

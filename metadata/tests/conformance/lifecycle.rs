@@ -11,7 +11,7 @@ use holdfast_metadata::lifecycle::{
     NoncurrentExpiration,
 };
 use holdfast_metadata::model::{
-    Bucket, ChangeEvent, Origin, UploadState, VersionSelector, Versioning,
+    Bucket, ChangeEvent, Origin, Upload, UploadState, VersionSelector, Versioning,
 };
 use sqlx::{AssertSqlSafe, Connection as _};
 
@@ -31,15 +31,18 @@ super::on_both! {
     what_becomes_current_again_is_dated_anew,
     a_marker_that_becomes_alone_goes,
     uploads_that_stay_open_are_aborted,
+    a_rule_keeps_an_upload_beyond_the_default_expiry,
+    an_upload_without_a_rule_expires_a_week_after_its_last_part,
+    keeping_noncurrent_versions_does_not_keep_the_current_one,
     a_locked_version_stays_and_is_looked_at_again,
     rules_go_with_their_bucket,
     days_of_another_length_are_dated_anew,
     what_is_due_costs_what_is_due,
 }
 
-const DAY_MS: u64 = 24 * HOUR_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// Stories begin at 8:00.
-const FIRST_MIDNIGHT: u64 = START_MS + 16 * HOUR_MS;
+pub(crate) const FIRST_MIDNIGHT: u64 = START_MS + 16 * HOUR_MS;
 
 pub(crate) fn rule() -> LifecycleRule {
     LifecycleRule {
@@ -48,6 +51,7 @@ pub(crate) fn rule() -> LifecycleRule {
         expiration: None,
         noncurrent: None,
         abort_upload_days: None,
+        transitions: Vec::new(),
     }
 }
 
@@ -98,7 +102,7 @@ pub(crate) async fn turn(metadata: &Metadata) -> Vec<LifecycleTurn> {
 }
 
 /// What the looks did, without those that did nothing.
-async fn done(world: &World) -> Vec<LifecycleTurn> {
+pub(crate) async fn done(world: &World) -> Vec<LifecycleTurn> {
     let mut turns = turn(&world.metadata).await;
     turns.retain(|turn| *turn != LifecycleTurn::Nothing);
     turns
@@ -641,4 +645,53 @@ async fn what_is_due_costs_what_is_due(world: World) {
     );
     // Only what commands wrote is held to their rules afterwards.
     sql(&world, "DELETE FROM versions WHERE attributes = '{}'").await;
+}
+
+async fn upload_state(world: &World, upload: &Upload) -> UploadState {
+    while world.metadata.expire_uploads(10).await.unwrap() > 0 {}
+    turn(&world.metadata).await;
+    let found = world.metadata.upload(upload.bucket, &upload.key, upload.id);
+    found.await.unwrap().state
+}
+
+async fn a_rule_keeps_an_upload_beyond_the_default_expiry(world: World) {
+    world.bucket("b").await;
+    let (ruled, other) = (
+        world.upload("b", "in/k").await,
+        world.upload("b", "k").await,
+    );
+    let mut aborts = rule();
+    (aborts.filter.prefix, aborts.abort_upload_days) = ("in/".to_owned(), Some(30));
+    set_rules(&world.metadata, "b", vec![aborts]).await;
+    world.clock.advance_ms(8 * DAY_MS);
+    assert_eq!(upload_state(&world, &ruled).await, UploadState::Open);
+    assert_eq!(upload_state(&world, &other).await, UploadState::Aborted);
+    world.clock.set_ms(FIRST_MIDNIGHT + 30 * DAY_MS - 1);
+    assert_eq!(upload_state(&world, &ruled).await, UploadState::Open);
+    world.clock.advance_ms(1);
+    assert_eq!(upload_state(&world, &ruled).await, UploadState::Aborted);
+}
+
+async fn an_upload_without_a_rule_expires_a_week_after_its_last_part(world: World) {
+    world.bucket("b").await;
+    let upload = world.upload("b", "k").await;
+    for number in 1..=3 {
+        world.part("b", &upload, number, 10).await;
+        world.clock.advance_ms(7 * DAY_MS - 1);
+        assert_eq!(upload_state(&world, &upload).await, UploadState::Open);
+    }
+    world.clock.advance_ms(1);
+    assert_eq!(upload_state(&world, &upload).await, UploadState::Aborted);
+}
+
+async fn keeping_noncurrent_versions_does_not_keep_the_current_one(world: World) {
+    world.versioned_bucket("b").await;
+    let both = LifecycleRule {
+        expiration: Some(Expiration::Days(1)),
+        ..drops(30, 3)
+    };
+    set_rules(&world.metadata, "b", vec![both]).await;
+    world.put("b", "k", 1, "e").await;
+    world.clock.set_ms(FIRST_MIDNIGHT + DAY_MS);
+    assert_eq!(done(&world).await, [LifecycleTurn::MarkerPut]);
 }

@@ -94,6 +94,7 @@ fn rules() -> impl Strategy<Value = Vec<LifecycleRule>> {
         expiration: None,
         noncurrent: None,
         abort_upload_days: None,
+        transitions: Vec::new(),
     };
     let expiration = prop_oneof![
         3 => (1..4_u32).prop_map(Expiration::Days),

@@ -73,6 +73,7 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     DROP TABLE bandwidth_limits, reencode_regions; \
     ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
     DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
+    DROP TABLE layout_checks; ALTER TABLE changes DROP COLUMN storage_class; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
 
 #[test]

@@ -17,6 +17,7 @@ async fn expire_after_a_day(world: &World) {
         expiration: Some(Expiration::Days(1)),
         noncurrent: None,
         abort_upload_days: None,
+        transitions: Vec::new(),
     };
     let change = LifecycleChange {
         rules: LifecycleRules(vec![rule]),

@@ -27,6 +27,7 @@ pub(super) const fn name(event: ChangeEvent) -> Option<&'static str> {
         ChangeEvent::Marker => Some("s3:ObjectRemoved:DeleteMarkerCreated"),
         ChangeEvent::ExpireDelete => Some("s3:LifecycleExpiration:Delete"),
         ChangeEvent::ExpireMarker => Some("s3:LifecycleExpiration:DeleteMarkerCreated"),
+        ChangeEvent::Transition => Some("s3:LifecycleTransition"),
         ChangeEvent::PutTags => Some("s3:ObjectTagging:Put"),
         ChangeEvent::DeleteTags => Some("s3:ObjectTagging:Delete"),
         ChangeEvent::PutRetention | ChangeEvent::PutLegalHold => None,
@@ -74,7 +75,7 @@ pub(super) fn body(
     // AWS names itself as who and where from, where no request asked for it.
     let who = change.principal.as_deref().unwrap_or(SERVICE);
     let from = change.source_address.as_deref().unwrap_or(SERVICE);
-    json!({
+    let mut body = json!({
         "Records": [{
             "eventVersion": version(change.event),
             "eventSource": "aws:s3",
@@ -95,8 +96,12 @@ pub(super) fn body(
                 "object": object(change),
             },
         }],
-    })
-    .to_string()
+    });
+    if let Some(class) = &change.storage_class {
+        body["Records"][0]["lifecycleEventData"] =
+            json!({ "transitionEventData": { "destinationStorageClass": class } });
+    }
+    body.to_string()
 }
 
 /// AWS's version of a record, which is another one for the events that came later.
@@ -105,7 +110,8 @@ const fn version(event: ChangeEvent) -> &'static str {
         ChangeEvent::PutTags
         | ChangeEvent::DeleteTags
         | ChangeEvent::ExpireDelete
-        | ChangeEvent::ExpireMarker => "2.3",
+        | ChangeEvent::ExpireMarker
+        | ChangeEvent::Transition => "2.3",
         _ => WRITES,
     }
 }
@@ -135,6 +141,9 @@ fn object(change: &Change) -> Value {
         ChangeKind::Update => object["eTag"] = change.etag.clone().into(),
         ChangeKind::Marker => object["eTag"] = MD5_OF_NOTHING.into(),
         ChangeKind::Delete => {}
+    }
+    if change.event == ChangeEvent::Transition {
+        object["size"] = change.size.into();
     }
     if !change.version_id.is_null() {
         object["versionId"] = change.version_id.0.clone().into();
@@ -202,6 +211,7 @@ mod tests {
             version_id: VersionId::null(),
             size: 1024,
             etag: "d41d8cd98f00b204e9800998ecf8427e".to_owned(),
+            storage_class: None,
             principal: Some("AKIA".to_owned()),
             source_address: Some("2001:db8::7".to_owned()),
             request_id: Some("00C0FFEE00C0FFEE".to_owned()),
@@ -295,6 +305,28 @@ mod tests {
             json!({"sourceIPAddress": "s3.amazonaws.com"})
         );
         assert_eq!(record["responseElements"], json!({}));
+    }
+
+    #[test]
+    fn a_transition_names_its_storage_class() {
+        let facts = EventFacts {
+            region: Region::parse("eu-1").unwrap(),
+            owner_id: "owner".to_owned(),
+        };
+        let transition = Change {
+            storage_class: Some("GLACIER".to_owned()),
+            ..change(ChangeEvent::Transition, "k")
+        };
+        let rule = rule(&["s3:LifecycleTransition"], None, None);
+        let found: Value = serde_json::from_str(&body(&facts, &transition, "b", &rule)).unwrap();
+        let record = &found["Records"][0];
+        assert_eq!(record["eventName"], "LifecycleTransition");
+        assert_eq!(record["eventVersion"], "2.3");
+        assert_eq!(record["s3"]["object"]["size"], 1024);
+        assert_eq!(
+            record["lifecycleEventData"],
+            json!({"transitionEventData": {"destinationStorageClass": "GLACIER"}})
+        );
     }
 
     #[test]

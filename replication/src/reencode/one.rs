@@ -12,7 +12,7 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region};
 
-use super::Wanted;
+use super::target::Target;
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +40,11 @@ pub(super) struct Move<'a> {
 }
 
 impl Move<'_> {
-    pub(super) async fn run(&self, wanted: &Wanted) -> Result<Outcome, MetadataError> {
-        let placed = &wanted.met.blob;
+    pub(super) async fn run(
+        &self,
+        placed: &BlobLocation,
+        wanted: &Target,
+    ) -> Result<Outcome, MetadataError> {
         let from = placed.placement.generation;
         let mut spec = PutSpec {
             blob: placed.blob,

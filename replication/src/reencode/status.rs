@@ -19,6 +19,8 @@ pub struct ReencodeStatus {
     pub is_active: bool,
     /// Bytes that the job at hand has still to move; 0 without one.
     pub remaining_bytes: u64,
+    /// Layout checks that wait in this region, counted up to a bound.
+    pub pending_checks: u64,
 }
 
 /// The re-encode as others see it. Cheap to clone.
@@ -42,6 +44,10 @@ impl ReencodeHandle {
 
     pub(super) fn failed(&self) {
         self.change(|status| status.failed_blobs += 1);
+    }
+
+    pub(super) fn set_pending_checks(&self, pending: u64) {
+        self.change(|status| status.pending_checks = pending);
     }
 
     pub(super) fn at(&self, progress: Option<&JobProgress>) {

@@ -21,6 +21,8 @@ use crate::repair::Repairer;
 use crate::sweep::Sweeper;
 use crate::testing::{HOUR_MS, World};
 
+mod classes;
+
 fn reencoder(world: &World) -> Reencoder {
     let region = world.region.clone();
     Reencoder::new(world.metadata.clone(), world.blobs.clone(), region).0
@@ -303,8 +305,7 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
     let mut sweeper = Sweeper::new(world.metadata.clone(), world.blobs.clone(), region);
     while sweeper.work().await.unwrap() == Progress::Busy {}
     assert_eq!(world.fragments(blob).await, 0);
-    let wanted = Wanted {
-        met,
+    let target = Target {
         layout: "copies:3".parse().unwrap(),
         policy: world.metadata.policy("default").await.unwrap().unwrap(),
     };
@@ -314,7 +315,7 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
         region: &world.region,
         job: 1,
     };
-    assert_eq!(one.run(&wanted).await.unwrap(), Outcome::Passed);
+    assert_eq!(one.run(&met.blob, &target).await.unwrap(), Outcome::Passed);
     assert_eq!(world.fragments(blob).await, 0, "nothing was written for it");
 }
 

@@ -323,9 +323,9 @@ fn rules_are_put_read_told_and_taken_away() {
 
     let refused = Call::new("PUT", &format!("/{PLAIN}")).flag("lifecycle").body(
         b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Transition><Days>1</Days>\
-          <StorageClass>GLACIER</StorageClass></Transition></Rule></LifecycleConfiguration>",
+          <StorageClass>NO_POLICY</StorageClass></Transition></Rule></LifecycleConfiguration>",
     );
-    assert_eq!(client.expect(501, &refused).code(), "NotImplemented");
+    assert_eq!(client.expect(400, &refused).code(), "InvalidStorageClass");
     let ids_now = Element::parse(&client.expect(200, &rules).body);
     assert_eq!(
         ids_now.all("Rule").count(),

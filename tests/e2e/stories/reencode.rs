@@ -339,6 +339,31 @@ fn a_re_encode_is_paused_kept_over_a_restart_resumed_and_cancelled() {
 }
 
 #[test]
+fn a_transition_re_encodes_the_object_in_the_background() {
+    let mut server = start("transition", "6");
+    let client = server.client();
+    client.create_bucket(BUCKET);
+    done(&server, "policy create glacier --erasure 5+1");
+    let body = Random::new(1).bytes(200_000);
+    client.expect(200, &Call::object("PUT", BUCKET, "k").body(&body));
+    let rules = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Transition>\
+                 <Date>2020-01-01T00:00:00Z</Date><StorageClass>GLACIER</StorageClass></Transition>\
+                 </Rule></LifecycleConfiguration>";
+    let put = Call::new("PUT", &format!("/{BUCKET}")).flag("lifecycle");
+    client.expect(200, &put.body(rules.as_bytes()));
+    server.wait_until("the blob is re-encoded", DEADLINE, |server| {
+        server.metric("holdfast_reencode_blobs_total") == 1
+    });
+    let read = client.get(BUCKET, "k");
+    assert_eq!(read.header("x-amz-storage-class"), Some("GLACIER"));
+    assert!(read.body == body);
+    let planned = reencode(&mut server, "--dry-run");
+    assert_eq!(planned["planned_in_all"]["count"], 0, "{planned:#}");
+    let verified = server.kill_and_verify(&["--deep"]);
+    assert!(verified.clean, "{:#}", verified.report);
+}
+
+#[test]
 fn policies_are_made_named_over_s3_kept_while_in_use_and_checked() {
     let mut server = start("policies", "6");
     let client = server.client();
@@ -398,7 +423,7 @@ fn policies_are_made_named_over_s3_kept_while_in_use_and_checked() {
     let page = Element::parse(&list.body);
     let entry = page.child("Contents").unwrap();
     assert_eq!(entry.text_of("StorageClass"), "VIDEO");
-    let unknown = put("GLACIER");
+    let unknown = put("NO_POLICY");
     assert_eq!(unknown.status, 400);
     assert_eq!(unknown.code(), "InvalidStorageClass");
     // The class holds in a re-encode too: there is nothing to move.

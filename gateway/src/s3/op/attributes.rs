@@ -1,7 +1,10 @@
 //! What an object carries besides its bytes: content headers, user metadata, storage class, owner.
 
+use holdfast_metadata::storage_class::{AWS_CLASSES, is_same};
+
 use super::tags::TagSet;
 use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::time::Timestamp;
 
 /// The headers that are stored with an object and sent back with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -84,7 +87,7 @@ pub struct ObjectAttributes {
     pub tags: TagSet,
 }
 
-/// A storage class as the client wrote it: `STANDARD`, or a policy's name, which the store knows.
+/// A storage class as the client wrote it: one of AWS's, or a policy's name, which the store knows.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StorageClass(String);
 
@@ -93,6 +96,9 @@ impl StorageClass {
     pub const STANDARD: &'static str = "STANDARD";
     /// The longest name that is looked at, in bytes.
     pub const MAX_LEN: usize = 64;
+
+    /// The start of 2100. Some clients require an expiry date, and a later one overflows the time types of others.
+    pub const RESTORED_UNTIL: Timestamp = Timestamp::from_ms(4_102_444_800_000);
 
     /// Takes a class's name.
     ///
@@ -109,7 +115,12 @@ impl StorageClass {
     /// What a store answers for a name that is no policy.
     #[must_use]
     pub fn invalid(text: &str) -> S3Error {
-        S3Error::new(ErrorCode::InvalidStorageClass).with("StorageClassRequested", text)
+        let message = format!(
+            "The storage class you specified is not valid: use STANDARD, {} or the name of a policy.",
+            AWS_CLASSES.join(", ")
+        );
+        S3Error::message(ErrorCode::InvalidStorageClass, message)
+            .with("StorageClassRequested", text)
     }
 
     /// `STANDARD`.
@@ -122,6 +133,14 @@ impl StorageClass {
     #[must_use]
     pub fn is_standard(&self) -> bool {
         self.0 == Self::STANDARD
+    }
+
+    /// Whether clients expect that objects of this class must be restored before a read. Here they never must, so
+    /// they are reported as restored until [`Self::RESTORED_UNTIL`].
+    #[must_use]
+    pub fn is_archive(&self) -> bool {
+        let class = Some(self.as_str());
+        is_same(class, Some("GLACIER")) || is_same(class, Some("DEEP_ARCHIVE"))
     }
 
     /// The name.

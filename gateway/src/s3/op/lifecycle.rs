@@ -1,18 +1,18 @@
 //! Lifecycle rules of a bucket, as clients put and read them, and what answers say of them.
 //!
 //! A configuration is checked as a whole when it is put, in AWS's words, so that whoever follows
-//! the rules finds nothing in them that could be meant in two ways. There is one storage class to
-//! speak of, so transitions are refused where they are read.
+//! the rules finds nothing in them that could be meant in two ways.
 
 use std::collections::BTreeSet;
 
+use holdfast_metadata::model::Policy;
 use serde::{Deserialize, Serialize};
 
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::BucketName;
 use crate::s3::time::Timestamp;
 
-/// All rules of a bucket, and a setting that transitions would have.
+/// All rules of a bucket, and the default size limit of their transitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleConfiguration {
     rules: Vec<LifecycleRule>,
@@ -39,6 +39,46 @@ pub struct LifecycleRule {
     /// After how many days an open upload is aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abort_days: Option<u32>,
+    /// When current and noncurrent versions get another storage class.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transitions: Vec<LifecycleTransition>,
+}
+
+/// A Transition or a NoncurrentVersionTransition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LifecycleTransition {
+    /// The class, as the client spelled it.
+    pub storage_class: String,
+    /// Which versions, and when.
+    pub time: TransitionTime,
+}
+
+/// When a transition is due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TransitionTime {
+    /// For current versions, so many days after they were written.
+    Days(u32),
+    /// For current versions, from this midnight on: milliseconds since 1970.
+    Date(u64),
+    /// For noncurrent versions.
+    Noncurrent {
+        /// Days after they became noncurrent.
+        days: u32,
+        /// How many of the newest keep their class nevertheless.
+        newer: Option<u32>,
+    },
+}
+
+impl LifecycleTransition {
+    /// The name of its XML element.
+    #[must_use]
+    pub const fn element(&self) -> &'static str {
+        match self.time {
+            TransitionTime::Days(_) | TransitionTime::Date(_) => "Transition",
+            TransitionTime::Noncurrent { .. } => "NoncurrentVersionTransition",
+        }
+    }
 }
 
 /// Whether a rule is followed.
@@ -114,14 +154,14 @@ pub struct NoncurrentVersionExpiration {
     pub newer: Option<u32>,
 }
 
-/// Which objects transitions would leave where they are. Kept and given back.
+/// Which objects keep their storage class, unless the rule has a size filter of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransitionMinimum {
     /// Those below 128 KiB.
     #[default]
     AllStorageClasses128K,
-    /// It depends.
+    /// The same, except for transitions to `GLACIER` and `DEEP_ARCHIVE`.
     VariesByStorageClass,
 }
 
@@ -171,7 +211,8 @@ impl LifecycleConfiguration {
         transition_minimum: TransitionMinimum,
     ) -> Result<Self, S3Error> {
         if rules.is_empty() {
-            return Err(S3Error::malformed_xml());
+            let path = "LifecycleConfiguration/Rule";
+            return Err(S3Error::malformed_element(path, "is missing"));
         }
         if rules.len() > Self::MAX_RULES {
             return Err(S3Error::invalid_request(
@@ -179,8 +220,8 @@ impl LifecycleConfiguration {
             ));
         }
         let mut ids = BTreeSet::new();
-        for rule in &rules {
-            check(rule)?;
+        for (rule, number) in rules.iter().zip(1..) {
+            check(rule).map_err(|error| naming_rule(error, number))?;
             if !rule.id.is_empty() && !ids.insert(rule.id.clone()) {
                 let message = "Rule ID must be unique. Found same ID for more than one rule";
                 return Err(S3Error::invalid_argument(message, "ID", &rule.id));
@@ -245,10 +286,49 @@ fn check(rule: &LifecycleRule) -> Result<(), S3Error> {
             return cannot("Object Size");
         }
     }
-    if rule.expiration.is_none() && rule.noncurrent.is_none() && rule.abort_days.is_none() {
+    let expires = rule.expiration.is_some() || rule.noncurrent.is_some();
+    if !expires && rule.abort_days.is_none() && rule.transitions.is_empty() {
         return Err(S3Error::invalid_request(
             "At least one action needs to be specified in a rule.",
         ));
+    }
+    check_transitions(rule)
+}
+
+/// AWS's `InvalidRequest` messages do not say which of up to 1,000 rules is wrong.
+fn naming_rule(error: S3Error, number: usize) -> S3Error {
+    match error.code() {
+        ErrorCode::InvalidRequest => S3Error::invalid_request(format!(
+            "{} See LifecycleConfiguration/Rule[{number}].",
+            error.text()
+        )),
+        _ => error,
+    }
+}
+
+fn check_transitions(rule: &LifecycleRule) -> Result<(), S3Error> {
+    let mut classes = BTreeSet::new();
+    for transition in &rule.transitions {
+        let (element, class) = (transition.element(), &transition.storage_class);
+        if !classes.insert((element, Policy::name_of_class(class))) {
+            return Err(S3Error::invalid_request(format!(
+                "'StorageClass' must be different for '{element}' actions in same 'Rule'."
+            )));
+        }
+        let expires_first = match (transition.time, rule.expiration, rule.noncurrent) {
+            (TransitionTime::Days(days), Some(LifecycleExpiration::Days(end)), _) => end <= days,
+            (TransitionTime::Date(ms), Some(LifecycleExpiration::Date(end)), _) => end <= ms,
+            // The versions that an expiration keeps can still transition.
+            (TransitionTime::Noncurrent { days, .. }, _, Some(end)) => {
+                end.days <= days && end.newer.is_none()
+            }
+            _ => false,
+        };
+        if expires_first {
+            return Err(S3Error::invalid_request(format!(
+                "The expiration must be later than the '{element}' to {class}."
+            )));
+        }
     }
     Ok(())
 }
@@ -322,6 +402,7 @@ mod tests {
             expiration: Some(LifecycleExpiration::Days(1)),
             noncurrent: None,
             abort_days: None,
+            transitions: Vec::new(),
         }
     }
 

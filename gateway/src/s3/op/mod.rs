@@ -23,6 +23,7 @@ pub mod object_lock;
 pub mod post;
 pub mod range;
 pub mod replication;
+pub mod restore;
 pub mod service;
 pub mod tags;
 
@@ -47,5 +48,6 @@ pub use object_lock::*;
 pub use post::*;
 pub use range::*;
 pub use replication::*;
+pub use restore::*;
 pub use service::*;
 pub use tags::*;

@@ -13,6 +13,7 @@ mod multipart;
 mod object;
 mod object_attributes;
 mod object_lock;
+mod restore;
 mod tags;
 
 use super::address::Target;

@@ -16,7 +16,7 @@ use super::{ResponseBody, bare};
 use crate::s3::header;
 use crate::s3::op::{
     ChecksumMode, ContentHeaders, GetObjectInput, GetObjectOutput, HeadObjectOutput, ObjectHead,
-    ResponseOverrides, Select,
+    ResponseOverrides, Select, StorageClass,
 };
 
 /// The answer of GetObject.
@@ -48,6 +48,11 @@ fn head(
     metadata(headers, object);
     if !object.storage_class.is_standard() {
         headers.put(header::STORAGE_CLASS, object.storage_class.as_str());
+    }
+    if object.storage_class.is_archive() {
+        let until = StorageClass::RESTORED_UNTIL.http_date();
+        let restored = format!("ongoing-request=\"false\", expiry-date=\"{until}\"");
+        headers.put(header::RESTORE, &restored);
     }
     let tags = object.attributes.tags.len();
     if tags > 0 {

@@ -181,7 +181,7 @@ fn requests_that_look_like_others_are_refused() {
         ("POST", "/buc/k", NOT_BUILT),
         ("POST", "/buc/k?uploads&uploadId=u", NOT_BUILT),
         ("POST", "/buc/k?select&select-type=2", NOT_BUILT),
-        ("POST", "/buc/k?restore", NOT_BUILT),
+        ("POST", "/buc/k?select&select-type=2", NOT_BUILT),
         ("GET", "/buc?versions&uploads", NOT_BUILT),
         ("GET", "/buc/k?versions", NOT_BUILT),
         ("GET", "/buc/k?torrent", NOT_BUILT),

@@ -6,8 +6,8 @@ use crate::s3::error::S3Error;
 use crate::s3::header;
 use crate::s3::op::{
     LifecycleConfiguration, LifecycleExpiration, LifecycleFilter, LifecycleRule, LifecycleScope,
-    LifecycleStatus, NoncurrentVersionExpiration, PutBucketLifecycleInput, TagSet, Tagged,
-    TransitionMinimum,
+    LifecycleStatus, LifecycleTransition, NoncurrentVersionExpiration, PutBucketLifecycleInput,
+    StorageClass, TagSet, Tagged, TransitionMinimum, TransitionTime,
 };
 use crate::s3::parse::{BodyUse, FromRequest, Request};
 use crate::s3::time::Timestamp;
@@ -32,8 +32,8 @@ impl FromRequest for PutBucketLifecycleInput {
 /// The rules of a LifecycleConfiguration.
 ///
 /// # Errors
-/// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`; as
-/// [`LifecycleConfiguration::new`]. `NotImplemented` for transitions.
+/// `MalformedXML`, `InvalidArgument`, `InvalidRequest`, `InvalidTag`, `InvalidStorageClass`; as
+/// [`LifecycleConfiguration::new`].
 pub fn lifecycle_configuration(
     body: &[u8],
     transition_minimum: TransitionMinimum,
@@ -46,23 +46,24 @@ pub fn lifecycle_configuration(
 }
 
 fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
-    for transition in ["Transition", "NoncurrentVersionTransition"] {
-        if !element.take_all(transition).is_empty() {
-            let message = "Transitions are not implemented: there is no other storage class to \
-                           move objects to";
-            return Err(S3Error::not_implemented(message).with("Element", transition));
-        }
-    }
-    let status = match element.require_text("Status")?.as_str() {
-        "Enabled" => LifecycleStatus::Enabled,
-        "Disabled" => LifecycleStatus::Disabled,
-        _ => return Err(S3Error::malformed_xml()),
-    };
+    let status = element.require_parsed("Status", "Enabled or Disabled", |text| match text {
+        "Enabled" => Some(LifecycleStatus::Enabled),
+        "Disabled" => Some(LifecycleStatus::Disabled),
+        _ => None,
+    })?;
     let scope = match (element.take_text("Prefix")?, element.take("Filter")?) {
         (Some(prefix), None) => LifecycleScope::Prefix(prefix),
         (None, Some(filter)) => scope(filter)?,
-        _ => return Err(S3Error::malformed_xml()),
+        (None, None) => {
+            return Err(element.invalid("must have a Filter; an empty one selects all objects"));
+        }
+        (Some(_), Some(_)) => {
+            return Err(element.invalid("must have only one of Filter and Prefix"));
+        }
     };
+    let current = element.take_all("Transition").into_iter().map(transition);
+    let old = element.take_all("NoncurrentVersionTransition").into_iter();
+    let transitions = current.chain(old.map(noncurrent_transition));
     let rule = LifecycleRule {
         id: element.take_text("ID")?.unwrap_or_default(),
         status,
@@ -79,6 +80,7 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
             .take("AbortIncompleteMultipartUpload")?
             .map(abort)
             .transpose()?,
+        transitions: transitions.collect::<Result<_, _>>()?,
     };
     element.finish()?;
     Ok(rule)
@@ -86,22 +88,22 @@ fn rule(mut element: Element) -> Result<LifecycleRule, S3Error> {
 
 pub(super) fn scope(mut element: Element) -> Result<LifecycleScope, S3Error> {
     let and = element.take("And")?;
-    let own = filter(element)?;
+    let own = filter(&mut element)?;
     match (and, own.conditions()) {
         (None, 0) => Ok(LifecycleScope::All),
         (None, 1) => Ok(LifecycleScope::One(own)),
-        (Some(and), 0) => {
-            let and = filter(and)?;
-            if and.conditions() == 0 {
-                return Err(S3Error::malformed_xml());
+        (Some(mut and), 0) => {
+            let conditions = filter(&mut and)?;
+            if conditions.conditions() == 0 {
+                return Err(and.invalid("must have at least one condition"));
             }
-            Ok(LifecycleScope::And(and))
+            Ok(LifecycleScope::And(conditions))
         }
-        _ => Err(S3Error::malformed_xml()),
+        _ => Err(element.invalid("has several conditions; put all of them into one And")),
     }
 }
 
-fn filter(mut element: Element) -> Result<LifecycleFilter, S3Error> {
+fn filter(element: &mut Element) -> Result<LifecycleFilter, S3Error> {
     let filter = LifecycleFilter {
         prefix: element.take_text("Prefix")?,
         tags: element
@@ -109,8 +111,8 @@ fn filter(mut element: Element) -> Result<LifecycleFilter, S3Error> {
             .into_iter()
             .map(tag)
             .collect::<Result<_, _>>()?,
-        larger_than: size(&mut element, "ObjectSizeGreaterThan", 0)?,
-        smaller_than: size(&mut element, "ObjectSizeLessThan", 1)?,
+        larger_than: size(element, "ObjectSizeGreaterThan", 0)?,
+        smaller_than: size(element, "ObjectSizeLessThan", 1)?,
     };
     element.finish()?;
     Ok(filter)
@@ -128,7 +130,8 @@ fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3
     let Some(text) = element.take_text(name)? else {
         return Ok(None);
     };
-    let size = text.trim().parse().map_err(|_| S3Error::malformed_xml())?;
+    let size = text.trim().parse();
+    let size = size.map_err(|_| element.invalid_value(name, &text, "a number of bytes"))?;
     if !(least..=i64::MAX.cast_unsigned()).contains(&size) {
         let message = format!("'{name}' should be between {least} and {}", i64::MAX);
         return Err(S3Error::invalid_argument(message, name, &text));
@@ -139,28 +142,28 @@ fn size(element: &mut Element, name: &str, least: u64) -> Result<Option<u64>, S3
 /// `None` if it says that nothing expires.
 fn expires(mut element: Element) -> Result<Option<LifecycleExpiration>, S3Error> {
     let days = days(&mut element, "Days", "Expiration")?;
-    let date = element
-        .take_text("Date")?
-        .map(|text| date(&text))
-        .transpose()?;
-    let marker = match element.take_text("ExpiredObjectDeleteMarker")?.as_deref() {
-        None => None,
-        Some("true") => Some(true),
-        Some("false") => Some(false),
-        Some(_) => return Err(S3Error::malformed_xml()),
-    };
+    let date = date(&mut element)?;
+    let marker = element.take_parsed("ExpiredObjectDeleteMarker", "true or false", |text| {
+        text.parse::<bool>().ok()
+    })?;
     element.finish()?;
     match (days, date, marker) {
         (Some(days), None, None | Some(false)) => Ok(Some(LifecycleExpiration::Days(days))),
         (None, Some(ms), None | Some(false)) => Ok(Some(LifecycleExpiration::Date(ms))),
         (None, None, Some(true)) => Ok(Some(LifecycleExpiration::ExpiredObjectDeleteMarker)),
         (None, None, Some(false)) => Ok(None),
-        _ => Err(S3Error::malformed_xml()),
+        _ => {
+            Err(element
+                .invalid("must have exactly one of Days, Date and ExpiredObjectDeleteMarker"))
+        }
     }
 }
 
-fn date(text: &str) -> Result<u64, S3Error> {
+fn date(element: &mut Element) -> Result<Option<u64>, S3Error> {
     const DAY_MS: u64 = 24 * 3_600_000;
+    let Some(text) = element.take_text("Date")? else {
+        return Ok(None);
+    };
     let text = text.trim();
     // A day is the midnight that it begins with.
     let midnight = format!("{text}T00:00:00Z");
@@ -169,60 +172,119 @@ fn date(text: &str) -> Result<u64, S3Error> {
     } else {
         Timestamp::from_iso8601(text)
     };
-    let ms = moment.ok_or_else(S3Error::malformed_xml)?.as_ms();
+    let invalid = || element.invalid_value("Date", text, "a date such as 2030-01-01T00:00:00Z");
+    let ms = moment.ok_or_else(invalid)?.as_ms();
     if !ms.is_multiple_of(DAY_MS) {
         let message = "'Date' must be at midnight GMT";
         return Err(S3Error::invalid_argument(message, "Date", text));
     }
-    Ok(ms)
+    Ok(Some(ms))
 }
 
 fn noncurrent(mut element: Element) -> Result<NoncurrentVersionExpiration, S3Error> {
-    let name = "NoncurrentVersionExpiration";
-    let days = days(&mut element, "NoncurrentDays", name)?.ok_or_else(S3Error::malformed_xml)?;
-    let newer = match element.take_text("NewerNoncurrentVersions")? {
-        Some(text) => Some(newer(&text)?),
-        None => None,
-    };
+    let days = days(
+        &mut element,
+        "NoncurrentDays",
+        "NoncurrentVersionExpiration",
+    )?;
+    let newer = newer(&mut element)?;
     element.finish()?;
+    let days = days.ok_or_else(|| element.missing("NoncurrentDays"))?;
     Ok(NoncurrentVersionExpiration { days, newer })
 }
 
-fn newer(text: &str) -> Result<u32, S3Error> {
-    let most = LifecycleConfiguration::MAX_NEWER;
-    match integer(text)? {
-        count @ 1.. if count <= i64::from(most) => Ok(u32::try_from(count).unwrap_or(most)),
+fn transition(mut element: Element) -> Result<LifecycleTransition, S3Error> {
+    let days = days_from(0, &mut element, "Days", "Transition")?;
+    let date = date(&mut element)?;
+    let storage_class = storage_class(&mut element)?;
+    element.finish()?;
+    let time = match (days, date) {
+        (Some(days), None) => TransitionTime::Days(days),
+        (None, Some(ms)) => TransitionTime::Date(ms),
+        _ => return Err(element.invalid("must have exactly one of Days and Date")),
+    };
+    Ok(LifecycleTransition {
+        storage_class,
+        time,
+    })
+}
+
+fn noncurrent_transition(mut element: Element) -> Result<LifecycleTransition, S3Error> {
+    let days = days_from(
+        0,
+        &mut element,
+        "NoncurrentDays",
+        "NoncurrentVersionTransition",
+    )?;
+    let newer = newer(&mut element)?;
+    let storage_class = storage_class(&mut element)?;
+    element.finish()?;
+    let days = days.ok_or_else(|| element.missing("NoncurrentDays"))?;
+    Ok(LifecycleTransition {
+        storage_class,
+        time: TransitionTime::Noncurrent { days, newer },
+    })
+}
+
+/// Whether the class exists is for the store to check.
+fn storage_class(element: &mut Element) -> Result<String, S3Error> {
+    let expected = "a storage class other than STANDARD";
+    element.require_parsed("StorageClass", expected, |text| {
+        let class = StorageClass::parse(text.trim()).ok()?;
+        (!class.is_standard()).then(|| class.as_str().to_owned())
+    })
+}
+
+fn newer(element: &mut Element) -> Result<Option<u32>, S3Error> {
+    let (name, most) = ("NewerNoncurrentVersions", LifecycleConfiguration::MAX_NEWER);
+    let Some(count) = integer(element, name)? else {
+        return Ok(None);
+    };
+    match u32::try_from(count) {
+        Ok(count @ 1..) if count <= most => Ok(Some(count)),
         _ => {
-            let name = "NewerNoncurrentVersions";
             let message = format!("'{name}' must be between 1 and {most}");
-            Err(S3Error::invalid_argument(message, name, text))
+            Err(S3Error::invalid_argument(message, name, &count.to_string()))
         }
     }
 }
 
 fn abort(mut element: Element) -> Result<u32, S3Error> {
-    let name = "AbortIncompleteMultipartUpload";
-    let days = days(&mut element, "DaysAfterInitiation", name)?;
+    let name = "DaysAfterInitiation";
+    let days = days(&mut element, name, "AbortIncompleteMultipartUpload")?;
     element.finish()?;
-    days.ok_or_else(S3Error::malformed_xml)
+    days.ok_or_else(|| element.missing(name))
 }
 
 fn days(element: &mut Element, name: &str, action: &str) -> Result<Option<u32>, S3Error> {
-    let Some(text) = element.take_text(name)? else {
+    days_from(1, element, name, action)
+}
+
+fn days_from(
+    least: i32,
+    element: &mut Element,
+    name: &str,
+    action: &str,
+) -> Result<Option<u32>, S3Error> {
+    let Some(days) = integer(element, name)? else {
         return Ok(None);
     };
-    let days = integer(&text)?;
-    match i32::try_from(days).ok().filter(|days| *days > 0) {
+    match i32::try_from(days).ok().filter(|days| *days >= least) {
         Some(days) => Ok(Some(days.cast_unsigned())),
         None => {
-            let message = format!("'{name}' for {action} action must be a positive integer");
-            Err(S3Error::invalid_argument(message, name, &text))
+            let kind = if least == 0 {
+                "nonnegative"
+            } else {
+                "positive"
+            };
+            let message = format!("'{name}' for {action} action must be a {kind} integer");
+            Err(S3Error::invalid_argument(message, name, &days.to_string()))
         }
     }
 }
 
-fn integer(text: &str) -> Result<i64, S3Error> {
-    text.trim().parse().map_err(|_| S3Error::malformed_xml())
+fn integer(element: &mut Element, name: &str) -> Result<Option<i64>, S3Error> {
+    element.take_parsed(name, "a whole number", |text| text.trim().parse().ok())
 }
 
 /// GetBucketLifecycleConfiguration's answer.
@@ -274,6 +336,25 @@ fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule) {
             xml.number("DaysAfterInitiation", days.into());
         });
     }
+    for transition in &rule.transitions {
+        xml.element(transition.element(), |xml| {
+            write_transition(xml, transition)
+        });
+    }
+}
+
+fn write_transition(xml: &mut XmlWriter, transition: &LifecycleTransition) {
+    match transition.time {
+        TransitionTime::Days(days) => xml.number("Days", days.into()),
+        TransitionTime::Date(ms) => xml.leaf("Date", &Timestamp::from_ms(ms).iso8601()),
+        TransitionTime::Noncurrent { days, newer } => {
+            xml.number("NoncurrentDays", days.into());
+            if let Some(newer) = newer {
+                xml.number("NewerNoncurrentVersions", newer.into());
+            }
+        }
+    }
+    xml.leaf("StorageClass", &transition.storage_class);
 }
 
 fn write_filter(xml: &mut XmlWriter, filter: &LifecycleFilter) {

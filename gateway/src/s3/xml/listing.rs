@@ -10,7 +10,7 @@ use crate::s3::op::{
     ChecksumAlgorithm, ChecksumType, Encoding, ListFilter, ListMultipartUploadsInput,
     ListMultipartUploadsOutput, ListObjectVersionsInput, ListObjectVersionsOutput,
     ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, ObjectEntry,
-    Owner, UploadEntry, VersionEntry, VersionKind,
+    Owner, StorageClass, UploadEntry, VersionEntry, VersionKind,
 };
 
 /// How the names of one page are written.
@@ -63,7 +63,17 @@ impl Names {
             if let Some(who) = owner {
                 owner_element(xml, "Owner", who);
             }
-            xml.leaf("StorageClass", object.storage_class.as_str());
+            class(xml, &object.storage_class);
+        });
+    }
+}
+
+fn class(xml: &mut XmlWriter, class: &StorageClass) {
+    xml.leaf("StorageClass", class.as_str());
+    if class.is_archive() {
+        xml.element("RestoreStatus", |xml| {
+            xml.boolean("IsRestoreInProgress", false);
+            xml.leaf("RestoreExpiryDate", &StorageClass::RESTORED_UNTIL.iso8601());
         });
     }
 }
@@ -229,7 +239,7 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, owner: &Owne
         }
         owner_element(xml, "Owner", owner);
         if let VersionKind::Object { storage_class, .. } = &entry.kind {
-            xml.leaf("StorageClass", storage_class.as_str());
+            class(xml, storage_class);
         }
     });
 }

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::dating::{date, rules_of};
+use super::transition::transition;
 use crate::commands::Apply;
 use crate::commands::write::{self, Existing, NewVersion, Removal, Writing};
 use crate::commands::{buckets, locks, release};
@@ -70,20 +71,33 @@ impl Apply for ExamineVersion {
         };
         let most = rules.kept_newer(&self.key).last().copied();
         let newer = self.newer_noncurrent(tx, &found, most).await?;
-        match rules.decide(&subject, newer, tx.rules().day(), tx.trusted_ms()) {
+        let (day, now_ms, existing) = (tx.rules().day(), tx.trusted_ms(), &found.existing);
+        let class = found.attributes.storage_class.as_deref();
+        let next_class = rules
+            .next_class(&subject, class, newer, day, now_ms)
+            .filter(|_| !existing.is_marker);
+        let stays_below_marker = existing.is_current && bucket.versioning == Versioning::Enabled;
+        let turn = match rules.decide(&subject, newer, day, now_ms) {
             Verdict::NotBefore(due_ms) => {
                 date(tx, &self.uid, Some(due_ms)).await?;
-                Ok(LifecycleTurn::Nothing)
+                LifecycleTurn::Nothing
             }
             Verdict::Never => {
                 date(tx, &self.uid, None).await?;
-                Ok(LifecycleTurn::Nothing)
+                LifecycleTurn::Nothing
             }
-            Verdict::Now(_) => match self.act(tx, writing, &found.existing).await {
-                Err(MetadataError::Locked) => self.try_again_tomorrow(tx).await,
-                done => done,
+            // As at AWS, a transition comes before a delete marker. The version stays due for that.
+            Verdict::Now(_) if stays_below_marker && next_class.is_some() => LifecycleTurn::Nothing,
+            Verdict::Now(_) => match self.act(tx, writing, existing).await {
+                Err(MetadataError::Locked) => self.try_again_tomorrow(tx).await?,
+                done => return done,
             },
-        }
+        };
+        let Some(class) = next_class else {
+            return Ok(turn);
+        };
+        transition(tx, writing, existing, class).await?;
+        Ok(LifecycleTurn::Transitioned)
     }
 }
 

@@ -10,6 +10,7 @@
 pub(crate) mod dating;
 pub(crate) mod examine;
 pub(crate) mod rules;
+mod transition;
 pub(crate) mod walk;
 
 pub(crate) use dating::{Dating, rules_of};

@@ -7,9 +7,10 @@
 use async_trait::async_trait;
 
 use crate::commands::Apply;
-use crate::commands::buckets;
+use crate::commands::{buckets, oldest_binary};
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
+use crate::schema::OLDEST_WITH_TRANSITIONS;
 use crate::sql::{Tx, values};
 
 /// The setting that holds the rules as the edge wrote them.
@@ -76,6 +77,9 @@ impl SetLifecycle {
         bucket: i64,
         rules: &LifecycleRules,
     ) -> Result<(), MetadataError> {
+        if rules.have_transitions() {
+            oldest_binary::require(tx, OLDEST_WITH_TRANSITIONS).await?;
+        }
         let day_ms = tx.rules().day().as_ms();
         let json = crate::commands::json(rules)?;
         let walk = if rules.look_at_versions() {

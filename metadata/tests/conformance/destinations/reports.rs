@@ -4,6 +4,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::lifecycle::TransitionTime;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
 use holdfast_metadata::regions::{BytesOf, Lag, Promise, Replication};
 use holdfast_metadata::repair::{SettleDebts, Settled};
@@ -393,5 +394,45 @@ fn a_fallback_stays_for_a_week_from_when_no_copy_is_wanted() {
             assert_eq!(copies.review_after(&world, days * DAY_MS).await, 1);
         }
         assert_eq!(copies.review_after(&world, DAY_MS).await, 0);
+    });
+}
+
+#[test]
+fn a_transition_adds_the_regions_of_its_class_and_takes_none_away() {
+    on_postgres(|world| async move {
+        let copies = copied_bucket(&world).await;
+        let metadata = &world.metadata;
+        metadata.create_policy(policy("glacier")).await.unwrap();
+        let mut far = metadata.policy("standard").await.unwrap().unwrap();
+        far.name = "far".to_owned();
+        metadata.create_policy(far).await.unwrap();
+        for bucket in ["open", "confined"] {
+            let created = metadata.create_bucket(bucket, "glacier", None);
+            created.await.unwrap();
+        }
+        metadata
+            .confine_bucket("confined", vec![region()])
+            .await
+            .unwrap();
+        for (bucket, class) in [("b", "GLACIER"), ("open", "FAR"), ("confined", "FAR")] {
+            world.put(bucket, "k", 10, "e").await;
+            let rule = crate::transitions::moves(&[(class, TransitionTime::AtMs(0))]);
+            crate::lifecycle::set_rules(metadata, bucket, vec![rule]).await;
+        }
+        crate::lifecycle::turn(metadata).await;
+        copies.0.forget_unwanted("glacier", &west()).await.unwrap();
+        let owed = metadata.lags().await.unwrap().owed;
+        let owed: Vec<_> = owed
+            .iter()
+            .map(|it| (it.bucket.as_str(), it.older))
+            .collect();
+        assert_eq!(owed, [("b", 0), ("open", 1)]);
+        assert_eq!(copies.status("k").await, Some(Replication::Pending));
+
+        // The copy that was queued before the transition is checked when it has arrived.
+        let check = async || copies.0.due_layout_checks(10).await.unwrap().remove(0);
+        assert!(check().await.is_owed && check().await.placed.is_none());
+        copies.receive(&world, "k").await;
+        assert_eq!(check().await.placed.unwrap().placement.region, west());
     });
 }

@@ -143,6 +143,7 @@ impl World {
             version_id: VersionId::null(),
             size: 1,
             etag: String::new(),
+            storage_class: None,
             principal: None,
             source_address: None,
             request_id: None,

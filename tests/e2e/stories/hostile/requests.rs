@@ -366,9 +366,9 @@ fn header_cases(client: &Client) -> Vec<Case> {
             "InvalidStorageClass",
         ),
         (
-            "GLACIER",
+            "a class of directory buckets",
             "x-amz-storage-class",
-            "GLACIER",
+            "EXPRESS_ONEZONE",
             "InvalidStorageClass",
         ),
         (

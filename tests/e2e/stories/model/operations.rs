@@ -85,6 +85,10 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("GetGroup", OF_GROUPS),
     ("DeleteBucketReplication", IN_REGIONS),
     ("PutBucketReplication", IN_REGIONS),
+    (
+        "RestoreObject",
+        "it changes nothing: see `tests/clients/test_storage_classes.py`",
+    ),
 ];
 const OF_GROUPS: &str =
     "the metadata's conformance suite compares groups with the same writes made singly";

@@ -20,7 +20,13 @@ const ONE_OF_EACH: &str = "<LifecycleConfiguration>\
     <Tag><Key>b</Key><Value>2</Value></Tag><ObjectSizeGreaterThan>0</ObjectSizeGreaterThan>\
     <ObjectSizeLessThan>1024</ObjectSizeLessThan></And></Filter><Status>Enabled</Status>\
     <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
-    </NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    </NoncurrentVersionExpiration></Rule>\
+    <Rule><ID>classes</ID><Filter></Filter><Status>Enabled</Status>\
+    <Transition><Days>0</Days><StorageClass>STANDARD_IA</StorageClass></Transition>\
+    <Transition><Date>2030-01-01T00:00:00.000Z</Date><StorageClass>GLACIER</StorageClass></Transition>\
+    <NoncurrentVersionTransition><NoncurrentDays>3</NoncurrentDays>\
+    <NewerNoncurrentVersions>2</NewerNoncurrentVersions><StorageClass>GLACIER</StorageClass>\
+    </NoncurrentVersionTransition></Rule></LifecycleConfiguration>";
 
 fn read(document: &str) -> Result<LifecycleConfiguration, S3Error> {
     lifecycle_configuration(document.as_bytes(), TransitionMinimum::default())
@@ -29,7 +35,7 @@ fn read(document: &str) -> Result<LifecycleConfiguration, S3Error> {
 #[test]
 fn rules_are_read_as_they_are_written() {
     let configuration = read(ONE_OF_EACH).unwrap();
-    assert_eq!(configuration.rules().len(), 5);
+    assert_eq!(configuration.rules().len(), 6);
     let written = lifecycle_document(&configuration);
     let body = |document: &str| document.replace("<Filter/>", "<Filter></Filter>");
     let root = "<LifecycleConfiguration>".len();
@@ -344,16 +350,24 @@ const REFUSED: &[Refused] = &[
     ),
     (
         ALL,
-        "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>",
-        ErrorCode::NotImplemented,
-        "Transitions are not implemented",
+        "<Transition><Days>-1</Days><StorageClass>GLACIER</StorageClass></Transition>",
+        ErrorCode::InvalidArgument,
+        "'Days' for Transition action must be a nonnegative integer",
     ),
     (
         ALL,
-        "<NoncurrentVersionTransition><NoncurrentDays>1</NoncurrentDays><StorageClass>GLACIER\
-      </StorageClass></NoncurrentVersionTransition>",
-        ErrorCode::NotImplemented,
-        "Transitions are",
+        "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>\
+         <Transition><Days>2</Days><StorageClass>glacier</StorageClass></Transition>",
+        ErrorCode::InvalidRequest,
+        "'StorageClass' must be different for 'Transition' actions in same 'Rule'. \
+         See LifecycleConfiguration/Rule[1].",
+    ),
+    (
+        ALL,
+        "<Transition><Days>9</Days><StorageClass>GLACIER</StorageClass></Transition>\
+         <Expiration><Days>9</Days></Expiration>",
+        ErrorCode::InvalidRequest,
+        "The expiration must be later than the 'Transition' to GLACIER.",
     ),
     (
         ALL,
@@ -400,5 +414,69 @@ fn the_document_itself_is_checked() {
             ErrorCode::MalformedXML,
             "{document}"
         );
+    }
+}
+
+#[test]
+fn a_malformed_rule_names_its_element() {
+    for (content, named) in [
+        (
+            "<Expiration><Days>1</Days></Expiration>",
+            "Rule[2] must have a Filter",
+        ),
+        (
+            "<Prefix/><Filter/>",
+            "Rule[2] must have only one of Filter and Prefix",
+        ),
+        (
+            "<Filter><Prefix/><ObjectSizeLessThan>9</ObjectSizeLessThan></Filter>",
+            "Rule[2]/Filter has several conditions",
+        ),
+        ("<Filter><And/></Filter>", "Rule[2]/Filter/And must have"),
+        (
+            "<Filter><ObjectSizeLessThan>1MB</ObjectSizeLessThan></Filter>",
+            "Rule[2]/Filter/ObjectSizeLessThan is \"1MB\"",
+        ),
+        (
+            "<Filter/><Expiration/>",
+            "Rule[2]/Expiration must have exactly one",
+        ),
+        (
+            "<Filter/><Expiration><Days>ten</Days></Expiration>",
+            "Rule[2]/Expiration/Days is \"ten\"",
+        ),
+        (
+            "<Filter/><Expiration><Date>1.1.2030</Date></Expiration>",
+            "Rule[2]/Expiration/Date is \"1.1.2030\"",
+        ),
+        (
+            "<Filter/><NoncurrentVersionExpiration/>",
+            "Rule[2]/NoncurrentVersionExpiration/NoncurrentDays is missing",
+        ),
+        (
+            "<Filter/><Transition><Days>1</Days></Transition>",
+            "Rule[2]/Transition/StorageClass is missing",
+        ),
+        (
+            "<Filter/><Transition><Days>1</Days><StorageClass>STANDARD</StorageClass></Transition>",
+            "Rule[2]/Transition/StorageClass is \"STANDARD\"",
+        ),
+        (
+            "<Filter/><Transition><StorageClass>GLACIER</StorageClass></Transition>",
+            "Rule[2]/Transition must have exactly one of Days and Date",
+        ),
+        (
+            "<Filter/><Transitions/>",
+            "Rule[2]/Transitions is not allowed",
+        ),
+    ] {
+        let document = format!(
+            "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
+             <Expiration><Days>1</Days></Expiration></Rule>\
+             <Rule><Status>Enabled</Status>{content}</Rule></LifecycleConfiguration>"
+        );
+        let refused = read(&document).unwrap_err();
+        assert_eq!(refused.code(), ErrorCode::MalformedXML, "{content}");
+        assert!(refused.text().contains(named), "{}", refused.text());
     }
 }

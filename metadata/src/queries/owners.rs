@@ -1,0 +1,58 @@
+//! The versions, parts and staged writes that refer to a blob, with what decides the layout of each.
+
+use holdfast_types::BlobId;
+
+use crate::error::MetadataError;
+use crate::groups::GroupWrite;
+use crate::model::Attributes;
+use crate::reencode::{BlobOwner, BlobOwners};
+use crate::sql::{Row, Statement, Tx, values};
+
+/// The owners of each blob, in one round trip.
+pub(crate) async fn of_blobs(
+    tx: &mut Tx<'_>,
+    blobs: &[BlobId],
+) -> Result<Vec<BlobOwners>, MetadataError> {
+    let statements: Vec<_> = blobs.iter().map(of_blob).collect();
+    let answers = tx.fetch_in_turn(&statements).await?;
+    answers.iter().map(|rows| read(rows)).collect()
+}
+
+/// Fallbacks and references that wait for their release give a row without a bucket.
+fn of_blob(blob: &BlobId) -> Statement<'_> {
+    Statement::new(
+        "SELECT buckets.policy, COALESCE(versions.key, staged.key, uploads.key), \
+         COALESCE(versions.attributes, uploads.attributes), staged.detail \
+         FROM (SELECT DISTINCT owner FROM slices WHERE blob_id = $1 LIMIT $2) AS refs \
+         LEFT JOIN versions ON versions.uid = refs.owner \
+         LEFT JOIN parts ON parts.uid = refs.owner \
+         LEFT JOIN uploads ON uploads.upload_id = parts.upload_id AND uploads.state = 'open' \
+         LEFT JOIN group_writes AS staged ON staged.uid = refs.owner AND staged.group_id = uploads.upload_id \
+         LEFT JOIN buckets ON buckets.bucket_id = COALESCE(versions.bucket_id, uploads.bucket_id) \
+         ORDER BY refs.owner",
+        values![blob, BlobOwners::LIMIT + 1],
+    )
+}
+
+fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
+    let mut known = Vec::new();
+    for row in rows {
+        let Some(bucket_policy) = row.optional_text(0)? else {
+            continue;
+        };
+        // Damaged attributes count as `STANDARD`, which keeps the blob hot.
+        let attributes: Attributes = match row.optional_json::<GroupWrite>(3) {
+            Ok(Some(staged)) => staged.attributes,
+            _ => row.json(2).unwrap_or_default(),
+        };
+        known.push(BlobOwner {
+            key: row.bytes(1)?,
+            storage_class: attributes.storage_class,
+            bucket_policy,
+        });
+    }
+    Ok(BlobOwners {
+        known,
+        is_truncated: rows.len() > BlobOwners::LIMIT,
+    })
+}

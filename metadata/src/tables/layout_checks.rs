@@ -1,0 +1,144 @@
+//! The queue of blobs whose layout may no longer be that of their hottest owner.
+//!
+//! - **A row is added by the transaction that changes a blob's owners or their classes**: a transition, a copy into
+//!   another class, and the sweep that finds a dropped blob still in use. Each region that has the blob, or is still to
+//!   get it, gets a row.
+//! - **A row names no layout.** The region's re-encode worker reads the owners and policies afterwards, so a surplus
+//!   row is harmless, and the last row of a blob leaves it right.
+//! - Requests only append. A change during a check adds a new row, which the end of that check does not remove.
+
+use holdfast_types::{BlobId, Region};
+use uuid::Uuid;
+
+use crate::error::MetadataError;
+use crate::model::Attributes;
+use crate::reencode::LayoutCheck;
+use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::copies;
+use crate::tables::placements::{self, PackedBlob};
+
+/// Queues the blobs of the slices that meet the first condition, if the second holds.
+macro_rules! check_slices {
+    ($slices:expr, $condition:expr) => {
+        concat!(
+            "INSERT INTO layout_checks (region, blob_id) SELECT held.region, held.blob_id FROM ( \
+             SELECT placements.region, placements.blob_id FROM slices \
+             JOIN placements ON placements.blob_id = slices.blob_id WHERE ",
+            $slices,
+            " UNION SELECT owed_copies.region, owed_copies.blob_id FROM slices \
+             JOIN owed_copies ON owed_copies.blob_id = slices.blob_id WHERE ",
+            $slices,
+            ") AS held WHERE ",
+            $condition
+        )
+    };
+}
+
+/// Whether the attributes that a query gives name a storage class. A tag of that name only costs a check.
+macro_rules! has_class {
+    ($attributes:literal) => {
+        concat!("(", $attributes, ") LIKE '%\"storage_class\":%'")
+    };
+}
+pub(crate) use {check_slices, has_class};
+
+/// The names of the policies of two storage classes, whether or not they exist.
+pub(crate) struct ClassChange([String; 2]);
+
+impl ClassChange {
+    pub(crate) fn between(before: &Attributes, after: &Attributes) -> Self {
+        Self([before, after].map(copies::class_of))
+    }
+
+    /// Queues the blobs of a version, unless both classes are stored by the same policy.
+    pub(crate) fn check_blobs_of<'v>(&'v self, version: &'v Uuid) -> Option<Statement<'v>> {
+        let [before, after] = &self.0;
+        let sql = check_slices!(
+            "slices.owner = $1",
+            "EXISTS (SELECT 1 FROM policies WHERE name IN ($2, $3))"
+        );
+        (before != after).then(|| Statement::new(sql, values![version, before, after]))
+    }
+}
+
+/// Queues a blob that has lost an owner, perhaps its hottest. It can only get colder if all remaining owners have a
+/// class, so testing one of them is enough.
+pub(crate) async fn check_after_drop(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
+    let sql = concat!(
+        "INSERT INTO layout_checks (region, blob_id) SELECT held.region, $1 FROM ( \
+         SELECT region FROM placements WHERE blob_id = $1 \
+         UNION SELECT region FROM owed_copies WHERE blob_id = $1) AS held WHERE ",
+        has_class!(
+            "SELECT versions.attributes FROM slices JOIN versions ON versions.uid = slices.owner \
+             WHERE slices.blob_id = $1 LIMIT 1"
+        )
+    );
+    tx.execute(sql, values![blob]).await?;
+    Ok(())
+}
+
+/// A region's checks that are due, new ones first, each with its blob's placement still packed.
+pub(crate) async fn due(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    limit: usize,
+) -> Result<Vec<(LayoutCheck, Option<PackedBlob>)>, MetadataError> {
+    let now_ms = tx.now_ms();
+    let rows = tx
+        .fetch(
+            "SELECT due.check_number, due.attempts, CAST(CASE WHEN EXISTS (SELECT 1 FROM owed_copies \
+             WHERE owed_copies.blob_id = due.blob_id AND owed_copies.region = $1) \
+             THEN 1 ELSE 0 END AS BIGINT), \
+             due.blob_id, blobs.len, placements.generation, placements.layout, placements.drives \
+             FROM (SELECT check_number, blob_id, due_ms, attempts FROM layout_checks \
+             WHERE region = $1 AND due_ms <= $2 ORDER BY due_ms, check_number LIMIT $3) AS due \
+             LEFT JOIN blobs ON blobs.blob_id = due.blob_id AND blobs.state = 'live' \
+             LEFT JOIN placements ON placements.blob_id = blobs.blob_id AND placements.region = $1 \
+             AND placements.generation = (SELECT MAX(newest.generation) FROM placements AS newest \
+             WHERE newest.blob_id = due.blob_id AND newest.region = $1) \
+             ORDER BY due.due_ms, due.check_number",
+            values![region.as_str(), now_ms, limit],
+        )
+        .await?;
+    let read = |row: &Row| {
+        let check = LayoutCheck {
+            number: row.number(0)?,
+            attempts: row.small(1)?,
+            is_owed: row.truth(2)?,
+            placed: None,
+        };
+        // A damaged placement must not stop the queue: `verify` reports it.
+        let placed = match placements::read(row, 5, region) {
+            Ok(placement) => Some((row.blob(3)?, row.number(4)?, placement)),
+            Err(_) => None,
+        };
+        Ok((check, placed))
+    };
+    rows.iter().map(read).collect()
+}
+
+/// How many checks a region has, up to `most`.
+pub(crate) async fn count(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    most: usize,
+) -> Result<u64, MetadataError> {
+    let sql =
+        "SELECT COUNT(*) FROM (SELECT 1 FROM layout_checks WHERE region = $1 LIMIT $2) AS pending";
+    let row = tx.fetch_one(sql, values![region.as_str(), most]).await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
+pub(crate) fn remove(check: u64) -> Statement<'static> {
+    Statement::new(
+        "DELETE FROM layout_checks WHERE check_number = $1",
+        values![check],
+    )
+}
+
+pub(crate) fn postpone(check: u64, due_ms: u64) -> Statement<'static> {
+    Statement::new(
+        "UPDATE layout_checks SET due_ms = $2, attempts = attempts + 1 WHERE check_number = $1",
+        values![check, due_ms],
+    )
+}

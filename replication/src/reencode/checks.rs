@@ -1,0 +1,139 @@
+//! Works off a region's layout checks: blobs whose owners got another storage class, by a transition or a copy.
+//!
+//! A check is removed only after its blob has the right layout, so a crash repeats it. One that fails is postponed and
+//! holds up no other; its blob stays readable in the old layout meanwhile.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, stream};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::reencode::{LayoutCheck, SettleLayoutChecks};
+use holdfast_types::{BlobId, BlobLocation};
+
+use super::one::{Move, Outcome};
+use super::target::{Policies, Target};
+use super::{AT_ONCE, Reencoder, STEP_BLOBS, STEP_BYTES};
+use crate::worker::Progress;
+
+/// The due checks of one blob.
+struct Checked {
+    placed: BlobLocation,
+    checks: Vec<LayoutCheck>,
+}
+
+impl Reencoder {
+    /// Does the next checks that are due.
+    pub(super) async fn check_layouts(&mut self) -> Result<Progress, MetadataError> {
+        let pending = self.metadata.pending_layout_checks().await?;
+        self.handle.set_pending_checks(pending);
+        if pending == 0 {
+            self.check_failure = None;
+            return Ok(Progress::Idle);
+        }
+        let due = self.metadata.due_layout_checks(PAGE).await?;
+        if due.is_empty() {
+            return Ok(Progress::Idle);
+        }
+        let mut settle = SettleLayoutChecks::default();
+        let moves = self.plan_moves(due, &mut settle).await?;
+        for (blob, outcome) in self.move_all(moves).await {
+            match self.failure(&blob, outcome) {
+                None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
+                Some(reason) => {
+                    settle.postponed.extend(blob.checks.iter().map(postponed));
+                    self.check_failure = Some(reason);
+                }
+            }
+        }
+        self.metadata.settle_layout_checks(settle).await?;
+        Ok(Progress::Busy)
+    }
+
+    /// The moves of this step. Checks that need none go into `settle`; those beyond the step's bounds stay due.
+    async fn plan_moves(
+        &self,
+        due: Vec<LayoutCheck>,
+        settle: &mut SettleLayoutChecks,
+    ) -> Result<Vec<(Checked, Target)>, MetadataError> {
+        let mut blobs = BTreeMap::new();
+        for mut check in due {
+            match check.placed.take() {
+                Some(placed) => {
+                    let (id, checks) = (placed.blob, Vec::new());
+                    let blob = blobs.entry(id).or_insert(Checked { placed, checks });
+                    blob.checks.push(check);
+                }
+                // The copy to this region may be written in the layout of the former class.
+                None if check.is_owed => settle.postponed.push(postponed(&check)),
+                None => settle.done.push(check.number),
+            }
+        }
+        let ids: Vec<BlobId> = blobs.keys().copied().collect();
+        let owners = self.metadata.blob_owners(&ids).await?;
+        let policies = Policies::read(&self.metadata).await?;
+        let (mut moves, mut bytes) = (Vec::new(), 0);
+        for (blob, owners) in blobs.into_values().zip(owners) {
+            match policies.of_owners(&blob.placed, &owners) {
+                None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
+                Some(_) if moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES => {}
+                Some(target) => {
+                    bytes += blob.placed.len;
+                    moves.push((blob, target));
+                }
+            }
+        }
+        Ok(moves)
+    }
+
+    async fn move_all(
+        &self,
+        moves: Vec<(Checked, Target)>,
+    ) -> Vec<(Checked, Result<Outcome, MetadataError>)> {
+        let one = &Move {
+            metadata: &self.metadata,
+            blobs: &self.blobs,
+            region: &self.region,
+            job: 0,
+        };
+        stream::iter(moves)
+            .map(|(blob, target)| async move {
+                let outcome = one.run(&blob.placed, &target).await;
+                (blob, outcome)
+            })
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await
+    }
+
+    /// Counts an outcome, and returns why the blob must be tried again, if it must.
+    fn failure(&self, blob: &Checked, outcome: Result<Outcome, MetadataError>) -> Option<String> {
+        match outcome {
+            Ok(Outcome::Moved { stored_bytes }) => {
+                self.handle.moved(blob.placed.len, stored_bytes);
+                None
+            }
+            // The next attempt finds out whether it was deleted or got another placement.
+            Ok(Outcome::Passed) => Some("the blob changed meanwhile".to_owned()),
+            Ok(Outcome::Blocked(reason)) => Some(reason),
+            Ok(Outcome::Unreadable(reason) | Outcome::Refused(reason)) => {
+                let blob = blob.placed.blob;
+                tracing::warn!(%blob, reason, "a blob could not be re-encoded for its storage class");
+                self.handle.failed();
+                Some(reason)
+            }
+            Err(error) => Some(error.to_string()),
+        }
+    }
+}
+
+/// The check's number, and a delay that doubles with each attempt.
+fn postponed(check: &LayoutCheck) -> (u64, u64) {
+    let delay_ms = FIRST_DELAY_MS << check.attempts.min(16);
+    (check.number, delay_ms.min(LONGEST_DELAY_MS))
+}
+
+/// Checks that one step reads.
+const PAGE: usize = 64;
+const FIRST_DELAY_MS: u64 = 2_000;
+/// A class that needs more drives than there are may wait for weeks, with millions of blobs.
+const LONGEST_DELAY_MS: u64 = 3_600_000;
