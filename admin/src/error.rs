@@ -128,6 +128,7 @@ impl From<MetadataError> for AdminError {
             MetadataError::PreconditionFailed { .. }
             | MetadataError::ChangedMeanwhile
             | MetadataError::GroupFull
+            | MetadataError::TokenReused
             | MetadataError::GroupWrite { .. }
             | MetadataError::Locked
             | MetadataError::OverQuota(_)

@@ -181,6 +181,48 @@ pub struct CopyObject {
     pub origin: Origin,
 }
 
+/// Moves the current version of a key to another key of its bucket, as one copy and delete. The caller has read both
+/// keys and decided their conditions; the command fails with `SourceChanged` if either is no longer as it was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RenameObject {
+    /// The attempt.
+    pub op: OpId,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The source key.
+    pub source_key: Vec<u8>,
+    /// The `uid` of its current version.
+    pub source: Uuid,
+    /// The destination key; not the source key.
+    pub key: Vec<u8>,
+    /// The destination's expected state.
+    pub destination: ExpectedObject,
+    /// Makes a repeated request succeed without effect.
+    pub token: Option<ClientToken>,
+    /// Who asked for it.
+    pub origin: Origin,
+}
+
+/// The expected current version of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExpectedObject {
+    /// Anything.
+    Any,
+    /// Nothing, or a delete marker.
+    Absent,
+    /// The object with this `uid`.
+    Version(Uuid),
+}
+
+/// A client's idempotency token, as two digests that are recorded like outcomes, for [`OUTCOME_KEPT`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientToken {
+    /// Of the token.
+    pub token: OpId,
+    /// Of the token and the request's parameters.
+    pub request: OpId,
+}
+
 /// What a publishing command made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {

@@ -86,6 +86,9 @@ pub enum MetadataError {
     /// Tell the operator: a policy, key or setting of that name is there already.
     #[error("the {0} exists already")]
     Exists(&'static str),
+    /// Refuse: an earlier request had the same client token and other parameters.
+    #[error("the client token was used for another request")]
+    TokenReused,
     /// Read again and retry a few times: the source version, a part or a blob went away between
     /// the read and the command.
     #[error("what was read has changed since")]

@@ -109,6 +109,8 @@ mod read_modes;
 mod reencode;
 #[path = "conformance/reencode_races.rs"]
 mod reencode_races;
+#[path = "conformance/rename.rs"]
+mod rename;
 #[path = "conformance/repair.rs"]
 mod repair;
 #[path = "conformance/round_trips.rs"]

@@ -87,6 +87,7 @@ impl<'a> Target<'a> {
             MetadataError::GroupWrite { key, cause } => self
                 .error(*cause)
                 .with("Key", String::from_utf8_lossy(&key).into_owned()),
+            MetadataError::TokenReused => S3Error::new(ErrorCode::IdempotencyParameterMismatch),
             MetadataError::Lost => S3Error::new(ErrorCode::ObjectLost),
             MetadataError::Confined => S3Error::message(
                 ErrorCode::AccessDenied,

@@ -34,6 +34,7 @@ mod put;
 mod quota;
 mod read;
 mod regions;
+mod rename;
 mod replication;
 mod restore;
 mod service;

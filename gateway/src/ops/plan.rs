@@ -14,7 +14,7 @@ use holdfast_types::Region;
 
 use super::error::{Target, corrupt};
 use super::{Gateway, convert};
-use crate::s3::error::S3Error;
+use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::header;
 use crate::s3::name::BucketName;
 use crate::s3::op::StorageClass;
@@ -69,6 +69,21 @@ impl Gateway {
             of_bucket,
             of_class,
         })
+    }
+
+    /// The same for an object that exists: if the policy of its class was deleted, it follows its bucket's.
+    pub(super) async fn stored_policies(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        class: &StorageClass,
+    ) -> Result<WritePolicies, S3Error> {
+        match self.policy(name, bucket, Some(class)).await {
+            Err(error) if error.code() == ErrorCode::InvalidStorageClass => {
+                self.policy(name, bucket, None).await
+            }
+            found => found,
+        }
     }
 
     pub(super) async fn policy_called(

@@ -74,6 +74,7 @@ codes! {
     EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed object size."
     EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed size"
     ExpiredToken 400 "The provided token has expired."
+    IdempotencyParameterMismatch 400 "The client token was used before, for a request with other parameters. Use a new token."
     IllegalLocationConstraintException 400 "The specified location-constraint is not valid for the region this request was sent to."
     IllegalVersioningConfigurationException 400 "The versioning configuration specified in the request is invalid."
     IncompleteBody 400 "You did not provide the number of bytes specified by the Content-Length HTTP header"

@@ -355,7 +355,6 @@ const BY_PREFIX: &[(&str, Rule)] = &[
     ("x-amz-if-match-", Rule::Refuse),
     ("x-amz-object-if-match", Rule::Refuse),
     ("x-amz-object-lock-event-hold", Rule::Refuse),
-    ("x-amz-rename-source", Rule::Refuse),
     ("x-amz-server-side-encryption", Rule::Refuse),
 ];
 

@@ -117,6 +117,13 @@ macro_rules! operations {
                 answer: response::copy_object,
             }
 
+            /// Moves an object to another key of its bucket.
+            write RenameObject(RenameObjectInput) {
+                action: "s3:PutObject",
+                method: rename_object,
+                answer: ok,
+            }
+
             /// Confirms that an archived object can be read.
             read RestoreObject(RestoreObjectInput) {
                 action: "s3:RestoreObject",

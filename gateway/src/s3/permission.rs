@@ -94,7 +94,7 @@ impl Permissions {
         }
     }
 
-    /// Checks what else an operation reads: the source of a copy.
+    /// Checks what else an operation needs: the source of a copy or a rename.
     ///
     /// # Errors
     /// As [`Self::check`].
@@ -102,6 +102,11 @@ impl Permissions {
         let CopySource { bucket, key, .. } = match operation {
             Operation::CopyObject(input) => &input.source,
             Operation::UploadPartCopy(input) => &input.source,
+            Operation::RenameObject(input) => {
+                let source = format!("{}/{}", input.bucket.as_str(), input.source.as_str());
+                self.require(OperationKind::GetObject.action(), &source)?;
+                return self.require(OperationKind::DeleteObject.action(), &source);
+            }
             _ => return Ok(()),
         };
         let object = format!("{}/{}", bucket.as_str(), key.as_str());
@@ -297,6 +302,30 @@ mod tests {
             let target = Target::Bucket(BucketName::parse(bucket).unwrap());
             let checked = permissions.check(OperationKind::GetObjects, &target);
             assert_eq!(checked.is_ok(), allowed, "{bucket}");
+        }
+    }
+
+    #[test]
+    fn a_rename_needs_to_read_and_delete_its_source() {
+        let rename = Operation::RenameObject(crate::s3::op::RenameObjectInput {
+            bucket: BucketName::parse("films").unwrap(),
+            key: crate::s3::name::ObjectKey::parse("new/a").unwrap(),
+            source: crate::s3::name::ObjectKey::parse("old/a").unwrap(),
+            conditions: Default::default(),
+            source_conditions: Default::default(),
+            client_token: None,
+        });
+        for (action, resource, is_allowed) in [
+            ("s3:*", "films/old/*", true),
+            ("s3:*", "films/new/*", false),
+            ("s3:GetObject", "films/*", false),
+            ("s3:DeleteObject", "films/*", false),
+        ] {
+            let mut policy = of(false, &[]);
+            policy.statement[0].action = vec![action.to_owned()];
+            policy.statement[0].resource = vec![format!("{ARN}{resource}")];
+            let checked = Permissions::Policy(Arc::new(policy)).check_source(&rename);
+            assert_eq!(checked.is_ok(), is_allowed, "{action} {resource}");
         }
     }
 

@@ -47,6 +47,7 @@ pub(crate) mod reencode;
 pub(crate) mod reencode_jobs;
 pub(crate) mod regions;
 pub(crate) mod release;
+pub(crate) mod rename;
 pub(crate) mod repair;
 pub(crate) mod samples;
 pub(crate) mod sealing;

@@ -7,9 +7,10 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::command::{
-    CopyObject, DeleteObject, DeleteOutcome, Published, PutLegalHold, PutObject, PutRetention,
-    PutTags, WriteCondition,
+    ClientToken, CopyObject, DeleteObject, DeleteOutcome, Published, PutLegalHold, PutObject,
+    PutRetention, PutTags, RenameObject, WriteCondition,
 };
+use crate::commands::rename;
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::model::{
     BucketId, Detail, Found, ListPage, ListQuery, LocatedSlice, ObjectPart, Version,
@@ -46,6 +47,22 @@ impl Metadata {
     /// As `put_object`, and `SourceChanged`.
     pub async fn copy_object(&self, copy: CopyObject) -> Result<Published> {
         self.run(copy).await
+    }
+
+    /// Moves an object to another key of its bucket.
+    ///
+    /// # Errors
+    /// As `copy_object`, and `TokenReused`.
+    pub async fn rename_object(&self, rename: RenameObject) -> Result<()> {
+        self.run(rename).await
+    }
+
+    /// Whether a rename with this token and the same parameters has been committed.
+    ///
+    /// # Errors
+    /// `TokenReused`; `Unavailable`, `Database`.
+    pub async fn was_renamed(&self, token: &ClientToken) -> Result<bool> {
+        query!(self.reader, rename::was_done(token))
     }
 
     /// Gives a version other tags.

@@ -71,6 +71,7 @@ fn base_headers(kind: OperationKind) -> Vec<(&'static str, &'static str)> {
             ("x-amz-tagging-directive", "REPLACE"),
         ],
         OperationKind::UploadPartCopy => vec![("x-amz-copy-source", "/src/k")],
+        OperationKind::RenameObject => vec![("x-amz-rename-source", "/buc/old")],
         OperationKind::GetObjectAttributes => vec![("x-amz-object-attributes", "ETag")],
         OperationKind::PutObjectLockConfiguration
         | OperationKind::PutObjectRetention

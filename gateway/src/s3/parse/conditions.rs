@@ -110,7 +110,7 @@ pub(super) fn publish(headers: &Headers) -> Result<WriteCondition, S3Error> {
     })
 }
 
-fn tags(
+pub(super) fn tags(
     headers: &Headers,
     name: &HeaderName,
     comparison: Comparison,

@@ -13,6 +13,7 @@ mod multipart;
 mod object;
 mod object_attributes;
 mod object_lock;
+mod rename;
 mod restore;
 mod tags;
 
@@ -156,6 +157,9 @@ fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> 
     );
     if !makes_an_object {
         encryption::refuse_on_reads(headers)?;
+    }
+    if kind != OperationKind::RenameObject {
+        rename::refuse_headers(headers)?;
     }
     for (name, has_a_use) in [
         (

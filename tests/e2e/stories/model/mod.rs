@@ -24,6 +24,7 @@ mod operations;
 mod outcome;
 mod quotas;
 mod reference;
+mod renames;
 mod retention;
 mod run;
 mod wishes;

@@ -73,6 +73,7 @@ const STEPS: &[&str] = &[
     "PutObjectRetention",
     "PutObjectTagging",
     "PutPublicAccessBlock",
+    "RenameObject",
     "UploadPart",
     "UploadPartCopy",
 ];

@@ -1,0 +1,143 @@
+//! RenameObject: conditions are decided here, and the metadata moves the object if neither key has changed since.
+//!
+//! No byte is read, so an object of any size or encryption can be renamed. The new key may pass a copy filter that the
+//! old one did not, so a synchronous commit mode waits for regions as a copy does.
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
+use holdfast_metadata::destinations::Candidate;
+use holdfast_metadata::model::{Bucket, OpId};
+use holdfast_metadata::regions::BytesOf;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use super::error::Target;
+use super::version::{Found, LOOKUPS, kept_changing};
+use super::{Gateway, convert};
+use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::op::{ETagCondition, ReadConditions, RenameObjectInput, Verdict};
+
+impl Gateway {
+    pub(super) async fn rename_object(&self, input: RenameObjectInput) -> Result<(), S3Error> {
+        let target = Target::object(&input.bucket, &input.key, None);
+        let token = client_token(&self.bucket(&input.bucket).await?, &input);
+        for _ in 0..LOOKUPS {
+            let rename = match (self.prepare_rename(&input, token).await, &token) {
+                (Ok(rename), _) => rename,
+                // After a rename that succeeded, its repetition finds no source or fails its conditions.
+                (Err(refusal), Some(token)) => {
+                    let was_renamed = self.metadata.was_renamed(token).await;
+                    let was_renamed = was_renamed.map_err(|error| target.error(error))?;
+                    return if was_renamed { Ok(()) } else { Err(refusal) };
+                }
+                (Err(refusal), None) => return Err(refusal),
+            };
+            match self.metadata.rename_object(rename).await {
+                Err(MetadataError::SourceChanged) => {}
+                done => return done.map_err(|error| target.error(error)),
+            }
+        }
+        Err(kept_changing())
+    }
+
+    async fn prepare_rename(
+        &self,
+        input: &RenameObjectInput,
+        token: Option<ClientToken>,
+    ) -> Result<RenameObject, S3Error> {
+        let found = self.find(&input.bucket, &input.source, None).await?;
+        check(&input.source_conditions, &found, "x-amz-rename-source-")?;
+        let destination = self.check_destination(input).await?;
+        let Found {
+            bucket, version, ..
+        } = &found;
+        let class = convert::storage_class(version.attributes.storage_class.as_deref())?;
+        let policies = self.stored_policies(&input.bucket, bucket, &class).await?;
+        let object = Candidate::new(input.key.as_bytes(), &version.attributes, version.size);
+        let plan = self.plan(policies, bucket, &object)?;
+        let target = Target::object(&input.bucket, &input.key, None);
+        self.await_regions(&plan, bucket, BytesOf::Version(version.uid), target)
+            .await?;
+        Ok(RenameObject {
+            op: OpId::generate(),
+            bucket: bucket.name.clone(),
+            source_key: version.key.clone(),
+            source: version.uid,
+            key: input.key.as_bytes().to_vec(),
+            destination,
+            token,
+            origin: self.origin.clone(),
+        })
+    }
+
+    async fn check_destination(
+        &self,
+        input: &RenameObjectInput,
+    ) -> Result<ExpectedObject, S3Error> {
+        let conditions = &input.conditions;
+        if *conditions == ReadConditions::default() {
+            return Ok(ExpectedObject::Any);
+        }
+        match self.find(&input.bucket, &input.key, None).await {
+            Ok(found) => {
+                check(conditions, &found, "")?;
+                Ok(ExpectedObject::Version(found.version.uid))
+            }
+            Err(error) if error.code() != ErrorCode::NoSuchKey => Err(error),
+            // Not `NoSuchKey` as for a PUT: that would say that the source is missing.
+            Err(_) if conditions.if_match.is_some() => {
+                Err(S3Error::precondition_failed("If-Match"))
+            }
+            Err(_) if conditions.if_modified_since.is_some() => {
+                Err(S3Error::precondition_failed("If-Modified-Since"))
+            }
+            Err(_) => Ok(ExpectedObject::Absent),
+        }
+    }
+}
+
+/// `prefix` is what the names of the conditions' headers begin with.
+fn check(conditions: &ReadConditions, found: &Found, prefix: &str) -> Result<(), S3Error> {
+    let (etag, last_modified) = found.validators();
+    match conditions.check(&etag, last_modified) {
+        Verdict::Proceed => Ok(()),
+        Verdict::NotModified { condition } | Verdict::Failed { condition } => Err(
+            S3Error::precondition_failed(&format!("{prefix}{condition}")),
+        ),
+    }
+}
+
+/// The digests are stored, so their input must stay the same in later releases.
+fn client_token(bucket: &Bucket, input: &RenameObjectInput) -> Option<ClientToken> {
+    let mut fields = vec![bucket.id.0.to_string(), input.client_token.clone()?];
+    let token = digest(&fields);
+    fields.extend([&input.source, &input.key].map(|key| key.as_str().to_owned()));
+    for conditions in [&input.source_conditions, &input.conditions] {
+        for tags in [&conditions.if_match, &conditions.if_none_match] {
+            fields.push(match tags {
+                None => String::new(),
+                Some(ETagCondition::Any) => "*".to_owned(),
+                Some(ETagCondition::OneOf(tags)) => tags.iter().map(|tag| tag.quoted()).collect(),
+            });
+        }
+        for date in [conditions.if_modified_since, conditions.if_unmodified_since] {
+            fields.push(
+                date.map(|date| date.as_ms().to_string())
+                    .unwrap_or_default(),
+            );
+        }
+    }
+    let request = digest(&fields);
+    Some(ClientToken { token, request })
+}
+
+fn digest(fields: &[String]) -> OpId {
+    let mut hasher = Sha256::new();
+    for field in fields {
+        hasher.update((field.len() as u64).to_be_bytes());
+        hasher.update(field);
+    }
+    let mut bytes = [0; 16];
+    bytes.copy_from_slice(&hasher.finalize()[..16]);
+    OpId(Uuid::from_bytes(bytes))
+}

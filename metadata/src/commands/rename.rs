@@ -1,0 +1,218 @@
+//! RenameObject: one transaction gives the destination key the source's blobs and deletes the source key.
+//!
+//! It has the effect of a copy and a delete, so versioning, object lock, lifecycle, region copies and the change log
+//! need no case of their own. The source's references are dropped, not reassigned: the garbage rows that this leaves
+//! protect the downloads that still read the source. Keys are locked in their order, as a group's commit does.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use crate::command::{ClientToken, ExpectedObject, RenameObject};
+use crate::commands::drop_bytes::Disposal;
+use crate::commands::key_change::{Before, KeyChange};
+use crate::commands::lifecycle::Dating;
+use crate::commands::locks::{self, Lock};
+use crate::commands::open::{Keys, Open};
+use crate::commands::publish::{check_shared, live_slices, read_source, sharing};
+use crate::commands::quota::{self, Growth};
+use crate::commands::write::{self, Existing, Head, NewVersion, Removal, Writing};
+use crate::commands::{Apply, buckets, object_lock, outcomes};
+use crate::destinations::Candidate;
+use crate::error::MetadataError;
+use crate::model::{
+    Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
+};
+use crate::queries::versions;
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::copies::Policies;
+
+#[async_trait]
+impl Apply for RenameObject {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(self.op)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let (keys, null) = ([&self.source_key, &self.key], VersionId::null());
+        let order = if keys[0] < keys[1] { [0, 1] } else { [1, 0] };
+        let open = |at: usize| Open::new(&self.bucket, keys[at], Keys::All);
+        let mut statements = vec![
+            Lock::bucket(&self.bucket).share(),
+            locks::share_blobs_of(&self.source),
+            buckets::by_name(&self.bucket),
+        ];
+        for at in order {
+            let null = open(at).of_version(Some(&null)).existing();
+            statements.extend([open(at).head(tx), open(at).existing(), null]);
+        }
+        statements.extend([versions::by_uid(&self.source), live_slices(&self.source)]);
+        statements.extend(Policies::all(tx));
+        let mut answers = tx.fetch_in_turn(&statements).await?.into_iter().skip(2);
+        let mut next = || answers.next().and_then(|mut rows| rows.pop());
+        let bucket = buckets::read(&next().ok_or(MetadataError::NoSuchBucket)?)?;
+        let mut locked = [
+            LockedKey::read([next(), next(), next()])?,
+            LockedKey::read([next(), next(), next()])?,
+        ];
+        locked.swap(0, order[0]);
+        let (source, slices) = (next(), next());
+        let policies = Policies::read(answers.next())?;
+        if self.is_repeated(tx).await? {
+            let record = outcomes::record(&self.op, tx.now_ms());
+            return outcomes::check_fence(&tx.execute_all(&[record]).await?);
+        }
+        let expected = [ExpectedObject::Version(self.source), self.destination];
+        if !locked.iter().zip(expected).all(|(key, it)| key.holds(it)) {
+            return Err(MetadataError::SourceChanged);
+        }
+        let (source, slices) = read_source(tx, &self.source, source, slices).await?;
+        let changed = self.write(tx, &bucket, &policies, &locked, &source).await?;
+        check_shared(&changed, slices)
+    }
+}
+
+impl RenameObject {
+    /// Records the client token, unless an earlier request has.
+    async fn is_repeated(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+        let Some(token) = &self.token else {
+            return Ok(false);
+        };
+        // The insertion waits for a concurrent request with the same token.
+        let writes = [&token.token, &token.request].map(|id| outcomes::record(id, tx.now_ms()));
+        let inserted = tx.execute_all(&writes).await?;
+        is_repeated([inserted[0] == 0, inserted[1] == 0])
+    }
+
+    /// Returns how many rows the writes of [`sharing`] have changed.
+    async fn write(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: &Bucket,
+        policies: &Policies,
+        [from, to]: &[LockedKey; 2],
+        source: &Version,
+    ) -> Result<Vec<u64>, MetadataError> {
+        let (uid, marker_uid) = (Uuid::now_v7(), Uuid::now_v7());
+        let object = Candidate::new(&self.key, &source.attributes, source.size);
+        let (owed, bytes) = (policies.owed(bucket, &object), BytesOf::Version(source.uid));
+        let renamed = NewVersion {
+            uid,
+            version_id: write::new_version_id(bucket.versioning, &uid),
+            is_marker: false,
+            size: source.size,
+            etag: &source.etag,
+            of_parts: 0,
+            parts: source.parts,
+            attributes: &source.attributes,
+            lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
+            is_owed: source.size > 0 && !owed.to.is_empty(),
+            logged: self.origin.logs(ChangeEvent::Copy),
+        };
+        let no_attributes = Attributes::default();
+        let marker = NewVersion {
+            uid: marker_uid,
+            version_id: write::new_version_id(bucket.versioning, &marker_uid),
+            is_marker: true,
+            size: 0,
+            etag: "",
+            of_parts: 0,
+            parts: None,
+            attributes: &no_attributes,
+            lock: LockState::default(),
+            is_owed: false,
+            logged: self.origin.logs(ChangeEvent::Marker),
+        };
+        let (dating, now) = (Dating::of(tx, bucket).await?, Disposal::Now);
+        let writing = to.writing(bucket, &self.key);
+        let creation = KeyChange::replacing(tx, writing, to.before(), &renamed, &dating, now)?;
+        let writing = from.writing(bucket, &self.source_key);
+        let deletion = match (&from.current, bucket.versioning) {
+            (Some(current), Versioning::Unversioned) => {
+                let how = Removal {
+                    bypass: Bypass::No,
+                    logged: self.origin.logs(ChangeEvent::Delete),
+                };
+                KeyChange::removing(tx, writing, current, how, now)?
+            }
+            _ => KeyChange::replacing(tx, writing, from.before(), &marker, &dating, now)?,
+        };
+        let growth = Growth {
+            versions: creation.growth.versions + deletion.growth.versions,
+            bytes: creation.growth.bytes + deletion.growth.bytes,
+            part_bytes: 0,
+        };
+        quota::check(tx, bucket, growth).await?;
+        let mut writes = sharing(&self.op, &self.source, &uid, tx.now_ms());
+        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
+        let changed = creation.run(tx, writes).await?;
+        deletion.run(tx, Vec::new()).await?;
+        Ok(changed)
+    }
+}
+
+/// Whether a rename with this token and the same parameters has been committed.
+pub(crate) async fn was_done(tx: &mut Tx<'_>, token: &ClientToken) -> Result<bool, MetadataError> {
+    let sql = "SELECT op_id FROM outcomes WHERE op_id IN ($1, $2)";
+    let read = Statement::new(sql, values![&token.token.0, &token.request.0]);
+    let rows = tx.fetch_statement(&read).await?;
+    let found: Result<Vec<Uuid>, _> = rows.iter().map(|row| row.uuid(0)).collect();
+    let found = found?;
+    is_repeated([token.token, token.request].map(|id| found.contains(&id.0)))
+}
+
+/// By which of a token's two digests were recorded before.
+const fn is_repeated([token, request]: [bool; 2]) -> Result<bool, MetadataError> {
+    if token && !request {
+        return Err(MetadataError::TokenReused);
+    }
+    Ok(request)
+}
+
+/// A key whose lock is held.
+struct LockedKey {
+    head: Head,
+    current: Option<Existing>,
+    null: Option<Existing>,
+}
+
+impl LockedKey {
+    fn read([head, current, null]: [Option<Row>; 3]) -> Result<Self, MetadataError> {
+        Ok(Self {
+            head: write::read_head(&head.ok_or(MetadataError::NoSuchBucket)?)?,
+            current: current.as_ref().map(Existing::read).transpose()?,
+            null: null.as_ref().map(Existing::read).transpose()?,
+        })
+    }
+
+    fn holds(&self, expected: ExpectedObject) -> bool {
+        let object = self.current.as_ref().filter(|it| !it.is_marker);
+        match expected {
+            ExpectedObject::Any => true,
+            ExpectedObject::Absent => object.is_none(),
+            ExpectedObject::Version(uid) => object.is_some_and(|object| object.uid == uid),
+        }
+    }
+
+    const fn writing<'w>(&self, bucket: &'w Bucket, key: &'w [u8]) -> Writing<'w> {
+        Writing {
+            bucket,
+            key,
+            head: self.head,
+        }
+    }
+
+    const fn before(&self) -> Before<'_> {
+        Before {
+            current: self.current.as_ref(),
+            null: self.null.as_ref(),
+        }
+    }
+}
