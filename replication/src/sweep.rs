@@ -204,7 +204,13 @@ impl Worker for Sweeper {
         } else {
             PAUSE
         };
-        tokio::time::sleep(pause).await;
+        let end = tokio::time::Instant::now() + pause;
+        while tokio::time::Instant::now() < end {
+            tokio::time::sleep(CHECK_SPACE_EVERY).await;
+            if let Some(haste) = &mut self.haste {
+                haste.check_space(&self.metadata);
+            }
+        }
     }
 
     fn doing(&self) -> String {
@@ -267,6 +273,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const FEW: u64 = 1000;
 /// Between two rounds when rows were kept, or many passed: each round asks for every one of them again.
 const PAUSE_WHEN_KEPT: Duration = Duration::from_secs(30);
+const CHECK_SPACE_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests;

@@ -24,6 +24,8 @@ pub struct Haste {
     blobs: Blobs,
     grace: Duration,
     was_short: bool,
+    /// When space was last seen to be short.
+    short_ms: Option<u64>,
 }
 
 /// Which garbage may be deleted in one step of the sweeper.
@@ -45,12 +47,13 @@ impl Haste {
             blobs,
             grace,
             was_short: false,
+            short_ms: None,
         }
     }
 
     /// Collects the reads of this process and the reports of all gateways.
     pub(super) async fn cutoff(&mut self, metadata: &Metadata) -> Result<Cutoff, MetadataError> {
-        self.check_space();
+        self.check_space(metadata);
         let gateways = metadata.gateway_reads().await?;
         let (taken, now_ms) = (Instant::now(), metadata.now_ms());
         let own = self.blobs.readers().open(Duration::ZERO);
@@ -66,8 +69,16 @@ impl Haste {
         Ok(cutoff)
     }
 
-    fn check_space(&mut self) {
-        let is_short = self.blobs.drives().iter().any(is_short);
+    /// Must be called often: a drive that refuses a write too large for it is full for a second at most.
+    pub(super) fn check_space(&mut self, metadata: &Metadata) {
+        let now_ms = metadata.now_ms();
+        // The embedded database often shares a disk with the drives, and has a reserve of its own.
+        let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
+        if is_database_full || self.blobs.drives().iter().any(is_short) {
+            self.short_ms = Some(now_ms);
+        }
+        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_SHORT_MS;
+        let is_short = self.short_ms.is_some_and(is_recent);
         if is_short != self.was_short {
             self.was_short = is_short;
             if is_short {
@@ -141,6 +152,8 @@ fn is_short(drive: &Drive) -> bool {
 
 /// Below a fiftieth of its capacity a drive is short of room.
 const SHORT_SHARE: u64 = 50;
+/// The first deletes leave a drive barely above its reserve, so the sweep must not end with them.
+const STAYS_SHORT_MS: u64 = 10 * 60_000;
 /// A removal is dated when its transaction begins, and reads still find the version until it commits.
 const MARGIN: Duration = Duration::from_secs(15);
 /// With the margin, a dead gateway keeps a full store full for less than a minute.

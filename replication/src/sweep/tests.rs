@@ -79,6 +79,25 @@ async fn while_room_is_short_removed_bytes_go_before_their_grace_is_over() {
     assert_eq!(garbage(&world).await, 0);
 }
 
+#[tokio::test]
+async fn early_sweeping_continues_for_some_minutes_after_space_was_short() {
+    let world = World::new().await;
+    let grace = Duration::from_millis(HOUR_MS);
+    let mut sweeper = sweeper(&world).with_haste(Haste::new(world.blobs.clone(), grace));
+    let free_bytes = world.blobs.drives()[1].free_bytes;
+    world.store.set_free_bytes(world.drive(1), 1);
+    round(&mut sweeper).await;
+    world.store.set_free_bytes(world.drive(1), free_bytes);
+
+    for (key, minutes, fragments) in [("soon", 1, 0), ("late", 10, 6)] {
+        let blob = world.put(key).await;
+        world.delete(key).await;
+        world.clock.advance_ms(minutes * 60_000);
+        round(&mut sweeper).await;
+        assert_eq!(world.fragments(blob).await, fragments, "{key}");
+    }
+}
+
 /// A download may take longer than the grace.
 #[tokio::test]
 async fn what_an_older_read_needs_stays_after_its_grace() {
