@@ -14,6 +14,7 @@ use holdfast_net::client::Connector;
 use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
 use holdfast_net::{HttpUrl, Wire};
 use holdfast_remote::RemoteStore;
+use holdfast_replication::{Leases, MOVING, Notifier};
 use holdfast_types::{FragmentStore as _, Region};
 use http::header::{CACHE_CONTROL, HeaderValue, TRANSFER_ENCODING};
 use http::uri::Scheme;
@@ -28,6 +29,7 @@ use crate::master_keys::MasterKeys;
 use crate::open::Openness;
 use crate::probes::{HealthView, metrics_answer, ready_answer};
 use crate::readiness::{Readiness, readiness};
+use crate::workers::{REPAIR_PATH, lease_holder};
 use crate::{AdminFacts, PolicyCache, metrics, route, verification, webhooks, with_common_headers};
 
 /// See the module.
@@ -104,16 +106,16 @@ impl GatewayFront {
     /// Asks the workers one after another, those first that run, and that are in this region, until one answers.
     /// All gateways there ask the same one for as long as it does. Only the one that has begun a verification knows of
     /// it, so all are asked for that. An order to look for work goes to all: any of them may have the lease. Requests
-    /// about webhooks go to the worker that delivers them.
+    /// about webhooks and repair go to the worker that has their lease.
     async fn ask_a_worker(
         &self,
         head: http::request::Parts,
         body: Bytes,
     ) -> Result<Response<Body>, AdminError> {
         let own = (&self.facts.region, &self.facts.first_region);
-        let preferred = match head.uri.path().starts_with(webhooks::PATH) {
-            true => webhooks::delivering_process(&self.metadata).await?,
-            false => None,
+        let preferred = match lease_of(head.uri.path(), own) {
+            Some(lease) => lease_holder(&self.metadata, &lease).await?,
+            None => None,
         };
         let workers = workers(self.metadata.processes().await?, own, preferred.as_deref());
         let is_for_all = head.method == Method::POST && head.uri.path().ends_with("/run");
@@ -169,6 +171,15 @@ impl GatewayFront {
             format!("{what}{why}"),
         ))
     }
+}
+
+/// The lease whose holder knows the answer to a request, if only one worker does.
+fn lease_of(path: &str, (own, first): (&Region, &Region)) -> Option<String> {
+    if path.starts_with(webhooks::PATH) {
+        return Some(Notifier::NAME.to_owned());
+    }
+    let region = Some(own).filter(|own| *own != first);
+    (path == REPAIR_PATH).then(|| Leases::regional_name(MOVING, region))
 }
 
 /// The workers, in the order in which they are asked: those that live, and then those that were seen last; of

@@ -108,11 +108,16 @@ pub async fn remember_orders(
 /// A worker as the admin API shows it.
 fn worker_view(worker: WorkerStatus) -> WorkerView {
     let eta_seconds = worker.eta.map(|eta| eta.as_secs());
+    // Its own last result may be out of date.
+    let is_elsewhere = worker.lease.as_ref().is_some_and(|lease| !lease.is_ours);
     WorkerView {
         name: worker.name.to_owned(),
         subject: worker.subject,
         state: worker.state.as_str().to_owned(),
-        doing: worker.doing,
+        doing: match is_elsewhere {
+            true => "another worker runs it".to_owned(),
+            false => worker.doing,
+        },
         progress: worker.advance.map(|advance| ProgressView {
             done: advance.done,
             total: advance.total,

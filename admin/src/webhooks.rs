@@ -5,8 +5,8 @@
 
 pub mod dead_letters;
 
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::notification::{Webhook, WebhookDetail};
-use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::{Allowance, HttpUrl};
 use holdfast_replication::{Notifier, WebhookStatus};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use self::dead_letters::DeadLetterView;
 use crate::Admin;
 use crate::error::AdminError;
 use crate::route::{Answered, Asked, Route, created, deleted, ok, routes};
+use crate::workers::lease_holder;
 
 /// What the paths of all routes about webhooks begin with.
 pub(crate) const PATH: &str = "/admin/v1/webhooks";
@@ -106,17 +107,8 @@ async fn list(admin: &Admin, _: &Asked) -> Answered {
     let webhooks = all.into_iter().map(|one| admin.shown(one)).collect();
     ok(&WebhooksView {
         webhooks,
-        delivered_by: delivering_process(&admin.metadata).await?,
+        delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
     })
-}
-
-/// The name of the process that delivers events. Only that process knows the status of the deliveries.
-pub(crate) async fn delivering_process(
-    metadata: &Metadata,
-) -> Result<Option<String>, MetadataError> {
-    let mut leases = metadata.worker_leases().await?.into_iter();
-    let held = leases.find(|lease| lease.name == Notifier::NAME && lease.left_ms > 0);
-    Ok(held.map(|lease| lease.holder_name))
 }
 
 async fn create(admin: &Admin, asked: &Asked) -> Answered {
@@ -163,7 +155,7 @@ async fn show(admin: &Admin, asked: &Asked) -> Answered {
     ok(&WebhookStatusView {
         webhook: admin.shown(found),
         dead_letters: letters.into_iter().map(DeadLetterView::from).collect(),
-        delivered_by: delivering_process(&admin.metadata).await?,
+        delivered_by: lease_holder(&admin.metadata, Notifier::NAME).await?,
     })
 }
 

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_metadata::{Metadata, MetadataError};
 use serde::{Deserialize, Serialize};
 
 use crate::Admin;
 use crate::error::AdminError;
 use crate::route::{Answered, Asked, Route, done, ok, routes};
 use crate::upkeep::WorkerOrder;
+
+pub(crate) const REPAIR_PATH: &str = "/admin/v1/repair";
 
 pub(crate) const ROUTES: &[Route] = routes![
     GET "/admin/v1/workers" => list,
@@ -125,6 +128,16 @@ pub struct OwedView {
     pub bytes: u64,
     /// For how long the oldest of them is owed.
     pub oldest_seconds: u64,
+}
+
+/// The name of the process that has a lease now. Only that process knows the status of the work.
+pub(crate) async fn lease_holder(
+    metadata: &Metadata,
+    name: &str,
+) -> Result<Option<String>, MetadataError> {
+    let mut leases = metadata.worker_leases().await?.into_iter();
+    let held = leases.find(|lease| lease.name == name && lease.left_ms > 0);
+    Ok(held.map(|lease| lease.holder_name))
 }
 
 async fn list(admin: &Admin, _: &Asked) -> Answered {

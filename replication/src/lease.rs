@@ -160,7 +160,13 @@ impl Leases {
 
     /// By which name the lease `lease` is known to all processes: each region has its own if it `is_regional`.
     pub(crate) fn name(&self, lease: &str, is_regional: bool) -> String {
-        match self.0.region.as_ref().filter(|_| is_regional) {
+        Self::regional_name(lease, self.0.region.as_ref().filter(|_| is_regional))
+    }
+
+    /// The name of a lease in a region; `None`: in the first.
+    #[must_use]
+    pub fn regional_name(lease: &str, region: Option<&Region>) -> String {
+        match region {
             Some(region) => format!("{lease}@{region}"),
             None => lease.to_owned(),
         }

@@ -298,7 +298,8 @@ fn reviews_fallbacks(server: &mut Server) {
             let mut workers = workers["workers"].as_array().unwrap().iter();
             let fallbacks = workers.find(|it| it["name"] == "fallbacks").unwrap();
             assert_eq!(fallbacks["errors"], 0, "{fallbacks}");
-            !fallbacks["doing"].as_str().unwrap().starts_with("0 ")
+            let has_reviewed = !fallbacks["doing"].as_str().unwrap().starts_with("0 ");
+            fallbacks["lease"]["here"] == true && has_reviewed
         })
     });
 }

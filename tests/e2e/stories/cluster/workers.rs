@@ -32,13 +32,18 @@ fn await_leases(server: &mut Server, name: &str) {
     });
 }
 
-/// Each gateway reports the delivery, whichever worker it asks first for other requests.
-fn await_webhook_status(server: &mut Server) {
+/// Each gateway reports deliveries and repair, whichever worker it asks first for other requests.
+fn await_leased_status(server: &mut Server) {
     for gateway in server.cluster().all(Role::Gateway) {
         eventually("the delivery is reported", || {
             let list = try_admin(gateway.admin, &["webhook", "list"])?;
             let is_known = list["webhooks"][0]["delivery"]["backlog"] == 0;
             is_known.then_some(()).ok_or(list.to_string())
+        });
+        eventually("the repair is reported", || {
+            let repair = try_admin(gateway.admin, &["repair", "status"])?;
+            let is_known = repair["state"] != "standby" && repair["as_of_ms"].as_u64() > Some(0);
+            is_known.then_some(()).ok_or(repair.to_string())
         });
     }
 }
@@ -90,13 +95,13 @@ fn either_worker_dies_or_stands_still_and_the_other_does_its_work() {
     rot_and_mend(&mut server, &mut random);
 
     server.cluster().process(first).restart();
-    await_webhook_status(&mut server);
+    await_leased_status(&mut server);
     server.cluster().process(second).signal("STOP");
     await_leases(&mut server, first);
     rot_and_mend(&mut server, &mut random);
     server.cluster().process(second).signal("CONT");
     assert_answered(&mut server, "both work");
-    await_webhook_status(&mut server);
+    await_leased_status(&mut server);
     let former = server.cluster().process(second).admin;
     eventually("the former holder names the new one", || {
         let list = try_admin(former, &["webhook", "list"])?;
