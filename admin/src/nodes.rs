@@ -217,10 +217,11 @@ impl NodeSet {
                     view.version = Some(seen.version);
                     let copies = conflicts.iter().filter(|it| it.shown.node == view.name);
                     let foreign = seen.unopened.iter().map(|it| {
-                        format!(
-                            "{} is a drive of cluster {} and is not used",
-                            it.path, it.cluster
-                        )
+                        let kind = match seen.cluster == Some(it.cluster) {
+                            true => format!("second copy of drive {}", it.drive),
+                            false => format!("drive of cluster {}", it.cluster),
+                        };
+                        format!("{} is a {kind} and is not used", it.path)
                     });
                     let problems: Vec<String> =
                         copies.map(ToString::to_string).chain(foreign).collect();

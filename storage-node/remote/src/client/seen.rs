@@ -143,6 +143,12 @@ fn why_unopened(view: &NodeView, recorded: &Drive) -> Option<String> {
         ));
     }
     let foreign = view.unopened.iter().find(|it| it.path == recorded.path)?;
+    if view.cluster == Some(foreign.cluster) {
+        return Some(format!(
+            ": its folder holds a copy of drive {}",
+            foreign.drive
+        ));
+    }
     Some(format!(
         ": its folder holds a disk of another cluster, {}",
         foreign.cluster

@@ -293,9 +293,23 @@ impl Node {
             Some(opened) => Some(opened.cluster),
             None => folders::cluster_of(&found),
         };
+        let drives = self.drives();
+        let original = |copy: &DriveFolder| {
+            let mut open = drives.iter().filter(|it| it.state.readable());
+            open.find(|it| it.id == copy.identity.drive)
+        };
+        for copy in &found {
+            if let Some(Drive { id, path, .. }) = original(copy) {
+                let warning = format!(
+                    "this is a copy of drive {id}, which is served from {path}: take the older of the two \
+                     out of storage_node.drives and restart the node"
+                );
+                self.tell(&copy.path, &warning);
+            }
+        }
         let unopened = found
             .iter()
-            .filter(|it| Some(it.identity.cluster) != cluster);
+            .filter(|it| Some(it.identity.cluster) != cluster || original(it).is_some());
         *self.unopened() = unopened.map(DriveFolder::unopened).collect();
         let Some(cluster) = cluster else {
             for folder in &found {

@@ -326,6 +326,16 @@ fn f79_a_foreign_disk_or_a_wrong_region_is_named_and_hides_nothing() {
     await_states(&mut server, "n1", &["missing", "online"]);
     await_reason(&mut server, "holds a disk of another cluster");
 
+    server.cluster().process("n1").kill();
+    let [swapped, original] = folders(&mut server, "n1");
+    // The node serves the first folder that has the drive.
+    copy_disk(&original, &swapped);
+    server.cluster().process("n1").restart();
+    server.wait_until("the second copy is named", DEADLINE, |server| {
+        let nodes = server.admin_json(&["node", "list"]).to_string();
+        nodes.contains("drive2 is a second copy of drive")
+    });
+
     let node = server.cluster().process("n3");
     let config = fs::read_to_string(node.config()).unwrap();
     node.kill();
