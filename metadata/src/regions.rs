@@ -108,6 +108,8 @@ pub enum Replication {
     Pending,
     /// All have them.
     Completed,
+    /// Some were lost with a region, and will never arrive.
+    Failed,
 }
 
 /// What a region is owed of a bucket.

@@ -90,6 +90,7 @@ impl Found {
             replication: self.replication.map(|replication| match replication {
                 Replication::Pending => ReplicationStatus::Pending,
                 Replication::Completed => ReplicationStatus::Completed,
+                Replication::Failed => ReplicationStatus::Failed,
             }),
         })
     }

@@ -66,6 +66,9 @@ pub(crate) async fn read(
     if wanted.is_empty() {
         return Ok(None);
     }
+    if durable_in.is_empty() && version.size > 0 && copies::has_lost(tx, &version.uid).await? {
+        return Ok(Some(Replication::Failed));
+    }
     let mut has_arrived =
         version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));
     if has_arrived && let Some(group) = row.optional_uuid(2)? {

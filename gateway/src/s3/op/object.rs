@@ -161,6 +161,8 @@ pub enum ReplicationStatus {
     Pending,
     /// All have them.
     Completed,
+    /// Some were lost with a region.
+    Failed,
 }
 
 impl ReplicationStatus {
@@ -170,6 +172,7 @@ impl ReplicationStatus {
         match self {
             Self::Pending => "PENDING",
             Self::Completed => "COMPLETED",
+            Self::Failed => "FAILED",
         }
     }
 }

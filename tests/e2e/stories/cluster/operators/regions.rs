@@ -246,6 +246,8 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
         admin::run(front, &forget).status.success()
     });
     every_report_shows_the_loss(&server);
+    server.admin_does(&["policy", "update", "default", "--region-copy", "us-east-1"]);
+    assert_eq!(regions_of(&east, "lost"), ["", "FAILED"]);
 }
 
 /// A region is given up only a minute after its processes were last heard of.
