@@ -77,7 +77,9 @@ fn rotten_wiped_and_full_drives_of_nodes_are_found_and_made_good() {
     load.during(|load| {
         load.await_each_kind("before");
         let rotten = server.cluster().process("n1").drive(2);
-        assert!(damage(&rotten, &mut random) > 0, "there is something in it");
+        server.wait_until("the drive has fragments to damage", DEADLINE, |_| {
+            damage(&rotten, &mut random) > 0
+        });
         load.await_each_kind("with rotten fragments");
     });
     mend(&mut server);

@@ -2,6 +2,9 @@
 //! SDKs do: three times, with a growing pause. What they did and saw is a [`History`].
 //!
 //! No two bodies are the same: an ETag says which one a key holds, and by that each byte is compared.
+//!
+//! Stories wait for each kind of operation after each fault. So half of the operations are of a kind that is still
+//! awaited, which ends the wait after a third as many. In a soak all are chosen by their weights.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -82,6 +85,8 @@ pub(super) struct Load {
     bodies: Mutex<BTreeMap<String, (u64, u64)>>,
     /// When the last operation of each kind began that was done.
     done: Mutex<BTreeMap<Kind, (u64, u64)>>,
+    /// The awaited kinds that no client has begun yet.
+    awaited: Mutex<Vec<Kind>>,
     /// Versions that were acknowledged: key, id and ETag.
     versions: Mutex<Vec<(String, String, String)>>,
     /// Attempts that were made again.
@@ -123,6 +128,7 @@ impl Load {
                     .collect(),
             ),
             done: Mutex::default(),
+            awaited: Mutex::default(),
             versions: Mutex::default(),
             again: AtomicU64::new(0),
             failed: Mutex::default(),
@@ -160,6 +166,9 @@ impl Load {
     /// Waits until an operation of each kind was done that began after now.
     pub(super) fn await_each_kind(&self, when: &str) {
         let (now, began) = (self.history.now(), Instant::now());
+        if std::env::var_os("HOLDFAST_CLUSTER_SEEDS").is_none() {
+            *self.awaited.lock().unwrap() = KINDS.map(|(kind, _)| kind).into();
+        }
         loop {
             let done = self.done.lock().unwrap().clone();
             let is_done = |kind| done.get(&kind).is_some_and(|(_, began)| *began > now);
@@ -206,23 +215,33 @@ impl Load {
         println!("seed {}: {self}, {events} events explained", self.seed);
     }
 
-    /// One operation, tried as often as an SDK does.
-    fn step(&self, random: &mut Random) {
+    fn next_kind(&self, random: &mut Random) -> Kind {
         let mut at = random.below(KINDS.iter().map(|(_, weight)| weight).sum());
         let chosen = KINDS.iter().find(|(_, weight)| {
             let is_it = at < *weight;
             at = at.saturating_sub(*weight);
             is_it
         });
-        let (kind, _) = chosen.expect("the weights add up");
+        let mut awaited = self.awaited.lock().unwrap();
+        let kind = match !awaited.is_empty() && random.percent(50) {
+            true => *random.pick(&awaited),
+            false => chosen.expect("the weights add up").0,
+        };
+        awaited.retain(|it| *it != kind);
+        kind
+    }
+
+    /// One operation, tried as often as an SDK does.
+    fn step(&self, random: &mut Random) {
+        let kind = self.next_kind(random);
         let key = key_name(random.below(KEYS));
         let mut failures = Vec::new();
         for attempt in 0..ATTEMPTS {
             let began = self.history.now();
-            match self.attempt(*kind, &key, random) {
+            match self.attempt(kind, &key, random) {
                 Ok(()) => {
                     let mut done = self.done.lock().unwrap();
-                    let (count, latest) = done.entry(*kind).or_default();
+                    let (count, latest) = done.entry(kind).or_default();
                     (*count, *latest) = (*count + 1, began.max(*latest));
                     return;
                 }

@@ -19,13 +19,15 @@ const DATABASE_WENT_BACK: &str = "the database went back in time";
 const DRIVE_WENT_BACK: &str = "a drive went back in time";
 
 /// Unknown fragments are deleted within seconds.
-const HASTY: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 1\n\
+const HASTY: &str = "[storage_node]\nreserve_bytes = 0\npacked_bytes = 131072\n\
+    [worker]\ngarbage_grace_seconds = 1\n\
     inventory_period_seconds = 1\nunknown_age_seconds = 1\nquarantine_seconds = 1\n";
 /// Nothing but the marks makes a worker look at the drives.
-const PATIENT: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 1\n\
+const PATIENT: &str = "[storage_node]\nreserve_bytes = 0\npacked_bytes = 131072\n\
+    [worker]\ngarbage_grace_seconds = 1\n\
     sample_share = 0.0\n";
 
-/// Each fragment is a file of its own.
+/// Each fragment is a file of its own, being longer than `packed_bytes`.
 fn body(number: u64) -> Vec<u8> {
     Random::new(number).bytes(600_000)
 }
