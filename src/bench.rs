@@ -15,6 +15,7 @@ mod progress;
 mod report;
 mod server_process;
 mod stats;
+mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,7 @@ use self::server_process::Watch;
 use crate::admin::{first_line, key_from_data, out};
 use crate::block_on;
 use crate::sign::Key;
-use crate::start::{ACCESS_KEY, SECRET_KEY};
+use crate::start::{ACCESS_KEY, SECRET_KEY, process};
 
 pub(crate) use self::args::{BenchArgs, amount, duration, size};
 
@@ -44,6 +45,7 @@ pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {
     if let Err(wrong) = args.check() {
         bail!(wrong);
     }
+    process::raise_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -138,6 +140,8 @@ impl Bench {
         let chooser = Chooser::new(args.workload, args.mix, args.objects);
         let load = Load {
             rate: args.rate,
+            stream_rate: args.stream_rate,
+            pause: args.pause,
             ..self.load(chooser, until)
         };
         load.run(name).await
@@ -191,6 +195,8 @@ impl Bench {
             page: args.page,
             concurrency: args.concurrency,
             rate: None,
+            stream_rate: None,
+            pause: None,
             until,
             counters: Counters::default(),
         }
@@ -198,7 +204,7 @@ impl Bench {
 
     /// One request about the bucket itself.
     async fn ask(&self, call: Call<'_>, expected: StatusCode) -> Result<(), Failure> {
-        let mut connection = Connection::new(Arc::clone(&self.endpoint));
+        let mut connection = Connection::new(Arc::clone(&self.endpoint), None);
         match timeout(BUCKET_DEADLINE, connection.send(call, expected)).await {
             Ok(answer) => answer.map(drop),
             Err(_) => Err(Failure::NoAnswer(

@@ -1,6 +1,7 @@
 //! What a bench can be told, and that it makes sense.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -63,6 +64,12 @@ pub(crate) struct BenchArgs {
     /// Begin so many operations a second. Latency then counts from when an operation was due.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<std::num::NonZeroU32>,
+    /// Send and receive at most so much a second on each connection: 256kbit, 1Mbit, 10KiB.
+    #[arg(long, value_name = "RATE", value_parser = stream_rate)]
+    pub(crate) stream_rate: Option<NonZeroU64>,
+    /// Stop reading each download for this time after its first bytes, like a paused player.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) pause: Option<Duration>,
 
     /// Size of the objects, or several sizes, which take turns [default: 1MiB; 64MiB for range and
     /// multipart].
@@ -223,6 +230,28 @@ pub(crate) fn amount(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "more than a size can be".to_owned())
 }
 
+/// Bytes a second, of `256kbit`, `1.5Mbit/s`, `10KiB/s`.
+fn stream_rate(text: &str) -> Result<NonZeroU64, String> {
+    let text = text.strip_suffix("/s").unwrap_or(text);
+    let bytes = match text.strip_suffix("bit") {
+        None => amount(text).ok(),
+        Some(bits) => {
+            let factor = match bits.chars().last() {
+                Some('k' | 'K') => 1e3,
+                Some('M') => 1e6,
+                Some('G') => 1e9,
+                _ => 1.0,
+            };
+            let number = bits.trim_end_matches(['k', 'K', 'M', 'G']).parse::<f64>();
+            number.ok().map(|number| (number * factor / 8.0) as u64)
+        }
+    };
+    let rate = bytes.and_then(NonZeroU64::new);
+    rate.ok_or_else(|| {
+        "not a rate like 256kbit, 1.5Mbit or 10KiB, of at least one byte a second".to_owned()
+    })
+}
+
 /// `500ms`, `30s`, `5m`, `2h`; a bare number is seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let digits = text
@@ -356,6 +385,21 @@ mod tests {
         }
         for bad in ["", "s", "0s", "1d", "9999999999h", "1.5s"] {
             assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_stream_rate_is_in_bits_or_bytes() {
+        for (text, bytes) in [
+            ("256kbit", 32_000),
+            ("1.5Mbit/s", 187_500),
+            ("10KiB/s", 10_240),
+            ("800", 800),
+        ] {
+            assert_eq!(stream_rate(text).map(NonZeroU64::get), Ok(bytes), "{text}");
+        }
+        for bad in ["", "bit", "0", "1bit", "-1Mbit", "1Xbit", "fast"] {
+            assert!(stream_rate(bad).is_err(), "{bad}");
         }
     }
 

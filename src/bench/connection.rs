@@ -4,6 +4,7 @@
 //! connection that failed, or that the server closed, is opened again for the next request; what
 //! failed is never sent a second time, because a bench counts failures.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,6 +19,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
 use super::content::ContentBody;
+use super::throttle::Throttled;
 use crate::sign::{Key, ToSign, sha256_hex, sign_with};
 
 /// Where the bucket is and who asks for it.
@@ -100,6 +102,8 @@ impl Failure {
 /// A connection to one endpoint, opened when it is needed.
 pub(crate) struct Connection {
     endpoint: Arc<Endpoint>,
+    /// Bytes a second; `None`: as fast as possible.
+    rate: Option<NonZeroU64>,
     sender: Option<http1::SendRequest<Outgoing>>,
 }
 
@@ -249,9 +253,10 @@ impl<'a> Call<'a> {
 }
 
 impl Connection {
-    pub(crate) fn new(endpoint: Arc<Endpoint>) -> Self {
+    pub(crate) fn new(endpoint: Arc<Endpoint>, rate: Option<NonZeroU64>) -> Self {
         Self {
             endpoint,
+            rate,
             sender: None,
         }
     }
@@ -287,8 +292,11 @@ impl Connection {
             return Ok(sender);
         }
         let stream = self.endpoint.wire.connect(&self.endpoint.address).await;
-        let stream =
+        let mut stream =
             stream.map_err(|error| Failure::NoAnswer(format!("can't connect: {error}")))?;
+        if let Some(rate) = self.rate {
+            stream = Box::new(Throttled::new(stream, rate));
+        }
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| no_answer(&error))?;

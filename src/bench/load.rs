@@ -1,7 +1,7 @@
 //! Many workers, each with a connection of its own, carry out operations until the count or the
 //! time is reached, or somebody says stop. What is under way then is finished and counted.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -29,6 +29,10 @@ pub(crate) struct Load {
     pub(crate) concurrency: u16,
     /// Operations a second; `None`: as many as can be.
     pub(crate) rate: Option<NonZeroU32>,
+    /// Bytes a second of each connection; `None`: as many as can be.
+    pub(crate) stream_rate: Option<NonZeroU64>,
+    /// How long each download is paused.
+    pub(crate) pause: Option<Duration>,
     pub(crate) until: Until,
     pub(crate) counters: Counters,
 }
@@ -95,17 +99,18 @@ impl Load {
     async fn work(self: Arc<Self>, began: Instant) -> Stats {
         let mut stats = Stats::default();
         let mut operator = Operator {
-            connection: Connection::new(Arc::clone(&self.endpoint)),
+            connection: Connection::new(Arc::clone(&self.endpoint), self.stream_rate),
             pattern: &self.pattern,
             objects: &self.objects,
             range_len: self.range_len,
             part_len: self.part_len,
             page: self.page,
+            pause: self.pause,
         };
         while let Some(number) = self.next(began) {
             let step = self.chooser.choose(number, &self.objects, self.range_len);
             let start = self.wait_until_due(number, began).await;
-            let done = timeout(OPERATION_DEADLINE, operator.carry_out(step, &mut stats)).await;
+            let done = timeout(self.deadline(), operator.carry_out(step, &mut stats)).await;
             let done = done.unwrap_or_else(|_| {
                 Err(Failure::NoAnswer("not done before the deadline".to_owned()))
             });
@@ -125,6 +130,14 @@ impl Load {
             }
         }
         stats
+    }
+
+    /// How long an operation may take, with the time that it is slowed down on purpose.
+    fn deadline(&self) -> Duration {
+        let throttled = self
+            .stream_rate
+            .map_or(0, |rate| self.objects.largest_len() / rate);
+        OPERATION_DEADLINE + Duration::from_secs(2 * throttled) + self.pause.unwrap_or_default()
     }
 
     /// When the operation's latency begins: time that it has waited for a free connection counts.

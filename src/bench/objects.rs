@@ -53,6 +53,10 @@ pub(crate) struct Pool {
 }
 
 impl Objects {
+    pub(crate) fn largest_len(&self) -> u64 {
+        self.sizes.iter().copied().max().unwrap_or(0)
+    }
+
     pub(crate) fn new(prefix: String, sizes: Vec<u64>, count: u64) -> Self {
         assert!(!sizes.is_empty(), "there is always a default size");
         Self {

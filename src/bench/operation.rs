@@ -1,6 +1,6 @@
 //! The operations: each sends what S3 wants, and believes no answer that it has not checked.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http::header::{CONTENT_LENGTH, ETAG};
 use http::{Method, Response, StatusCode};
@@ -23,6 +23,7 @@ pub(crate) struct Operator<'a> {
     pub(crate) range_len: u64,
     pub(crate) part_len: u64,
     pub(crate) page: u64,
+    pub(crate) pause: Option<Duration>,
 }
 
 impl Step {
@@ -75,6 +76,7 @@ impl Operator<'_> {
         let content = self.pattern.object(&object.key, object.len);
         let call = Call::new(Method::GET, Some(&object.key));
         let answer = self.connection.send(call, StatusCode::OK).await?;
+        self.pause().await;
         check_body(answer, &object.key, &content, 0..object.len).await?;
         Ok(object.len)
     }
@@ -87,8 +89,16 @@ impl Operator<'_> {
             .connection
             .send(call, StatusCode::PARTIAL_CONTENT)
             .await?;
+        self.pause().await;
         check_body(answer, &object.key, &content, from..from + self.range_len).await?;
         Ok(self.range_len)
+    }
+
+    /// While a body is not polled, hyper reads no more of it.
+    async fn pause(&mut self) {
+        if let Some(pause) = self.pause {
+            tokio::time::sleep(pause).await;
+        }
     }
 
     async fn head(&mut self, object: &Object) -> Result<u64, Failure> {

@@ -124,6 +124,12 @@ fn a_clean_run_leaves_nothing() {
         "get --size 64KiB --objects 10 --count 20 --prepare --cleanup",
     );
     assert_eq!(run["operations"], 20);
+    let slow = "mixed --mix get=1,put=1 --size 300KiB --objects 4 --count 12 --prepare --cleanup";
+    let slow = figures(
+        &server,
+        &format!("{slow} --stream-rate 20Mbit --pause 20ms"),
+    );
+    assert_eq!(slow["bytes"], 12 * (300 << 10));
     let client = server.client();
     client.expect(404, &Call::new("GET", "/load"));
 }

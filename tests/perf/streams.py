@@ -1,0 +1,130 @@
+#!/usr/bin/env python3
+"""Many slow clients at once: how many fail, the server's peak memory, and the time of a small GET beside them.
+
+1,000 downloads at 1 Mbit/s run beside 300 uploads at 256 kbit/s. Then 1,500 downloads are opened, paused and read to
+their end. The server is a `holdfast serve`, or the gateway of a cluster of six nodes; both with their defaults.
+
+Needs Python's standard library and 20,000 open files; openssl for --tls; for --cluster what cluster.py needs.
+
+    cargo build --release && tests/perf/streams.py [--binary PATH] [--cluster] [--tls] [--quick]
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import pathlib
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from figures import KEYS, ROOT, Server, free_port, self_signed
+
+from cluster import Cluster, wait
+
+
+@dataclass
+class Endpoint:
+    binary: str
+    url: str
+    environment: dict[str, str]
+    pid: int
+
+    def start(self, line: str) -> subprocess.Popen[bytes]:
+        command = [self.binary, "bench", *line.split(), "--endpoint", self.url, "--json"]
+        return subprocess.Popen(command, env={**os.environ, **self.environment}, stdout=subprocess.PIPE)
+
+    def run(self, line: str) -> dict[str, Any]:
+        return figures(self.start(line))
+
+    def take_peak_mib(self) -> int:
+        """The server's peak memory since the last call."""
+        process = pathlib.Path(f"/proc/{self.pid}")
+        kib = int((process / "status").read_text().split("VmHWM:")[1].split()[0])
+        (process / "clear_refs").write_text("5")
+        return kib >> 10
+
+
+def figures(bench: subprocess.Popen[bytes]) -> dict[str, Any]:
+    return json.loads(bench.communicate()[0])
+
+
+@contextlib.contextmanager
+def serve(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
+    server = Server(binary, folder, tls)
+    try:
+        yield Endpoint(binary, f"{server.scheme}://{server.host}", server.environment, server.process.pid)
+    finally:
+        server.stop()
+
+
+@contextlib.contextmanager
+def gateway(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
+    cluster = Cluster(binary, folder, 6)
+    try:
+        config, environment, port = "", KEYS, free_port()
+        if tls:
+            certificate, key = self_signed(folder)
+            config = f'[tls]\ncert = "{certificate}"\nkey = "{key}"\n'
+            environment = KEYS | {"SSL_CERT_FILE": certificate}
+        cluster.start("gateway", "streams", "gateway", config, "--data", folder / "streams",
+                      "--listen", f"127.0.0.1:{port}", "--admin-listen", f"127.0.0.1:{free_port()}")
+        wait("the gateway listens", lambda: listens(port))
+        url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
+        yield Endpoint(binary, url, environment, cluster.processes["gateway"][-1].pid)
+    finally:
+        cluster.stop()
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def show(work: str, run: dict[str, Any], peak_mib: int | None = None) -> None:
+    median = next((it["latency_ms"]["p50"] for it in run["by_operation"].values()), 0)
+    failures = ", ".join(f"{it['count']} {it['code']}" for it in run["failures"]) or "0"
+    print(f"| {work} | {run['operations']} | {failures} | {median:,.1f} | {peak_mib or ''} |", flush=True)
+
+
+def measure(endpoint: Endpoint, quick: bool) -> None:
+    film = f"get --size {4 if quick else 8}MiB --objects 20 --prefix film"
+    picture = "get --size 2MiB --objects 20 --prefix picture --concurrency 1 --count 100 --rate 10"
+    endpoint.run(f"{film} --prepare --count 20")
+    print("| work | completed | failed | median, ms | peak memory, MiB |\n|---|---|---|---|---|")
+    show("GET 2 MiB, alone", endpoint.run(f"{picture} --prepare"), endpoint.take_peak_mib())
+
+    downloads = endpoint.start(f"{film} --concurrency 1000 --count 1000 --stream-rate 1Mbit")
+    uploads = endpoint.start("put --size 2MiB --prefix upload --concurrency 300 --count 300 --stream-rate 256kbit")
+    time.sleep(15)
+    show("GET 2 MiB, beside the next two", endpoint.run(picture))
+    show("1,000 downloads at 1 Mbit/s", figures(downloads))
+    show("300 uploads at 256 kbit/s", figures(uploads), endpoint.take_peak_mib())
+
+    paused = "get --size 2MiB --objects 20 --prefix picture" if quick else film
+    paused_run = endpoint.run(f"{paused} --concurrency 1500 --count 1500 --pause 20s")
+    show("1,500 downloads, paused for 20 s", paused_run, endpoint.take_peak_mib())
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--cluster", action="store_true", help="through a cluster's gateway")
+    parser.add_argument("--tls", action="store_true", help="over HTTPS")
+    parser.add_argument("--quick", action="store_true", help="smaller downloads")
+    options = parser.parse_args()
+    start = gateway if options.cluster else serve
+    with tempfile.TemporaryDirectory(prefix="holdfast-streams-") as name:
+        folder = pathlib.Path(name)
+        # PostgreSQL runs as another user.
+        folder.chmod(0o755)
+        with start(os.path.abspath(options.binary), folder, options.tls) as endpoint:
+            measure(endpoint, options.quick)
+
+
+if __name__ == "__main__":
+    main()
