@@ -65,9 +65,9 @@ fn serve_until<S: HttpService>(
     listener: TcpListener,
     tls: Option<Tls>,
     service: Arc<S>,
+    limits: Limits,
     stop: &CancellationToken,
 ) -> Pin<Box<dyn Future<Output = Stopped> + Send>> {
-    let limits = Limits::for_open_files(process::file_limit());
     let transport = Transport {
         tls,
         ..Transport::default()

@@ -101,8 +101,8 @@ pub(crate) struct GatewayConfig {
     /// Addresses and networks of proxies that are believed.
     #[serde(deserialize_with = "edge::networks")]
     pub(crate) trusted_proxies: Vec<Network>,
-    /// Bytes of object data that all requests may hold in memory at once.
-    pub(crate) memory_budget_bytes: u64,
+    /// Bytes of object data that all requests may hold in memory at once; by default it follows the machine's memory.
+    pub(crate) memory_budget_bytes: Option<u64>,
     /// How long a connection may be kept without a request.
     pub(crate) idle_timeout_seconds: u64,
     /// How long requests in flight may continue after SIGTERM.
@@ -116,7 +116,7 @@ impl Default for GatewayConfig {
             domains: Vec::new(),
             client_address: ClientAddress::Peer,
             trusted_proxies: Vec::new(),
-            memory_budget_bytes: holdfast_erasure::Config::default().memory_budget_bytes,
+            memory_budget_bytes: None,
             idle_timeout_seconds: Limits::default().idle_timeout.as_secs(),
             stop_timeout_seconds: 30,
         }
@@ -236,11 +236,11 @@ impl Config {
             .map_err(|(field, reason)| found(text, ["tls", field], reason))?;
         proxies(self.gateway.client_address, &self.gateway.trusted_proxies)
             .map_err(|(field, reason)| found(text, ["gateway", field], reason))?;
-        if self.gateway.memory_budget_bytes < MIN_MEMORY_BUDGET_BYTES {
-            let reason = format!(
-                "{} is less than a few requests need ({MIN_MEMORY_BUDGET_BYTES})",
-                self.gateway.memory_budget_bytes
-            );
+        if let Some(budget) = self.gateway.memory_budget_bytes
+            && budget < MIN_MEMORY_BUDGET_BYTES
+        {
+            let reason =
+                format!("{budget} is less than a few requests need ({MIN_MEMORY_BUDGET_BYTES})");
             return Err(found(text, ["gateway", "memory_budget_bytes"], reason));
         }
         let idle = self.gateway.idle_timeout_seconds;

@@ -120,10 +120,10 @@ impl Roles {
         }
     }
 
-    /// Whether requests wait for the memory that others hold.
+    /// Whether uploads wait for the memory that others hold.
     pub(crate) fn pressure(&self) -> Pressure {
         let blobs = self.gateway.blobs.clone();
-        Pressure::new(move || blobs.memory_is_waited_for())
+        Pressure::new(move || blobs.write_memory_is_exhausted())
     }
 
     /// What the S3 listener serves.

@@ -74,7 +74,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
         pressure: roles.pressure(),
         idle_timeout: settings.idle_timeout,
         stop_deadline: settings.stop_timeout,
-        ..Limits::for_open_files(process::file_limit())
+        ..process::limits()
     };
     let s3 = listeners::serve_s3(
         s3_listener,

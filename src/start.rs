@@ -9,6 +9,7 @@ pub(crate) mod journal;
 pub(crate) mod lifecycle_day;
 pub(crate) mod look;
 mod machine_clock;
+mod machine_memory;
 mod marker;
 mod original;
 mod prepare;

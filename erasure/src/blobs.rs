@@ -12,8 +12,10 @@ use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
+use crate::get::{Speed, TRIAL_BYTES};
 use crate::health::Health;
 use crate::placement::KeptIndex;
+use crate::put::Others;
 use crate::readers::Readers;
 
 /// What may be decided about the data path.
@@ -26,7 +28,7 @@ pub struct Config {
 }
 
 impl Default for Config {
-    /// 256 MiB: at 4+2 with blocks of 128 KiB, 56 big writes and 56 big reads at once.
+    /// 256 MiB: at 4+2 with blocks of 128 KiB, 170 large uploads at once.
     fn default() -> Self {
         Self {
             memory_budget_bytes: 256 << 20,
@@ -58,6 +60,8 @@ pub struct Blobs {
     pub(crate) copies_regions: bool,
     /// See [`Blobs::yielding`].
     pub(crate) rest_factor: u32,
+    /// See [`Blobs::for_download`].
+    pub(crate) speed: Option<Arc<Speed>>,
 }
 
 pub(crate) struct Shared {
@@ -65,6 +69,8 @@ pub(crate) struct Shared {
     pub(crate) coder: Coder,
     pub(crate) writes: Budget,
     pub(crate) reads: Budget,
+    /// Limits the part of `reads` that clients of unknown speed hold.
+    pub(crate) trials: Budget,
     pub(crate) health: Health,
     pub(crate) drive_index: KeptIndex,
     pub(crate) counting: Counting,
@@ -111,6 +117,7 @@ impl Blobs {
             coder: Coder::new(codec),
             writes: Budget::new(limit_bytes),
             reads: Budget::new(limit_bytes),
+            trials: Budget::new(TRIAL_BYTES),
             health: Health::default(),
             drive_index: KeptIndex::default(),
             counting: Counting::default(),
@@ -125,6 +132,7 @@ impl Blobs {
             generation: None,
             copies_regions: false,
             rest_factor: 0,
+            speed: None,
         }
     }
 
@@ -133,6 +141,16 @@ impl Blobs {
     pub fn on_behalf_of(&self, sharer: Sharer) -> Self {
         Self {
             sharer,
+            ..self.clone()
+        }
+    }
+
+    /// A clone for one download, whose gets follow each other. Their memory follows the client's speed: a client that
+    /// is slow or pauses loses its read-ahead, holds none of the budget between two blocks, and continues at its offset.
+    #[must_use]
+    pub fn for_download(&self) -> Self {
+        Self {
+            speed: Some(Arc::default()),
             ..self.clone()
         }
     }
@@ -167,10 +185,11 @@ impl Blobs {
         }
     }
 
-    /// Where a put writes.
-    pub(crate) fn store_for_puts(&self) -> Arc<dyn FragmentStore> {
+    /// Where a put writes. An upload may pause as long as a region copy: at 1 KiB/s a stripe takes eight minutes.
+    pub(crate) fn store_for_puts(&self, others: Others) -> Arc<dyn FragmentStore> {
         let store = &self.shared.store;
-        let slow = self.copies_regions.then(|| store.for_slow_writes());
+        let is_upload = others == Others::Allowed;
+        let slow = (is_upload || self.copies_regions).then(|| store.for_slow_writes());
         slow.flatten().unwrap_or_else(|| Arc::clone(store))
     }
 
@@ -205,10 +224,10 @@ impl Blobs {
         self.shared.store.traffic()
     }
 
-    /// Whether requests wait for memory that others hold. Cheap.
+    /// Whether a write has waited for seconds for memory that other writes hold. Cheap.
     #[must_use]
-    pub fn memory_is_waited_for(&self) -> bool {
-        self.shared.writes.is_waited_for() || self.shared.reads.is_waited_for()
+    pub fn write_memory_is_exhausted(&self) -> bool {
+        self.shared.writes.is_exhausted()
     }
 
     /// How much memory requests hold now, for metrics.

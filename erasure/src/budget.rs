@@ -1,7 +1,7 @@
 //! How much memory requests may hold at once: the bound that the store's RSS rests on.
 //!
-//! A request takes its whole share once, before it moves a byte, and gives it back when it ends.
-//! Only background work takes more for each run, of what is spare.
+//! A request waits only for the least that lets it make progress: an upload for one stripe, a download for the read of
+//! one block. Memory that makes it faster is taken from what is spare, without waiting, and returned when its client is slow.
 //! Nobody waits for a share while holding one of the same budget. What is free goes to the sharer
 //! (a client, or the store's own work) that holds least, and of two that hold the same to who asked
 //! first; it is kept for that one until it is enough, so that no big request starves. So a client
@@ -11,7 +11,8 @@
 //!
 //! **The bound.** Blocks that requests hold are at most the budget, or the need of one request
 //! where that alone is more (such a request runs alone). Not counted: what a body's own stream
-//! buffers before it hands out a chunk, and what a fragment store keeps after it took a block.
+//! buffers before it hands out a chunk, what a fragment store keeps after it took a block, and the
+//! block that a client is being sent.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,16 +20,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// Shares are counted in pages: a fragment's block is many of them.
 const UNIT_BYTES: u64 = 4096;
 
 /// How long a request waits for its share: shorter than any client's own patience, so that it
 /// hears "slow down" and not nothing.
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a client that has a part of its object waits for memory for the rest: it can't be told to
+/// come again, only be cut off.
+const CONTINUED_WAIT: Duration = Duration::from_secs(600);
+
+/// A request that has waited so long waits for more than the return of spare memory.
+const OVERDUE: Duration = Duration::from_secs(2);
 
 /// How many requests may wait: what would not be served within [`MAX_WAIT`] anyway.
-pub(crate) const MAX_WAITING: usize = 1024;
+const MAX_WAITING: usize = 4096;
+
+/// Long runs save CPU time for a few dozen streams; more would only fill a large budget.
+const MAX_PLENTY_BYTES: u64 = 128 << 20;
 
 /// The memory budget is used up and the queue for it is too long. Try again later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +78,17 @@ struct Queue {
     /// Requests that were given a share and do not know it yet.
     unclaimed: HashSet<u64>,
     asked: u64,
+    /// Since when the oldest waiter has waited.
+    waited_since: Option<Instant>,
+}
+
+/// Whether a request's response has begun, which decides the effect of a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Its client gets 503 and retries.
+    New,
+    /// Its response is cut off. Such a request always gets a place in the queue, and keeps it.
+    Begun,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +102,8 @@ struct Waiter {
     /// In the order of asking.
     number: u64,
     units: u64,
+    stage: Stage,
+    since: Instant,
     /// Dropped without a word where it has to give way.
     given: oneshot::Sender<()>,
 }
@@ -107,25 +132,32 @@ impl Budget {
     /// # Errors
     /// `Busy` after [`MAX_WAIT`], or at once where the queue is full.
     pub(crate) async fn acquire(&self, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
-        self.acquire_within(MAX_WAIT, bytes, sharer).await
+        self.wait(Stage::New, bytes, sharer).await
     }
 
-    /// The same for who waits longer.
+    /// The same for a request whose response has begun.
     ///
     /// # Errors
-    /// `Busy` after `patience`, or at once where the queue is full.
-    pub(crate) async fn acquire_within(
+    /// `Busy` after [`CONTINUED_WAIT`].
+    pub(crate) async fn acquire_to_continue(
         &self,
-        patience: Duration,
         bytes: u64,
         sharer: Sharer,
     ) -> Result<Share, Busy> {
+        self.wait(Stage::Begun, bytes, sharer).await
+    }
+
+    async fn wait(&self, stage: Stage, bytes: u64, sharer: Sharer) -> Result<Share, Busy> {
         let units = bytes.div_ceil(UNIT_BYTES).min(self.shared.units);
         let busy = Busy {
             budget_bytes: self.shared.units * UNIT_BYTES,
         };
-        let (place, given) = self.shared.enter(sharer, units).ok_or(busy)?;
-        match tokio::time::timeout(patience, given).await {
+        let max_wait = match stage {
+            Stage::New => MAX_WAIT,
+            Stage::Begun => CONTINUED_WAIT,
+        };
+        let (place, given) = self.shared.enter(sharer, units, stage).ok_or(busy)?;
+        match tokio::time::timeout(max_wait, given).await {
             Ok(Ok(())) => Ok(place.claim()),
             Ok(Err(_gave_way)) => Err(busy),
             Err(_too_long) => Err(busy),
@@ -134,14 +166,23 @@ impl Budget {
 
     /// Whether most of it is free even after someone has taken `bytes`, who may then take more than is needed.
     pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
-        self.used_bytes() + bytes <= self.shared.units * UNIT_BYTES / 4
+        self.used_bytes() + bytes <= (self.shared.units * UNIT_BYTES / 4).min(MAX_PLENTY_BYTES)
     }
 
     /// Takes `bytes` at once, if half of the budget stays free and nobody waits. Who holds a share may ask for this too.
     pub(crate) fn take_spare(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
+        self.take_up_to(self.shared.units / 2, bytes, sharer)
+    }
+
+    /// Takes `bytes` at once, if they are free and no request waits.
+    pub(crate) fn take_free(&self, bytes: u64, sharer: Sharer) -> Option<Share> {
+        self.take_up_to(self.shared.units, bytes, sharer)
+    }
+
+    fn take_up_to(&self, limit_units: u64, bytes: u64, sharer: Sharer) -> Option<Share> {
         let units = bytes.div_ceil(UNIT_BYTES);
         let mut queue = self.shared.queue();
-        if queue.waiting > 0 || queue.used + units > self.shared.units / 2 {
+        if queue.waiting > 0 || queue.used + units > limit_units {
             return None;
         }
         queue.used += units;
@@ -156,6 +197,12 @@ impl Budget {
     /// Whether someone waits for a share.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.shared.waiting.load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether a request has waited for seconds.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        let is_overdue = |since: Instant| since.elapsed() >= OVERDUE;
+        self.is_waited_for() && self.shared.queue().waited_since.is_some_and(is_overdue)
     }
 
     /// Bytes that requests hold now.
@@ -174,9 +221,10 @@ impl Shared {
         self: &Arc<Self>,
         sharer: Sharer,
         units: u64,
+        stage: Stage,
     ) -> Option<(Place, oneshot::Receiver<()>)> {
         let mut queue = self.queue();
-        if queue.waiting >= MAX_WAITING && !queue.make_room_for(sharer) {
+        if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.make_room_for(sharer) {
             return None;
         }
         let (give, given) = oneshot::channel();
@@ -185,6 +233,8 @@ impl Shared {
         let waiter = Waiter {
             number,
             units,
+            stage,
+            since: Instant::now(),
             given: give,
         };
         let account = queue.sharers.entry(sharer).or_default();
@@ -217,6 +267,7 @@ impl Shared {
             // Who has gone meanwhile gives it back when its place is dropped.
             let _gone = waiter.given.send(());
         }
+        queue.waited_since = queue.oldest_wait();
         self.waiting.store(queue.waiting, Ordering::Relaxed);
     }
 
@@ -241,13 +292,24 @@ impl Queue {
             .map(|(.., sharer)| sharer)
     }
 
+    fn oldest_wait(&self) -> Option<Instant> {
+        if self.waiting == 0 {
+            return None;
+        }
+        let firsts = self.sharers.values().filter_map(|it| it.waiting.front());
+        firsts.map(|waiter| waiter.since).min()
+    }
+
     /// Lets the newest request of who has most waiting give way, if that is more than `sharer` has.
     fn make_room_for(&mut self, sharer: Sharer) -> bool {
         let own = self.sharers.get(&sharer).map_or(0, |it| it.waiting.len());
         let most = self.sharers.values_mut().max_by_key(|it| it.waiting.len());
         let gave_way = most
             .filter(|most| most.waiting.len() > own + 1)
-            .and_then(|most| most.waiting.pop_back());
+            .and_then(|most| {
+                let newest = most.waiting.iter().rposition(|it| it.stage == Stage::New)?;
+                most.waiting.remove(newest)
+            });
         self.waiting -= usize::from(gave_way.is_some());
         gave_way.is_some()
     }
@@ -287,13 +349,13 @@ impl Drop for Place {
         let mut queue = self.shared.queue();
         if queue.unclaimed.remove(&self.number) {
             self.shared.give_back(&mut queue, self.sharer, self.units);
-        } else if let Some(account) = queue.sharers.get_mut(&self.sharer) {
-            let before = account.waiting.len();
-            account
+        } else if let Some(account) = queue.sharers.get_mut(&self.sharer)
+            && let Ok(at) = account
                 .waiting
-                .retain(|waiter| waiter.number != self.number);
-            let left = before - account.waiting.len();
-            queue.waiting -= left;
+                .binary_search_by_key(&self.number, |it| it.number)
+        {
+            account.waiting.remove(at);
+            queue.waiting -= 1;
         }
         queue.tidy(self.sharer);
         self.shared.serve(&mut queue);
@@ -465,6 +527,28 @@ mod tests {
             refused += usize::from(one.await.unwrap().is_err());
         }
         assert_eq!(refused, 1, "the newest alone");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_begun_request_is_neither_refused_nor_displaced_in_a_full_queue() {
+        let budget = Arc::new(Budget::new(UNIT_BYTES));
+        let held = budget.acquire(1, ONE).await.unwrap();
+        let begun: Vec<_> = (0..MAX_WAITING + 10)
+            .map(|_| {
+                let budget = Arc::clone(&budget);
+                tokio::spawn(async move { budget.acquire_to_continue(1, ONE).await.map(drop) })
+            })
+            .collect();
+        tokio::time::sleep(OVERDUE / 2).await;
+        assert!(budget.is_waited_for() && !budget.is_exhausted());
+        assert!(budget.acquire(1, OTHER).await.is_err());
+        tokio::time::sleep(2 * MAX_WAIT).await;
+        assert!(budget.is_exhausted());
+        drop(held);
+        for one in begun {
+            one.await.unwrap().unwrap();
+        }
+        assert!(!budget.is_exhausted());
     }
 
     /// Cancelled at any moment, also between being given a share and knowing it.

@@ -4,39 +4,37 @@
 //! of its own, so reading goes on while the client is being sent to. The first of several runs is
 //! one stripe, and its first block is sent without waiting for the others. See `run.rs` for what happens to
 //! blocks that can't be had.
+//!
+//! The store's own reads reserve the memory of their read-ahead once. That of a client's download follows the client's
+//! speed: see `get/download.rs`.
+
+mod download;
+mod read_ahead;
+mod run_task;
+mod speed;
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use holdfast_types::{BlobLocation, Block, Layout};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use holdfast_types::{BlobLocation, Block};
 
-use crate::blobs::Blobs;
-use crate::budget::{Busy, MAX_WAIT, Share};
+use self::download::Download;
+use self::read_ahead::{ReadAhead, memory_of_range, stripes_with};
+use self::run_task::{RunMemory, RunTask, read_in_place};
+use crate::blobs::{Blobs, Shared};
+use crate::budget::{Busy, Share, Sharer};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::location::{Located as _, MalformedPlacement};
-use crate::reading::{Reading, Unavailable, Wanted};
-use crate::run::{Begun, Run};
+use crate::reading::{Reading, Unavailable};
+use crate::run::Begun;
 
-/// Runs that are read at once: the one that is being sent and those that will be next.
-const RUNS_AHEAD: usize = 3;
-
-/// Data bytes of a run, where blocks are small: a call to a drive costs as much as 100 KiB of it.
-const RUN_DATA_BYTES: u64 = 512 << 10;
-
-/// The same while memory is plentiful. A call takes 0.03 ms of CPU time on a local drive, and 0.15 ms on a storage
-/// node, both sides together.
-const LONG_RUN_DATA_BYTES: u64 = 2 << 20;
-/// Runs of that length that are read at once.
-const LONG_RUNS_AHEAD: usize = 2;
-/// Stripes of a run at most, for the smallest blocks.
-const RUN_STRIPES_MAX: u64 = 128;
+pub(crate) use self::download::TRIAL_BYTES;
+pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
+pub(crate) use self::speed::Speed;
 
 /// Why a read ended early, by what the caller does now. What came before is right.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -95,7 +93,7 @@ impl Blobs {
     ///
     /// Memory: three runs of stripes (512 KiB of data each, or one stripe), out of the budget,
     /// until the stream ends or is dropped. Or two runs of 2 MiB while most of the
-    /// budget is free.
+    /// budget is free. Less for a slow client: see [`Blobs::for_download`].
     #[must_use]
     pub fn get(&self, location: BlobLocation, range: Range<u64>) -> BlobStream {
         self.read(location, range, Begun::No)
@@ -115,13 +113,27 @@ impl Blobs {
             range,
             begun,
         };
-        Box::pin(stream::unfold(start, Reader::step))
+        let state = (start, self.speed.clone());
+        Box::pin(stream::unfold(state, |(reader, speed)| async move {
+            if let Some(speed) = &speed {
+                speed.asked();
+            }
+            let (item, reader) = reader.step().await?;
+            if let (Some(speed), Ok(block)) = (&speed, &item) {
+                speed.handed(block.len());
+            }
+            Some((item, (reader, speed)))
+        }))
     }
 }
 
-/// How long a client that has a part of its object waits for memory for the rest: it can't be told to
-/// come again, only be cut off.
-const CONTINUED_WAIT: Duration = Duration::from_secs(600);
+/// Waits for memory out of the reads' budget.
+async fn acquire(shared: &Shared, bytes: u64, sharer: Sharer, begun: Begun) -> Result<Share, Busy> {
+    match begun {
+        Begun::No => shared.reads.acquire(bytes, sharer).await,
+        Begun::Yes => shared.reads.acquire_to_continue(bytes, sharer).await,
+    }
+}
 
 enum Reader {
     Start {
@@ -143,15 +155,18 @@ impl Reader {
                 range,
                 begun,
             } => match Open::start(&blobs, location, range, begun).await {
+                Ok(open) if open.rest.is_empty() => return None,
                 Ok(open) => Box::new(open),
                 Err(error) => return Some((Err(error), Self::End)),
             },
             Self::Open(open) => open,
             Self::End => return None,
         };
-        match open.next().await? {
-            Ok(bytes) => Some((Ok(bytes), Self::Open(open))),
-            Err(error) => Some((Err(error), Self::End)),
+        let item = open.next().await;
+        // The memory is returned with the last block, not when the client has taken it.
+        match item.is_ok() && !open.rest.is_empty() {
+            true => Some((item, Self::Open(open))),
+            false => Some((item, Self::End)),
         }
     }
 }
@@ -159,15 +174,23 @@ impl Reader {
 /// A read under way.
 struct Open {
     reading: Arc<Reading>,
-    range: Range<u64>,
+    /// Where the read began.
+    start: u64,
+    /// The bytes that were not handed out yet.
+    rest: Range<u64>,
     /// What holds for the first run; whatever comes later follows other bytes.
     begun: Begun,
-    /// The first stripe that no run has.
-    next_stripe: u64,
-    end_stripe: u64,
-    read_ahead: ReadAhead,
+    /// Consecutive, from the start of `rest`.
     runs: VecDeque<RunTask>,
-    _share: Share,
+    memory: Memory,
+}
+
+enum Memory {
+    Reserved {
+        read_ahead: ReadAhead,
+        _share: Share,
+    },
+    Download(Download),
 }
 
 impl Open {
@@ -182,227 +205,130 @@ impl Open {
         if range.start > range.end || range.end > len {
             return Err(GetError::Range { range, len });
         }
-        let layout = location.placement.layout;
-        let stripes = range.start / layout.stripe_data_len()..if range.is_empty() {
-            0
-        } else {
-            range.end.div_ceil(layout.stripe_data_len())
+        let memory = match &blobs.speed {
+            Some(speed) if only_block(&location, &range).is_none() => {
+                Memory::Download(Download::new(Arc::clone(speed), blobs.sharer))
+            }
+            _ => reserve(blobs, &location, &range, begun).await?,
         };
-        let shared = Arc::clone(&blobs.shared);
-        let patience = match begun {
-            Begun::No => MAX_WAIT,
-            Begun::Yes => CONTINUED_WAIT,
-        };
-        let generous = ReadAhead::generous(layout);
-        let wished = generous.memory_needed(layout, len, &stripes);
-        let read_ahead = match shared.reads.has_plenty_for(wished) {
-            true => generous,
-            false => ReadAhead::usual(layout),
-        };
-        let needed = read_ahead.memory_needed(layout, len, &stripes);
-        let share = shared
-            .reads
-            .acquire_within(patience, needed, blobs.sharer)
-            .await?;
-        let mut reading = Reading::new(shared, location, &[]);
+        let mut reading = Reading::new(Arc::clone(&blobs.shared), location, &[]);
         reading.is_region_copy = blobs.copies_regions;
         Ok(Self {
             reading: Arc::new(reading),
-            range,
+            start: range.start,
+            rest: range,
             begun,
-            next_stripe: stripes.start,
-            end_stripe: stripes.end,
-            read_ahead,
-            runs: VecDeque::with_capacity(read_ahead.runs),
-            _share: share,
+            runs: VecDeque::new(),
+            memory,
         })
     }
 
-    async fn next(&mut self) -> Option<Result<Bytes, GetError>> {
-        let block = match self.only_block() {
-            Some(part) => self.read_in_place(&part).await,
+    /// The next block of `rest`, which is not empty.
+    async fn next(&mut self) -> Result<Bytes, GetError> {
+        let is_first = self.rest.start == self.start;
+        let only = is_first.then(|| only_block(&self.reading.location, &self.rest));
+        let block = match only.flatten() {
+            Some(part) => {
+                read_in_place(Arc::clone(&self.reading), &part, &self.rest, self.begun).await?
+            }
             None => self.next_of_runs().await?,
         };
-        let len = block.as_ref().map_or(0, Bytes::len);
-        self.reading.shared.counting.bytes_got.add(len);
-        Some(block)
+        self.rest.start += block.len() as u64;
+        self.reading.shared.counting.bytes_got.add(block.len());
+        Ok(block)
     }
 
-    /// The block that has the whole range, if there is one and it was not read yet.
-    fn only_block(&self) -> Option<Block> {
-        let location = &self.reading.location;
-        let mut parts = location
-            .placement
-            .layout
-            .blocks(self.range.clone(), location.len);
-        parts
-            .next()
-            .filter(|part| part.stripe == self.next_stripe && parts.next().is_none())
+    async fn next_of_runs(&mut self) -> Result<Bytes, GetError> {
+        if let Memory::Download(download) = &self.memory {
+            self.runs = download.unpark();
+        }
+        while let Some((range, memory)) = self.next_run() {
+            let begun = match range.start == self.start {
+                true => self.begun,
+                false => Begun::Yes,
+            };
+            let run = RunTask::start(Arc::clone(&self.reading), range, begun, memory);
+            self.runs.push_back(run);
+        }
+        let run = self.runs.front_mut().expect("the rest has a run");
+        let block = run.next().await?;
+        if self.rest.start + block.len() as u64 == run.end {
+            self.runs.pop_front();
+        }
+        if let Memory::Download(download) = &self.memory {
+            download.park(std::mem::take(&mut self.runs));
+        }
+        Ok(block)
     }
 
-    /// With nothing to read ahead, a task would only cost a hand-over.
-    async fn read_in_place(&mut self, part: &Block) -> Result<Bytes, GetError> {
-        let stripes = self.next_stripe..self.end_stripe;
-        self.next_stripe = self.end_stripe;
-        let mut run = Run::start(
-            Arc::clone(&self.reading),
-            stripes,
-            [wanted(part)],
-            self.begun,
-        );
-        next_part(&mut run, part, &self.range).await
-    }
-
-    async fn next_of_runs(&mut self) -> Option<Result<Bytes, GetError>> {
-        loop {
-            while self.runs.len() < self.read_ahead.runs && self.next_stripe < self.end_stripe {
-                let run = self.start_run();
-                self.runs.push_back(run);
+    /// A run to start now. There always is one while `runs` is empty.
+    fn next_run(&self) -> Option<(Range<u64>, RunMemory)> {
+        let (shared, location) = (&self.reading.shared, &self.reading.location);
+        match &self.memory {
+            Memory::Reserved { read_ahead, .. } => {
+                Some((self.range_ahead(*read_ahead)?, RunMemory::Reserved))
             }
-            match self.runs.front_mut()?.blocks.recv().await {
-                Some(block) => return Some(block),
-                None => {
-                    let run = self.runs.pop_front().expect("it was just there");
-                    run.ended_well().await;
-                }
+            Memory::Download(download) => {
+                let ahead = download.read_ahead(shared, location).and_then(|it| {
+                    let range = self.range_ahead(it)?;
+                    let memory = download.spare(shared, memory_of_range(location, &range))?;
+                    Some((range, memory))
+                });
+                let piece = || download.piece(location, &self.rest);
+                ahead.or_else(|| self.runs.is_empty().then(piece))
             }
         }
     }
 
-    fn start_run(&mut self) -> RunTask {
-        let location = &self.reading.location;
-        let layout = location.placement.layout;
-        let first = self.next_stripe == self.range.start / layout.stripe_data_len();
+    /// The bytes of the run that follows the others, if `read_ahead` allows one more.
+    fn range_ahead(&self, read_ahead: ReadAhead) -> Option<Range<u64>> {
+        let from = self.runs.back().map_or(self.rest.start, |run| run.end);
+        let layout = self.reading.location.placement.layout;
+        // The runs of a download may be longer than those that `read_ahead` allows now.
+        let window_bytes =
+            read_ahead.runs as u64 * read_ahead.run_stripes * layout.stripe_data_len();
+        let is_full = self.runs.len() >= read_ahead.runs || from - self.rest.start >= window_bytes;
+        if is_full || from == self.rest.end {
+            return None;
+        }
+        let stripes = stripes_with(&(from..self.rest.end), layout);
         // A short first run sends the first byte sooner. For a short local read it would only double the calls.
         let is_short = !self.reading.shared.store.is_remote()
-            && self.end_stripe - self.next_stripe <= self.read_ahead.run_stripes;
-        let count = if first && !is_short {
-            1
-        } else {
-            self.read_ahead.run_stripes
+            && stripes.end - stripes.start <= read_ahead.run_stripes;
+        let count = match from == self.start && !is_short {
+            true => 1,
+            false => read_ahead.run_stripes,
         };
-        let stripes = self.next_stripe..(self.next_stripe + count).min(self.end_stripe);
-        self.next_stripe = stripes.end;
-        let data_len = layout.stripe_data_len();
-        let range = self.range.start.max(stripes.start * data_len)
-            ..self.range.end.min(stripes.end.saturating_mul(data_len));
-        let begun = if first { self.begun } else { Begun::Yes };
-        RunTask::start(Arc::clone(&self.reading), stripes, range, begun)
+        let end = (stripes.start + count).saturating_mul(layout.stripe_data_len());
+        Some(from..end.min(self.rest.end))
     }
 }
 
-/// How much is read together, and how far ahead.
-#[derive(Debug, Clone, Copy)]
-struct ReadAhead {
-    run_stripes: u64,
-    runs: usize,
-}
-
-impl ReadAhead {
-    fn usual(layout: Layout) -> Self {
-        Self {
-            run_stripes: run_stripes(layout),
-            runs: RUNS_AHEAD,
-        }
-    }
-
-    fn generous(layout: Layout) -> Self {
-        Self {
-            run_stripes: stripes_of(LONG_RUN_DATA_BYTES, layout),
-            runs: LONG_RUNS_AHEAD,
-        }
-    }
-
-    /// Bytes that a read of `stripes` holds at most: all blocks of the runs that are read at once.
-    fn memory_needed(self, layout: Layout, blob_len: u64, stripes: &Range<u64>) -> u64 {
-        let count = stripes.end.saturating_sub(stripes.start);
-        let at_once = count.min(self.runs as u64 * self.run_stripes);
-        let block_len = u64::from(layout.block_len_at(stripes.start, blob_len));
-        at_once * block_len * u64::from(layout.width())
-    }
-}
-
-/// How many stripes are read together.
-pub(crate) fn run_stripes(layout: Layout) -> u64 {
-    stripes_of(RUN_DATA_BYTES, layout)
-}
-
-/// Bytes that one run of so many stripes holds at most.
-pub(crate) fn memory_of_run(location: &BlobLocation, run_stripes: u64) -> u64 {
+/// Waits for the memory of a whole read.
+async fn reserve(
+    blobs: &Blobs,
+    location: &BlobLocation,
+    range: &Range<u64>,
+    begun: Begun,
+) -> Result<Memory, Busy> {
     let (layout, len) = (location.placement.layout, location.len);
-    ReadAhead {
-        run_stripes,
-        runs: 1,
-    }
-    .memory_needed(layout, len, &(0..layout.stripes(len)))
+    let stripes = stripes_with(range, layout);
+    let generous = ReadAhead::generous(layout);
+    let wished = generous.memory_needed(layout, len, &stripes);
+    let read_ahead = match blobs.shared.reads.has_plenty_for(wished) {
+        true => generous,
+        false => ReadAhead::usual(layout),
+    };
+    let needed = read_ahead.memory_needed(layout, len, &stripes);
+    Ok(Memory::Reserved {
+        read_ahead,
+        _share: acquire(&blobs.shared, needed, blobs.sharer, begun).await?,
+    })
 }
 
-pub(crate) fn stripes_of(data_bytes: u64, layout: Layout) -> u64 {
-    (data_bytes / layout.stripe_data_len()).clamp(1, RUN_STRIPES_MAX)
-}
-
-/// Bytes that a read of `stripes` holds at most with the usual read-ahead.
-pub(crate) fn memory_needed(layout: Layout, blob_len: u64, stripes: &Range<u64>) -> u64 {
-    ReadAhead::usual(layout).memory_needed(layout, blob_len, stripes)
-}
-
-fn wanted(part: &Block) -> Wanted {
-    Wanted {
-        fragment: usize::from(part.fragment),
-        stripe: part.stripe,
-    }
-}
-
-/// What `range` has of the run's next block, which is `part`.
-async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<Bytes, GetError> {
-    let (_, block) = run
-        .next()
-        .await
-        .expect("one block for each that is wanted")?;
-    let from = range.start.saturating_sub(part.blob_start);
-    let to = (range.end - part.blob_start).min(u64::from(part.data_len));
-    Ok(block.slice(from as usize..to as usize))
-}
-
-/// A task that reads one run. Dropped, it stops.
-struct RunTask {
-    blocks: mpsc::Receiver<Result<Bytes, GetError>>,
-    work: JoinHandle<()>,
-}
-
-impl RunTask {
-    fn start(reading: Arc<Reading>, stripes: Range<u64>, range: Range<u64>, begun: Begun) -> Self {
-        let (layout, len) = (reading.location.placement.layout, reading.location.len);
-        let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
-        // Room for all: a run that has read its blocks ends, whoever waits for them.
-        let (sender, blocks) = mpsc::channel(parts.len().max(1));
-        let work = tokio::spawn(async move {
-            let mut run = Run::start(reading, stripes, parts.iter().map(wanted), begun);
-            for part in &parts {
-                let item = next_part(&mut run, part, &range).await;
-                let last = item.is_err();
-                if sender.send(item).await.is_err() || last {
-                    return;
-                }
-            }
-        });
-        Self { blocks, work }
-    }
-
-    /// Whether the task gave all its blocks: if not, the read must not go on as if it had.
-    async fn ended_well(mut self) {
-        if let Err(error) = (&mut self.work).await {
-            match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is going away, and this read with it.
-                Err(_) => std::future::pending().await,
-            }
-        }
-    }
-}
-
-impl Drop for RunTask {
-    fn drop(&mut self) {
-        self.work.abort();
-    }
+/// The block that has the whole range, if there is one.
+fn only_block(location: &BlobLocation, range: &Range<u64>) -> Option<Block> {
+    let layout = location.placement.layout;
+    let mut parts = layout.blocks(range.clone(), location.len);
+    parts.next().filter(|_| parts.next().is_none())
 }

@@ -1,12 +1,14 @@
 //! A put: a body becomes fragments on `k + m` drives, all written at once.
 //!
 //! The body is cut into stripes, each is encoded and handed to the fragments' writers, each of which
-//! has a queue of one block: three stripes are in memory at most, whatever the blob's length.
+//! has a queue of one block: three stripes are in memory at most, whatever the blob's length. A put
+//! reserves one of them. The others are spare memory, which it has only while its body comes fast:
+//! without them each stripe is on the drives before the next is begun.
 //! Nothing is asked to commit before the body has ended as it should, so a wrong, short or broken
 //! body, or a client that leaves, leaves nothing visible.
 //!
-//! **A drive that fails** is replaced by a spare while the first two stripes are at hand (blobs
-//! of up to three stripes can be re-placed until their very commit); later it is a debt, or, where the
+//! **A drive that fails** is replaced by a spare while the first two stripes are at hand (the first one,
+//! of a slow body; blobs of up to three stripes can be re-placed until their very commit); later it is a debt, or, where the
 //! put would fail for want of it, rebuilt at the end from those that are durable. Where no spare
 //! is left and the put would fail, the drives that failed are asked once more, for as long as the
 //! stripes are at hand. One that stalls, or is many times slower, while the others could finish
@@ -28,9 +30,10 @@ use holdfast_types::{
     BlobId, DriveId, FailureDomain, FragmentId, FragmentIndex, Generation, Layout, LayoutError,
     Placement, Region,
 };
+use tokio::time::timeout;
 
 use crate::blobs::Blobs;
-use crate::budget::Busy;
+use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::health::Use;
 use crate::placement::{Plan, TooFewDrives, Want, place};
@@ -46,6 +49,9 @@ use writing::Writing;
 /// Stripes that a put holds: one being filled, one waiting in the queues, one being written. (A
 /// fragment that was just re-placed may hold two blocks more.)
 const STRIPES_IN_MEMORY: u64 = 3;
+
+/// A body that takes longer for a stripe gains nothing from filling one while another is written.
+const SLOW_STRIPE: Duration = Duration::from_secs(1);
 
 /// How long a fragment may take no block while the write rule could be met without it. Busy
 /// drives pause for a second or two while they flush; a debt costs a repair. (One that is only
@@ -171,7 +177,7 @@ pub struct QuorumLost {
 
 /// Whether fragments may go to drives that were not planned for the put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Others {
+pub(crate) enum Others {
     Allowed,
     /// Somebody relies on it that nothing is written elsewhere.
     Forbidden,
@@ -215,7 +221,7 @@ struct BodyErrorOf<E> {
 impl Blobs {
     /// Puts a body of exactly `spec.len` bytes on the region's drives.
     ///
-    /// Memory: three stripes of `k + m` blocks (less for a shorter blob), out of the budget.
+    /// Memory: one to three stripes of `k + m` blocks (less for a shorter blob), out of the budget.
     /// Cancelled at any point it leaves garbage at most and blocks nobody.
     ///
     /// # Errors
@@ -314,12 +320,12 @@ impl Blobs {
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
     {
-        let memory = memory_needed(spec.layout, spec.len);
+        let memory = memory_reserved(spec.layout, spec.len);
         let _share = self.shared.writes.acquire(memory, self.sharer).await?;
         self.write(spec, plan, others, body).await
     }
 
-    /// The same for who has the memory.
+    /// The same for a caller that has [`memory_reserved`].
     async fn write<S, E>(
         &self,
         spec: PutSpec,
@@ -334,15 +340,48 @@ impl Blobs {
         let (layout, expected) = (spec.layout, spec.len);
         let body = pin!(body);
         let mut body = StripeReader::new(body, layout, spec.len);
-        let mut writing = Writing::start(shared, self.store_for_puts(), spec, plan, others);
+        let mut writing = Writing::start(shared, self.store_for_puts(others), spec, plan, others);
         let of_body = |error| BodyErrorOf { error, expected };
-        while let Some(data) = body.next().await.map_err(of_body)? {
+        let overlap_bytes = memory_needed(layout, expected) - memory_reserved(layout, expected);
+        // The memory of the stripes that are written while the next one is filled.
+        let mut overlap: Option<Share> = None;
+        loop {
+            let mut next = pin!(body.next());
+            let (data, is_slow) = match timeout(SLOW_STRIPE, &mut next).await {
+                Ok(data) => (data, false),
+                Err(_slow) => {
+                    if overlap.is_some() {
+                        writing.settle().await?;
+                        overlap = None;
+                    }
+                    (next.await, true)
+                }
+            };
+            let Some(data) = data.map_err(of_body)? else {
+                break;
+            };
+            if overlap_bytes > 0 && overlap.is_none() && !is_slow {
+                overlap = shared.writes.take_spare(overlap_bytes, self.sharer);
+            }
             writing
                 .send(shared.coder.encode(layout, data).await)
                 .await?;
+            if overlap_bytes > 0 && (overlap.is_none() || shared.writes.is_waited_for()) {
+                writing.settle().await?;
+                overlap = None;
+            }
         }
         body.finish().await.map_err(of_body)?;
         Ok(writing.commit().await?)
+    }
+}
+
+/// Bytes that a put waits for, and holds until it ends: one stripe. All of a short blob, because drives keep the
+/// fragments that they pack in memory until the commit.
+pub(crate) fn memory_reserved(layout: Layout, len: u64) -> u64 {
+    match layout.stripes(len) <= STRIPES_IN_MEMORY {
+        true => memory_needed(layout, len),
+        false => memory_needed(layout, len) / STRIPES_IN_MEMORY,
     }
 }
 

@@ -22,6 +22,7 @@ mod memory;
 mod near;
 mod put;
 mod rebuild;
+mod slow_clients;
 mod zones;
 
 /// Remembers what it is told.

@@ -36,6 +36,8 @@ pub(crate) enum Attempt {
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
     Block(Bytes),
+    /// Writes nothing, and takes a block's place in the queue.
+    Marker,
     Commit,
 }
 
@@ -106,21 +108,27 @@ impl FragmentWrite {
         }
         let last = last.take();
         self.stage = match message {
-            Message::Block(block) => {
-                let (queued, begun) = last.is_running().then(oneshot::channel).unzip();
-                self.queued = begun;
-                Stage::Open(Step::start(async move {
-                    let open = last.outcome().await?;
-                    let _nobody_waits = queued.map(|queued| queued.send(()));
-                    open.write(block).await.map_err(|error| error.to_string())
-                }))
-            }
+            Message::Block(block) => self.queue(last, Some(block)),
+            Message::Marker => self.queue(last, None),
             Message::Commit => Stage::Committing(Unstoppable::new(async move {
                 let open = last.outcome().await?;
                 open.commit().await.map_err(|error| error.to_string())
             })),
         };
         true
+    }
+
+    fn queue(&mut self, last: Step<Box<Open>>, block: Option<Bytes>) -> Stage {
+        let (queued, begun) = last.is_running().then(oneshot::channel).unzip();
+        self.queued = begun;
+        Stage::Open(Step::start(async move {
+            let open = last.outcome().await?;
+            let _nobody_waits = queued.map(|queued| queued.send(()));
+            match block {
+                Some(block) => open.write(block).await.map_err(|error| error.to_string()),
+                None => Ok(open),
+            }
+        }))
     }
 
     /// Whether the commit was asked for: it is done even if this is dropped.

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_net::server::AbortReason;
 use prometheus::core::Collector;
 use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{
@@ -18,6 +19,7 @@ use crate::rate::Exceeded;
 pub struct Metrics {
     requests: IntCounterVec,
     errors: IntCounterVec,
+    aborted: IntCounterVec,
     seconds: HistogramVec,
     in_flight: IntGauge,
     /// Bytes of object data taken from clients.
@@ -50,6 +52,11 @@ impl Metrics {
                 "holdfast_s3_errors_total",
                 "S3 requests answered with an error, by operation and S3's error code.",
                 &["operation", "code"],
+            ),
+            aborted: counters(
+                "holdfast_s3_requests_aborted_total",
+                "S3 requests that were refused or cut off, by reason.",
+                &["reason"],
             ),
             seconds: HistogramVec::new(
                 HistogramOpts::new(
@@ -95,10 +102,11 @@ impl Metrics {
         }
     }
 
-    fn collectors(&self) -> [&dyn Collector; 10] {
+    fn collectors(&self) -> [&dyn Collector; 11] {
         [
             &self.requests,
             &self.errors,
+            &self.aborted,
             &self.seconds,
             &self.in_flight,
             &self.bytes_in,
@@ -125,6 +133,11 @@ impl Metrics {
     /// Counts a request that was answered with an error.
     pub fn refused(&self, operation: &'static str, code: &'static str) {
         self.errors.with_label_values(&[operation, code]).inc();
+    }
+
+    /// Counts a request that was refused or cut off.
+    pub fn aborted(&self, reason: AbortReason) {
+        self.aborted.with_label_values(&[reason.as_str()]).inc();
     }
 
     /// Counts a write of object data that was not acknowledged.

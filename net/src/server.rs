@@ -5,8 +5,10 @@
 //! answer rather than a reset, and that stopping lets requests in flight finish. Parsing is hyper's
 //! (HTTP/1.1 and HTTP/2, told apart by the first bytes); what a request means is the service's.
 
+mod abort;
 mod accept;
 mod activity;
+mod backlog;
 mod connection;
 mod crowd;
 mod dates;
@@ -27,6 +29,7 @@ mod tls;
 mod transport;
 mod wire;
 
+pub use abort::AbortReason;
 pub use accept::{Stopped, serve};
 pub use crowd::ClientKey;
 pub use limits::Limits;

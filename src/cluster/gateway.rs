@@ -53,10 +53,10 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     let renewing = tls.clone().map(|tls| tokio::spawn(tls.watch()));
     let blobs = gateway.blobs.clone();
     let limits = Limits {
-        pressure: Pressure::new(move || blobs.memory_is_waited_for()),
+        pressure: Pressure::new(move || blobs.write_memory_is_exhausted()),
         idle_timeout: settings.idle_timeout,
         stop_deadline: settings.stop_timeout,
-        ..Limits::for_open_files(process::file_limit())
+        ..process::limits()
     };
     let transport = Transport {
         tls: tls.clone(),
@@ -64,7 +64,13 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     };
     let service = gateway.service(&settings.store.node, &settings.domains);
     let s3 = listeners::serve_s3(s3_listener, transport, service, limits, stop.clone());
-    let admin = serve_until(admin_listener, tls, Arc::new(front), &stop);
+    let admin = serve_until(
+        admin_listener,
+        tls,
+        Arc::new(front),
+        process::limits(),
+        &stop,
+    );
     tokio::join!(s3, admin);
     if let Some(renewing) = renewing {
         renewing.abort();

@@ -9,7 +9,7 @@ use holdfast_types::Region;
 use super::{announce, listen, serve_until};
 use crate::cli::RoleArgs;
 use crate::config::{Config, DEFAULT_REGION, reachable};
-use crate::start::stop;
+use crate::start::{process, stop};
 
 pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     let config = match &args.config {
@@ -46,7 +46,10 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
     ));
     let renewing = tokio::spawn(peers.clone().watch());
     let api = NodeApi::new(Arc::clone(&node), peers.clone());
-    serve_until(listener, peers.server_tls(), Arc::new(api), &stop).await;
+    let mut limits = process::limits();
+    // The write of a fragment has one file open, not all of an object's.
+    limits.max_writes = limits.max_requests;
+    serve_until(listener, peers.server_tls(), Arc::new(api), limits, &stop).await;
     renewing.abort();
     node.stop().await;
     tracing::info!("stopped");

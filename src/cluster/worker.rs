@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_admin::drives::{DriveHost, NodeDrives};
 use holdfast_admin::{Api, serve_admin};
 use holdfast_metadata::cluster::ProcessRole;
-use holdfast_net::server::{Limits, Proxies, Tls, Transport};
+use holdfast_net::server::{Proxies, Tls, Transport};
 use holdfast_replication::{ClockWatch, Copier, NodeWatch};
 
 use super::forgotten::ForgottenWatch;
@@ -80,7 +80,7 @@ pub(super) async fn run(args: RoleArgs) -> anyhow::Result<()> {
         tls,
         proxies: Proxies::default(),
     };
-    let limits = Limits::for_open_files(process::file_limit());
+    let limits = process::limits();
     let api = Arc::new(Api::new(Arc::clone(&admin)));
     serve_admin(listener, transport, api, limits, stop).await;
     if let Some(renewing) = renewing {

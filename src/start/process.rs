@@ -1,6 +1,10 @@
-//! The process itself: how many files it may have open, and what its allocator keeps.
+//! The process itself: how many files it may have open, the limits that follow from them and from its memory, and what
+//! its allocator keeps.
 
+use holdfast_net::server::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::machine_memory;
 
 /// Raises the number of files that may be open to what the system allows. A request at 4+2 has up
 /// to seven open, and many systems begin with 1024.
@@ -28,14 +32,44 @@ pub(crate) fn raise_trim_threshold() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }
 
-/// How many files may be open.
-pub(crate) fn file_limit() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+/// The limits of a listener of this process.
+pub(crate) fn limits() -> Limits {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    Limits::for_process(files, machine_memory::available_bytes())
 }
+
+/// The memory budget where none is configured.
+pub(crate) fn default_memory_budget_bytes() -> u64 {
+    let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    memory_budget_bytes(files, machine_memory::available_bytes())
+}
+
+/// An eighth of the memory. A gateway has a connection to a node for each block that it reads or writes, so few open
+/// files limit it too.
+fn memory_budget_bytes(files: u64, memory_bytes: u64) -> u64 {
+    let least = holdfast_erasure::Config::default().memory_budget_bytes;
+    (memory_bytes / 8)
+        .min(files.saturating_mul(BUDGET_BYTES_PER_FILE))
+        .clamp(least, MAX_DEFAULT_BUDGET_BYTES)
+}
+
+const BUDGET_BYTES_PER_FILE: u64 = 128 << 10;
+/// Enough for 2,700 uploads at once.
+const MAX_DEFAULT_BUDGET_BYTES: u64 = 4 << 30;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_memory_budget_grows_with_the_machine() {
+        let mib = |files, gib: u64| memory_budget_bytes(files, gib << 30) >> 20;
+        assert_eq!(
+            [0, 1, 4, 512].map(|gib| mib(u64::MAX, gib)),
+            [256, 256, 512, 4096]
+        );
+        assert_eq!(mib(4096, 64), 512);
+    }
 
     #[test]
     fn the_file_limit_is_what_the_system_allows() {

@@ -146,7 +146,10 @@ impl Settings {
             peers: config.peers,
             zone: config.cluster.zone,
             metrics_readers: config.admin.metrics_readers(env(METRICS_TOKEN_FILE))?,
-            memory_budget_bytes: config.gateway.memory_budget_bytes,
+            memory_budget_bytes: config
+                .gateway
+                .memory_budget_bytes
+                .unwrap_or_else(super::process::default_memory_budget_bytes),
             idle_timeout: Duration::from_secs(config.gateway.idle_timeout_seconds),
             stop_timeout: Duration::from_secs(config.gateway.stop_timeout_seconds.into()),
             store: config.storage_node.store(),

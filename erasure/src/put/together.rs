@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt as _, stream};
 use holdfast_types::Region;
 use tokio::sync::mpsc;
 
-use super::{Others, PutError, PutSpec, Receipt, memory_needed};
+use super::{Others, PutError, PutSpec, Receipt, memory_reserved};
 use crate::blobs::Blobs;
 
 /// A body that was not put into all regions.
@@ -65,7 +65,7 @@ impl Blobs {
         }
         let memory = specs
             .iter()
-            .map(|spec| memory_needed(spec.layout, spec.len));
+            .map(|spec| memory_reserved(spec.layout, spec.len));
         let share = self.shared.writes.acquire(memory.sum(), self.sharer).await;
         let _share = share.map_err(|busy| failed(&first, busy.into()))?;
 

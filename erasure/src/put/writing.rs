@@ -161,6 +161,22 @@ impl<'a> Writing<'a> {
         self.check_open()
     }
 
+    /// Waits until the drives have taken all blocks that were sent, and keeps none of them.
+    pub(super) async fn settle(&mut self) -> Result<(), QuorumLost> {
+        let sent = self.replay.take();
+        loop {
+            // A fragment has room for the second marker when its last block is written.
+            self.deliver(|_| Message::Marker).await;
+            self.deliver(|_| Message::Marker).await;
+            if sent
+                .as_ref()
+                .is_none_or(|sent| self.replace_lost(sent).is_empty())
+            {
+                return self.check_open();
+            }
+        }
+    }
+
     /// Makes the fragments durable, and says which are.
     pub(super) async fn commit(mut self) -> Result<Receipt, QuorumLost> {
         let deadline = Instant::now() + WRITE_DEADLINE;

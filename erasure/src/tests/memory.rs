@@ -45,11 +45,12 @@ async fn puts_take_no_more_from_their_clients_than_the_budget_holds() {
         .collect();
     // Nothing that was taken has left memory: no drive takes a block.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let need = put::memory_needed(LAYOUT.parse().unwrap(), 1 << 30);
-    assert_eq!(need, 3 * 6 * 4096);
-    let at_once = limit / need;
-    let held = at_once * need;
-    assert!((held..=limit).contains(&lab.blobs.memory_use().writes_bytes));
+    let need = put::memory_reserved(LAYOUT.parse().unwrap(), 1 << 30);
+    assert_eq!(need, 6 * 4096);
+    let held = lab.blobs.memory_use().writes_bytes;
+    assert!((limit - need..=limit).contains(&held));
+    // Those that came while less than half was in use have two stripes more.
+    let at_once = held / need - 2 * (limit / 2 / (3 * need));
     let taken = taken.load(Ordering::SeqCst);
     assert!(taken > at_once * STRIPE, "they do read ahead");
     assert!(

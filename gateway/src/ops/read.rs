@@ -249,8 +249,10 @@ impl Reading {
         slices: Vec<LocatedSlice>,
         key: Option<&CustomerKey>,
     ) -> Self {
+        let mut gateway = gateway.clone();
+        gateway.blobs = gateway.blobs.for_download();
         Self {
-            gateway: gateway.clone(),
+            gateway,
             version: version.uid,
             customer_key: key.cloned(),
             slices: slices.into(),
@@ -279,6 +281,8 @@ impl Reading {
             match current.bytes.next().await {
                 Some(Ok(bytes)) => {
                     self.at += bytes.len() as u64;
+                    // A slow download may outlast several moves of its blob.
+                    current.looked_again = LookedAgain::No;
                     return Ok(Some(bytes));
                 }
                 Some(Err(OpenError::Source(error))) => self.look_again(error).await?,

@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_net::server::{BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme};
+use holdfast_net::server::{
+    AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
+};
 use holdfast_types::Clock;
 use http::header::{AUTHORIZATION, CONNECTION, RETRY_AFTER};
 use http::request::Parts;
@@ -150,7 +152,12 @@ impl Pipeline {
             self.metrics.refused(operation, error.code().as_str());
             log(&error);
             let is_head = head.method == Method::HEAD;
-            response::error(&error, is_head, head.uri.path(), &id, &self.host_id)
+            let mut response =
+                response::error(&error, is_head, head.uri.path(), &id, &self.host_id);
+            if let Some(reason) = abort_reason(&error) {
+                response.extensions_mut().insert(reason);
+            }
+            response
         });
         plan.finish(&mut response).await;
         if !is_preflight {
@@ -453,6 +460,10 @@ impl HttpService for Pipeline {
         self.identify(&mut response, &id);
         response
     }
+
+    fn aborted(&self, reason: AbortReason) {
+        self.metrics.aborted(reason);
+    }
 }
 
 /// Whoever does not know a bucket's region asks for it with a signature for this one.
@@ -546,6 +557,18 @@ fn location_of(head: &Parts, key: &ObjectKey) -> String {
         head.uri.path().trim_end_matches('/'),
         encoded.join("/")
     )
+}
+
+/// Why a request was refused that the client may repeat as it is.
+fn abort_reason(error: &S3Error) -> Option<AbortReason> {
+    match error.code() {
+        ErrorCode::SlowDown if error.headers().any(|(name, _)| name == RETRY_AFTER) => {
+            Some(AbortReason::RateLimit)
+        }
+        ErrorCode::SlowDown => Some(AbortReason::Memory),
+        ErrorCode::ServiceUnavailable => Some(AbortReason::Unavailable),
+        _ => None,
+    }
 }
 
 /// Once, here: below, errors are only passed on.

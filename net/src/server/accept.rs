@@ -42,6 +42,7 @@ pub async fn serve<S: HttpService>(
     let shared = Arc::new(Shared {
         connections: Connections::new(limits.max_connections),
         requests: Requests::new(limits.max_requests),
+        writes: Requests::new(limits.max_writes),
         unplaced: Arc::new(Semaphore::new(MAX_UNPLACED)),
         dates: Dates::new(),
         service,

@@ -5,12 +5,14 @@
 //! for a head, and none for a client that stops reading.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use http::Version;
 use tokio::time::Instant;
 
+use super::abort::AbortReason;
+use super::backlog::Backlog;
 use super::limits::{Limits, MAX_UNPARSED_HEAD_BYTES};
 use super::pace::{Judgement, Pace};
 
@@ -22,7 +24,7 @@ pub(super) enum Verdict {
     /// It has been idle for too long: tell the client and close.
     Idle,
     /// The client holds it up: close.
-    Stuck(&'static str),
+    Stuck(AbortReason),
 }
 
 /// What a connection is doing. Times are milliseconds since it began, plus one; 0 is "not".
@@ -42,6 +44,9 @@ pub(super) struct Activity {
     /// Heads and bodies can't be told apart in the bytes of HTTP/2.
     is_h2: AtomicBool,
     unread_input: AtomicBool,
+    /// Why the server closes the connection.
+    close_reason: OnceLock<AbortReason>,
+    pub(super) backlog: Backlog,
 }
 
 impl Activity {
@@ -56,18 +61,31 @@ impl Activity {
             taking: Mutex::new(Pace::default()),
             is_h2: AtomicBool::new(false),
             unread_input: AtomicBool::new(false),
+            close_reason: OnceLock::new(),
+            backlog: Backlog::default(),
         }
     }
 
     /// How long there has been no request and no answer; `None` while there is one.
     pub(super) fn idle_for(&self) -> Option<Duration> {
-        if self.requests_in_flight.load(Ordering::Relaxed) > 0
-            || self.is_answer_waiting.load(Ordering::Relaxed)
-        {
+        if self.has_requests() || self.is_answer_waiting.load(Ordering::Relaxed) {
             return None;
         }
         let since = Duration::from_millis(self.idle_since.load(Ordering::Relaxed));
         Some(self.began.elapsed().saturating_sub(since))
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        self.requests_in_flight.load(Ordering::Relaxed) > 0
+    }
+
+    /// Notes why the server closes the connection, for the requests that this cuts off.
+    pub(super) fn closes_for(&self, reason: AbortReason) {
+        self.close_reason.get_or_init(|| reason);
+    }
+
+    pub(super) fn close_reason(&self) -> Option<AbortReason> {
+        self.close_reason.get().copied()
     }
 
     pub(super) fn request_began(&self, version: Version) {
@@ -87,7 +105,7 @@ impl Activity {
     /// Notes input. The first of a connection tells which HTTP it is; where it comes in too small
     /// pieces for that, the first request does.
     pub(super) fn received(&self, bytes: &[u8]) {
-        if self.requests_in_flight.load(Ordering::Relaxed) > 0 || self.is_h2() {
+        if self.has_requests() || self.is_h2() {
             return;
         }
         if self.head_since.load(Ordering::Relaxed) == 0 {
@@ -116,7 +134,8 @@ impl Activity {
         if self.is_answer_waiting.swap(false, Ordering::Relaxed) {
             self.idle_since.store(self.now(), Ordering::Relaxed);
         }
-        self.taking().moved(Instant::now(), bytes);
+        let waited = self.taking().moved(Instant::now(), bytes);
+        self.backlog.wrote(bytes, waited);
     }
 
     /// Notes that a request was answered while input of it may still come.
@@ -131,14 +150,14 @@ impl Activity {
     pub(super) fn verdict(&self, limits: &Limits) -> Verdict {
         let slowest = limits.slowest_taker();
         if self.taking().judge(Instant::now(), slowest) == Some(Judgement::TooSlow) {
-            return Verdict::Stuck("the client takes the answer too slowly");
+            return Verdict::Stuck(AbortReason::SlowDownload);
         }
         let Some(idle) = self.idle_for() else {
             return Verdict::GoOn;
         };
         // The time for a pipelined head runs from the end of the answer before it.
         if self.head_age().min(idle) >= limits.head_timeout {
-            return Verdict::Stuck("a request's head takes too long");
+            return Verdict::Stuck(AbortReason::SlowHead);
         }
         if idle >= limits.idle_timeout {
             return Verdict::Idle;

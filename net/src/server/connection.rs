@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use http::header::{CONNECTION, DATE, EXPECT, HeaderValue};
-use http::{Request, Response, Version};
+use http::{Method, Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -20,18 +20,18 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::{Instrument, debug, error};
+use tracing::{Instrument, Level, debug, error, info};
 
+use super::abort::AbortReason;
 use super::activity::{Activity, Verdict};
-use super::crowd::{ConnectionPlace, Connections, Requests};
+use super::crowd::{ClientKey, ConnectionPlace, Connections, Requests};
 use super::dates::Dates;
-use super::exchange::Exchange;
+use super::exchange::{Exchange, Place};
 use super::head;
 use super::limits::{
     DRAIN_BYTES, DRAIN_TIMEOUT, H2_CONNECTION_WINDOW_BYTES, H2_MAX_LOCAL_RESETS,
-    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_PING_INTERVAL, H2_PING_TIMEOUT, H2_SEND_BUFFER_BYTES,
-    H2_STREAM_WINDOW_BYTES, Limits, MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES,
-    UNPLACED_TIMEOUT,
+    H2_MAX_PENDING_RESETS, H2_MAX_STREAMS, H2_SEND_BUFFER_BYTES, H2_STREAM_WINDOW_BYTES, Limits,
+    MAX_HEAD_BYTES, MAX_PARSED_HEADERS, READ_BUFFER_BYTES, UNPLACED_TIMEOUT,
 };
 use super::request_body::{BodyState, RequestBody};
 use super::response_body::ResponseBody;
@@ -48,6 +48,7 @@ pub(super) struct Shared<S> {
     pub(super) transport: Transport,
     pub(super) connections: Arc<Connections>,
     pub(super) requests: Arc<Requests>,
+    pub(super) writes: Arc<Requests>,
     /// Of connections without a place.
     pub(super) unplaced: Arc<Semaphore>,
     pub(super) dates: Dates,
@@ -55,6 +56,37 @@ pub(super) struct Shared<S> {
     pub(super) stop: CancellationToken,
     /// Close now.
     pub(super) abort: CancellationToken,
+}
+
+impl<S: HttpService> Shared<S> {
+    fn admit(&self, method: &Method, client: Option<ClientKey>) -> Result<Place, AbortReason> {
+        let request = self.requests.enter(client);
+        let request = request.ok_or(AbortReason::TooManyRequests)?;
+        let write = match *method {
+            Method::GET | Method::HEAD => None,
+            _ => Some(
+                self.writes
+                    .enter(client)
+                    .ok_or(AbortReason::TooManyWrites)?,
+            ),
+        };
+        Ok((request, write))
+    }
+
+    /// Reports the close of a connection. Requests in flight report it themselves; without any, it has cut off a
+    /// request that has not begun, or the end of a response.
+    fn closes(&self, activity: &Activity, peer: SocketAddr, reason: AbortReason) {
+        activity.closes_for(reason);
+        if activity.has_requests() {
+            return;
+        }
+        let (client, name) = (peer.ip(), reason.as_str());
+        match S::LOG_LEVEL {
+            Level::INFO => info!(%client, reason = name, "closed a connection"),
+            _ => debug!(%client, reason = name, "closed a connection"),
+        }
+        self.service.aborted(reason);
+    }
 }
 
 /// Serves one connection until it ends, for whatever reason.
@@ -123,7 +155,7 @@ async fn turn_away<S: HttpService>(
     activity: &Arc<Activity>,
 ) {
     let Ok(_turn) = shared.unplaced.try_acquire() else {
-        debug!(peer = %client.address, "too many connections: closed without a word");
+        shared.closes(activity, client.address, AbortReason::TooManyConnections);
         return;
     };
     let telling = async {
@@ -188,7 +220,14 @@ async fn drive<S: HttpService>(
             &head,
             client.address,
             S::LOG_LEVEL,
-            Box::new(move |o| observer.observe(o)),
+            Box::new(move |outcome, reason| {
+                if let Some(reason) = reason {
+                    observer.aborted(reason);
+                }
+                if let Some(outcome) = outcome {
+                    observer.observe(outcome);
+                }
+            }),
         );
         let request = Request::from_parts(head, body);
         async move {
@@ -219,7 +258,9 @@ async fn drive<S: HttpService>(
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = shared.abort.cancelled() => return,
+            () = shared.abort.cancelled() => {
+                return shared.closes(activity, peer.address, AbortReason::Shutdown);
+            }
             _ = tick.tick() => match activity.verdict(&shared.limits) {
                 Verdict::GoOn => {}
                 Verdict::Idle if !stopping => {
@@ -227,10 +268,7 @@ async fn drive<S: HttpService>(
                     connection.as_mut().graceful_shutdown();
                 }
                 Verdict::Idle => return,
-                Verdict::Stuck(reason) => {
-                    debug!(peer = %peer.address, reason, "the connection is given up");
-                    return;
-                }
+                Verdict::Stuck(reason) => return shared.closes(activity, peer.address, reason),
             },
         }
     }
@@ -253,16 +291,16 @@ async fn answer<S: HttpService>(
     let never_continued = expects_continue && incoming.is_end_stream();
     let (body, state) = RequestBody::new(incoming, &shared.limits);
     exchange.has_body(Arc::clone(&state));
-    let place = if has_place {
-        shared
-            .requests
-            .enter(shared.transport.sharer(client.address))
-    } else {
-        None
+    let place = match has_place {
+        true => shared.admit(&head.method, shared.transport.sharer(client.address)),
+        false => Err(AbortReason::TooManyConnections),
     };
-    let checked = head::check(&mut head).and(place.ok_or(Refusal::TooMany));
+    let checked = head::check(&mut head)
+        .map_err(|refusal| (refusal, AbortReason::BadHead))
+        .and(place.map_err(|reason| (Refusal::TooMany, reason)));
     let mut response = match checked {
-        Err(refusal) => {
+        Err((refusal, reason)) => {
+            exchange.aborted(reason);
             drop(body);
             shared.service.refuse(refusal, id)
         }
@@ -285,7 +323,7 @@ async fn answer<S: HttpService>(
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    exchange.answered(response.status(), response.body().size_hint().exact());
+    exchange.answered(&response);
     response.map(|body| ResponseBody::new(body, exchange))
 }
 
@@ -299,7 +337,9 @@ async fn call<S: HttpService>(
         Ok(response) => response,
         Err(_panic) => {
             error!("a request's handler panicked");
-            service.refuse(Refusal::Panicked, id)
+            let mut response = service.refuse(Refusal::Panicked, id);
+            response.extensions_mut().insert(AbortReason::ServerError);
+            response
         }
     }
 }
@@ -349,9 +389,7 @@ fn builder(limits: &Limits) -> auto::Builder<Streams> {
         .initial_connection_window_size(H2_CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(H2_SEND_BUFFER_BYTES)
         .max_pending_accept_reset_streams(H2_MAX_PENDING_RESETS)
-        .max_local_error_reset_streams(H2_MAX_LOCAL_RESETS)
-        .keep_alive_interval(H2_PING_INTERVAL)
-        .keep_alive_timeout(H2_PING_TIMEOUT);
+        .max_local_error_reset_streams(H2_MAX_LOCAL_RESETS);
     builder
 }
 

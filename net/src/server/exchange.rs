@@ -3,18 +3,22 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use http::header::CONTENT_LENGTH;
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode};
+use http_body::Body;
 use tokio::time::Instant;
 use tracing::{Level, Span, debug, field, info, span};
 
+use super::abort::AbortReason;
 use super::activity::Activity;
+use super::backlog::Backlog;
 use super::crowd::RequestPlace;
 use super::request_body::BodyState;
 use super::service::{Outcome, RequestId};
 
-/// Told how a request went.
-type Observer = Box<dyn FnOnce(&Outcome) + Send + Sync>;
+/// Told how a request went, if it was answered, and why it was refused or cut off, if it was.
+type Observer = Box<dyn FnOnce(Option<&Outcome>, Option<AbortReason>) + Send + Sync>;
 
 /// A request that is being answered. Over when it is dropped.
 pub(super) struct Exchange {
@@ -27,10 +31,14 @@ pub(super) struct Exchange {
     span: Span,
     level: Level,
     /// Among the requests in flight; `None` for one that is refused.
-    place: Option<RequestPlace>,
+    place: Option<Place>,
+    abort_reason: Option<AbortReason>,
     answer: Answer,
     observer: Option<Observer>,
 }
+
+/// A request's place among all requests, and among the writes if it is one.
+pub(super) type Place = (RequestPlace, Option<RequestPlace>);
 
 /// What is known of the answer.
 #[derive(Debug, Default)]
@@ -68,6 +76,7 @@ impl Exchange {
                     bucket = field::Empty,
                     access_key = field::Empty,
                     code = field::Empty,
+                    reason = field::Empty,
                     status = field::Empty,
                     received_bytes = field::Empty,
                     sent_bytes = field::Empty,
@@ -88,6 +97,7 @@ impl Exchange {
             span,
             level,
             place: None,
+            abort_reason: None,
             answer: Answer::default(),
             observer: Some(observer),
         }
@@ -101,7 +111,11 @@ impl Exchange {
         &self.span
     }
 
-    pub(super) fn has_place(&mut self, place: RequestPlace) {
+    pub(super) fn backlog(&self) -> &Backlog {
+        &self.activity.backlog
+    }
+
+    pub(super) fn has_place(&mut self, place: Place) {
         self.place = Some(place);
     }
 
@@ -109,9 +123,21 @@ impl Exchange {
         self.body = Some(body);
     }
 
-    pub(super) fn answered(&mut self, status: StatusCode, expected_bytes: Option<u64>) {
-        self.answer.status = Some(status);
-        self.answer.expected_bytes = expected_bytes;
+    pub(super) fn answered(&mut self, response: &Response<impl Body>) {
+        self.answer.status = Some(response.status());
+        let announced = || {
+            response
+                .headers()
+                .get(CONTENT_LENGTH)?
+                .to_str()
+                .ok()?
+                .parse()
+                .ok()
+        };
+        self.answer.expected_bytes = response.body().size_hint().exact().or_else(announced);
+        if let Some(reason) = response.extensions().get::<AbortReason>() {
+            self.aborted(*reason);
+        }
     }
 
     pub(super) fn sent(&mut self, bytes: u64) {
@@ -120,6 +146,22 @@ impl Exchange {
 
     pub(super) fn broke_off(&mut self) {
         self.answer.broke_off = true;
+        self.aborted(AbortReason::ServerError);
+    }
+
+    /// Notes why the request is refused or cut off. The first reason counts.
+    pub(super) fn aborted(&mut self, reason: AbortReason) {
+        self.abort_reason.get_or_insert(reason);
+    }
+
+    fn final_abort_reason(&self, is_complete: bool) -> Option<AbortReason> {
+        let of_body = self.body.as_ref().and_then(|body| body.abort_reason());
+        let unfinished = (!is_complete).then_some(AbortReason::ClientClosed);
+        match self.abort_reason.or(of_body).or(unfinished)? {
+            // A connection that the server closes looks the same to its requests.
+            closed @ AbortReason::ClientClosed => self.activity.close_reason().or(Some(closed)),
+            reason => Some(reason),
+        }
     }
 
     fn log(&self, message: &str) {
@@ -152,24 +194,28 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         self.activity.request_ended();
         self.place = None;
-        let Some(status) = self.answer.status else {
-            self.log("the client left before it was answered");
-            return;
-        };
-        let outcome = self.outcome(status);
-        self.span.record("status", status.as_u16());
-        self.span.record("received_bytes", outcome.received_bytes);
-        self.span.record("sent_bytes", outcome.sent_bytes);
-        self.span
-            .record("elapsed_ms", outcome.elapsed.as_secs_f64() * 1000.0);
-        let message = if outcome.complete {
-            "answered"
-        } else {
-            "the answer was cut off"
-        };
-        self.log(message);
+        let outcome = self.answer.status.map(|status| self.outcome(status));
+        let reason = self.final_abort_reason(outcome.as_ref().is_some_and(|it| it.complete));
+        if let Some(reason) = reason {
+            self.span.record("reason", reason.as_str());
+        }
+        if let Some(outcome) = &outcome {
+            self.span.record("status", outcome.status.as_u16());
+            self.span.record("received_bytes", outcome.received_bytes);
+            self.span.record("sent_bytes", outcome.sent_bytes);
+            self.span
+                .record("elapsed_ms", outcome.elapsed.as_secs_f64() * 1000.0);
+        }
+        self.log(match &outcome {
+            Some(outcome) if outcome.complete => "answered",
+            Some(_) => "the answer was cut off",
+            None if reason == Some(AbortReason::ClientClosed) => {
+                "the client left before it was answered"
+            }
+            None => "the request was cut off",
+        });
         if let Some(observer) = self.observer.take() {
-            observer(&outcome);
+            observer(outcome.as_ref(), reason);
         }
     }
 }

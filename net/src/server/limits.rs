@@ -13,6 +13,8 @@ pub struct Limits {
     pub max_connections: usize,
     /// Requests at once, half of them at most of one client. Further ones are told to slow down.
     pub max_requests: usize,
+    /// The same for those of them that are not GET or HEAD, which may keep files open.
+    pub max_writes: usize,
     /// For what comes before HTTP: the PROXY protocol and TLS.
     pub handshake_timeout: Duration,
     /// From a request's first byte to the end of its head, not counting the time in which an earlier
@@ -32,36 +34,35 @@ pub struct Limits {
     pub write_rate_window: Duration,
     /// How long a stop waits for requests in flight.
     pub stop_deadline: Duration,
-    /// Whether requests wait for memory. Then clients must send and take
+    /// Whether uploads wait for memory. Then clients must send
     /// [`PRESSED_BYTES_PER_SEC`], on average over [`PRESSED_WINDOW`], or give way.
     pub pressure: Pressure,
 }
 
 impl Limits {
-    /// For a process that may have so many files open: a third for connections, and as many
-    /// requests as can have all fragments of an object open in half of it.
+    /// For a process with so much memory that may have so many files open: a third of them for connections, and as
+    /// many writes as can have all fragments of an object open in half. A download has no file open between two blocks.
     #[must_use]
-    pub fn for_open_files(files: u64) -> Self {
+    pub fn for_process(files: u64, memory_bytes: u64) -> Self {
         let files = usize::try_from(files).unwrap_or(usize::MAX);
-        let limits = Self::default();
+        let memory_mib = (memory_bytes >> 20).clamp(BASE_MEMORY_MIB, MAX_MEMORY_MIB);
+        let grown = |limit: usize| (limit as u64 * memory_mib / BASE_MEMORY_MIB) as usize;
+        let base = Self::default();
+        let max_connections = grown(base.max_connections)
+            .min(files / 3 / OPEN_AND_CLOSING)
+            .max(16);
         Self {
-            max_connections: limits
-                .max_connections
-                .min(files / 3 / OPEN_AND_CLOSING)
+            max_connections,
+            max_requests: grown(base.max_requests).min(max_connections),
+            max_writes: grown(base.max_writes)
+                .min(files / 2 / FILES_OF_A_WRITE)
                 .max(16),
-            max_requests: limits
-                .max_requests
-                .min(files / 2 / FILES_OF_A_REQUEST)
-                .max(16),
-            ..limits
+            ..base
         }
     }
 
-    /// How slowly a client may take an answer now.
+    /// How slowly a client may take an answer.
     pub(super) fn slowest_taker(&self) -> Slowest {
-        if self.pressure.is_there() {
-            return Slowest::under_pressure();
-        }
         Slowest {
             idle_timeout: self.write_timeout,
             window: self.write_rate_window,
@@ -75,6 +76,7 @@ impl Default for Limits {
         Self {
             max_connections: 8192,
             max_requests: 2048,
+            max_writes: 2048,
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(620),
@@ -88,9 +90,13 @@ impl Default for Limits {
     }
 }
 
+/// The default limits are those of a machine with so much memory. They grow with it, up to [`MAX_MEMORY_MIB`].
+const BASE_MEMORY_MIB: u64 = 2 << 10;
+const MAX_MEMORY_MIB: u64 = 32 << 10;
+
 /// A body that comes slower than this keeps its resources for hours.
 pub(super) const MIN_BODY_BYTES_PER_SEC: u64 = 1 << 10;
-/// What a client must send or take while others wait for the memory that its request holds. 500 kbit/s:
+/// What a client must send while others wait for the memory that its request holds. 500 kbit/s:
 /// a phone does. Shorter than others wait for memory (10 s), so that they get it.
 pub(super) const PRESSED_BYTES_PER_SEC: u64 = 64 << 10;
 pub(super) const PRESSED_WINDOW: Duration = Duration::from_secs(2);
@@ -104,7 +110,7 @@ pub(super) const MAX_UNPLACED: usize = 64;
 /// How long that may take: handshake, head and answer.
 pub(super) const UNPLACED_TIMEOUT: Duration = Duration::from_secs(3);
 /// A PUT at 4+2 has six fragments open, and a folder of each while it is made durable.
-const FILES_OF_A_REQUEST: usize = 12;
+const FILES_OF_A_WRITE: usize = 12;
 
 /// An answer that goes slower than this keeps its memory for hours.
 pub(super) const MIN_ANSWER_BYTES_PER_SEC: u64 = 1 << 10;
@@ -135,8 +141,8 @@ pub(super) const H2_MAX_STREAMS: u32 = 128;
 /// HTTP/2: what a stream, and a connection, may send before we have read it.
 pub(super) const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub(super) const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// HTTP/2: what a stream may hold of an answer that the client does not take.
-pub(super) const H2_SEND_BUFFER_BYTES: usize = 512 << 10;
+/// HTTP/2: what a stream may hold of an answer that the client does not take: one block.
+pub(super) const H2_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// HTTP/2: the pieces of an answer. A client that takes [`MIN_ANSWER_BYTES_PER_SEC`] is seen to take
 /// one every 32 s, well within 60.
 pub(super) const H2_PIECE_BYTES: usize = 32 << 10;
@@ -144,9 +150,6 @@ pub(super) const H2_PIECE_BYTES: usize = 32 << 10;
 /// we reset for the client's errors, before the connection is closed.
 pub(super) const H2_MAX_PENDING_RESETS: usize = 20;
 pub(super) const H2_MAX_LOCAL_RESETS: usize = 128;
-/// HTTP/2: a peer that does not answer a ping is gone.
-pub(super) const H2_PING_INTERVAL: Duration = Duration::from_secs(20);
-pub(super) const H2_PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A body that the service did not read is read to its end if it is this short and there this soon:
 /// cheaper than a new connection. A client without TCP_NODELAY sends its last segment up to 40 ms
@@ -160,7 +163,8 @@ pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When no connection can be accepted (no more file descriptors), wait this long and try again.
 pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// A peer that vanished without a word is noticed by the kernel after this long.
+/// A peer that vanished without a word is noticed by the kernel after this long. HTTP/2's pings would not do: a slow
+/// reader sees one only after all the data before it.
 pub(super) const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
 
 const _: () = assert!(MAX_HEAD_LINE_BYTES < MAX_HEAD_BYTES);

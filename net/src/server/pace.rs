@@ -21,7 +21,7 @@ pub(super) struct Slowest {
 }
 
 impl Slowest {
-    /// While others wait for memory.
+    /// For an upload, while others wait for memory.
     pub(super) const fn under_pressure() -> Self {
         Self {
             idle_timeout: PRESSED_WINDOW,
@@ -64,13 +64,14 @@ impl Pace {
         self.counted_from.get_or_insert(now);
     }
 
-    /// Something moved: we do not wait any more.
-    pub(super) fn moved(&mut self, now: Instant, bytes: u64) {
+    /// Something moved: we do not wait any more. Returns how long we waited for it.
+    pub(super) fn moved(&mut self, now: Instant, bytes: u64) -> Duration {
         if let Some(from) = self.counted_from.take() {
             self.waited += now.duration_since(from);
         }
-        self.idle_since = None;
         self.window_bytes += bytes;
+        let since = self.idle_since.take();
+        since.map_or(Duration::ZERO, |since| now.duration_since(since))
     }
 
     /// Judges, if we wait.

@@ -1,4 +1,4 @@
-//! Whether requests wait for memory that others hold: then those that are slow give way.
+//! Whether uploads wait for memory that others hold: then slow uploads give way. Downloads never do.
 
 use std::fmt;
 use std::sync::Arc;

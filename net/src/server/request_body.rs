@@ -5,7 +5,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::abort::AbortReason;
 use super::limits::{JUDGED_EVERY, Limits, MIN_BODY_BYTES_PER_SEC};
 use super::pace::{Judgement, Pace, Slowest};
 use super::pressure::Pressure;
@@ -47,6 +48,8 @@ pub(super) struct BodyState {
     touched: AtomicBool,
     ended: AtomicBool,
     received_bytes: AtomicU64,
+    /// Why it ended early.
+    abort_reason: OnceLock<AbortReason>,
     /// What the service left of it.
     leftover: Mutex<Option<Incoming>>,
 }
@@ -97,6 +100,10 @@ impl BodyState {
         self.received_bytes.load(Ordering::Relaxed)
     }
 
+    pub(super) fn abort_reason(&self) -> Option<AbortReason> {
+        self.abort_reason.get().copied()
+    }
+
     pub(super) fn take_leftover(&self) -> Option<Incoming> {
         self.leftover
             .lock()
@@ -119,13 +126,19 @@ impl Body for RequestBody {
         };
         this.state.touched.store(true, Ordering::Relaxed);
         let Poll::Ready(frame) = Pin::new(incoming).poll_frame(cx) else {
-            ready!(this.pace.poll_too_slow(cx));
+            let reason = ready!(this.pace.poll_too_slow(cx));
+            this.state.abort_reason.get_or_init(|| reason);
             let received_bytes = this.state.received_bytes();
             return Poll::Ready(Some(Err(BodyError::TooSlow { received_bytes })));
         };
         let len = match &frame {
             Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len) as u64,
-            _ => 0,
+            Some(Err(_)) => {
+                let reason = &this.state.abort_reason;
+                reason.get_or_init(|| AbortReason::ClientClosed);
+                0
+            }
+            None => 0,
         };
         this.state.received_bytes.fetch_add(len, Ordering::Relaxed);
         this.pace.pace.moved(Instant::now(), len);
@@ -172,18 +185,18 @@ struct TimedPace {
 
 impl TimedPace {
     /// Ready when the client has been too slow. To be called while nothing has come.
-    fn poll_too_slow(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_too_slow(&mut self, cx: &mut Context<'_>) -> Poll<AbortReason> {
         loop {
             let now = Instant::now();
             self.pace.waiting(now);
-            let slowest = if self.pressure.is_there() {
-                Slowest::under_pressure()
+            let (slowest, reason) = if self.pressure.is_there() {
+                (Slowest::under_pressure(), AbortReason::UploadEvicted)
             } else {
-                self.usually
+                (self.usually, AbortReason::SlowUpload)
             };
             let deadline = match self.pace.judge(now, slowest) {
                 Some(Judgement::GoodUntil(deadline)) => deadline.min(now + JUDGED_EVERY),
-                _ => return Poll::Ready(()),
+                _ => return Poll::Ready(reason),
             };
             let timer = self
                 .timer

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
+use super::abort::AbortReason;
 use super::exchange::Exchange;
 use super::limits::H2_PIECE_BYTES;
 use super::streams::Taking;
@@ -18,6 +19,8 @@ pub(super) struct ResponseBody<B> {
     exchange: Exchange,
     /// Where it is an answer on HTTP/2.
     stream: Option<Stream>,
+    /// Whether the service is making a piece. It is polled until it has, so that it holds nothing for a slow client.
+    is_producing: bool,
 }
 
 /// What goes out on a stream of HTTP/2 goes in small pieces: that another one is asked for is all
@@ -38,6 +41,19 @@ impl<B: Body> ResponseBody<B> {
                 taking,
                 held: Bytes::new(),
             }),
+            is_producing: false,
+        }
+    }
+}
+
+impl<B> Drop for ResponseBody<B> {
+    fn drop(&mut self) {
+        if self
+            .stream
+            .as_ref()
+            .is_some_and(|it| it.taking.is_starved())
+        {
+            self.exchange.aborted(AbortReason::SlowDownload);
         }
     }
 }
@@ -75,8 +91,12 @@ impl<B: Body<Data = Bytes>> Body for ResponseBody<B> {
                 this.exchange.sent(piece.len() as u64);
                 return Poll::Ready(Some(Ok(Frame::data(piece))));
             }
+        } else if !this.is_producing {
+            ready!(this.exchange.backlog().poll_room(cx));
         }
-        let frame = match ready!(this.inner.as_mut().poll_frame(cx)) {
+        let polled = this.inner.as_mut().poll_frame(cx);
+        this.is_producing = polled.is_pending();
+        let frame = match ready!(polled) {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => {
                 this.exchange.broke_off();
@@ -90,6 +110,7 @@ impl<B: Body<Data = Bytes>> Body for ResponseBody<B> {
         };
         let len = frame.data_ref().map_or(0, Bytes::len);
         this.exchange.sent(len as u64);
+        this.exchange.backlog().queued(len as u64);
         Poll::Ready(Some(Ok(frame)))
     }
 

@@ -10,6 +10,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use tracing::Level;
 
+use super::abort::AbortReason;
 use super::request_body::RequestBody;
 
 /// Names a request in answers and logs: 16 upper-case hexadecimal digits.
@@ -103,4 +104,7 @@ pub trait HttpService: Send + Sync + 'static {
 
     /// Told how each request went.
     fn observe(&self, _outcome: &Outcome) {}
+
+    /// Called once for each request that was refused or cut off.
+    fn aborted(&self, _reason: AbortReason) {}
 }

@@ -5,10 +5,10 @@
 //! each answer notes when its next piece is asked for, and only that stream is reset.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::{Instant, sleep_until};
-use tracing::debug;
 
 use super::limits::{JUDGED_EVERY, Limits};
 use super::pace::{Judgement, Pace};
@@ -22,6 +22,7 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub(super) struct Taking {
     pace: Mutex<(Pace, Handed)>,
+    is_starved: AtomicBool,
 }
 
 /// Bytes that were handed over, and not yet known to be taken.
@@ -46,16 +47,22 @@ impl Taking {
         pace.waiting(Instant::now());
     }
 
+    /// Whether the stream is reset because its client is too slow.
+    pub(super) fn is_starved(&self) -> bool {
+        self.is_starved.load(Ordering::Relaxed)
+    }
+
     /// Returns once the client is too slow.
     async fn starved(&self, limits: &Limits) {
         loop {
             let now = Instant::now();
-            let soon = now + JUDGED_EVERY;
             let until = match self.lock().0.judge(now, limits.slowest_taker()) {
-                Some(Judgement::TooSlow) => return,
-                // Pressure may come meanwhile.
-                Some(Judgement::GoodUntil(then)) => then.min(soon),
-                None => soon,
+                Some(Judgement::TooSlow) => {
+                    self.is_starved.store(true, Ordering::Relaxed);
+                    return;
+                }
+                Some(Judgement::GoodUntil(then)) => then,
+                None => now + JUDGED_EVERY,
             };
             sleep_until(until).await;
         }
@@ -83,9 +90,7 @@ where
             tokio::select! {
                 _sent = answering => {}
                 // Dropping it resets the stream.
-                () = taking.starved(&limits) => {
-                    debug!("the client takes too little of a stream: it is reset");
-                }
+                () = taking.starved(&limits) => {}
             }
         });
     }

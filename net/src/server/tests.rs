@@ -1,5 +1,6 @@
 //! A real listener and clients that write bytes, so that they can send what no library would.
 
+mod aborts;
 mod bodies;
 mod crowd;
 mod dates;
@@ -26,8 +27,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{
-    BodyError, HttpService, Limits, Outcome, Refusal, RequestBody, RequestId, Scheme, Stopped,
-    Transport, serve,
+    AbortReason, BodyError, HttpService, Limits, Outcome, Refusal, RequestBody, RequestId, Scheme,
+    Stopped, Transport, serve,
 };
 
 /// Answers by path: `/echo` gives the body back, `/early` does not read it, `/wait` answers when
@@ -37,6 +38,7 @@ use super::{
 struct TestService {
     seen: Mutex<Vec<String>>,
     outcomes: Mutex<Vec<Outcome>>,
+    aborts: Mutex<Vec<AbortReason>>,
     body_errors: Mutex<Vec<String>>,
     waiting: AtomicUsize,
     go_on: Notify,
@@ -118,6 +120,10 @@ impl HttpService for TestService {
     fn observe(&self, outcome: &Outcome) {
         self.outcomes.lock().unwrap().push(outcome.clone());
     }
+
+    fn aborted(&self, reason: AbortReason) {
+        self.aborts.lock().unwrap().push(reason);
+    }
 }
 
 struct Server {
@@ -168,6 +174,17 @@ impl Server {
         let mut client = self.connect().await;
         client.send("GET /well HTTP/1.1\r\nHost: h\r\n\r\n").await;
         assert_eq!(client.response().await, (200, "GET h /well".to_owned()));
+    }
+
+    /// Waits for `count` requests to be refused or cut off, and takes the reasons.
+    async fn take_aborts(&self, count: usize) -> Vec<AbortReason> {
+        let reported = async {
+            while self.service.aborts.lock().unwrap().len() < count {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(WAIT, reported).await.expect("they are reported");
+        std::mem::take(&mut self.service.aborts.lock().unwrap())
     }
 
     fn begin_stop(&mut self) {

@@ -109,7 +109,7 @@ impl Transport {
         };
         let mut stream = tls.acceptor().accept(socket).await?;
         let (_, session) = stream.get_mut();
-        // HTTP/2 writes frame by frame, and its pings must not wait behind more.
+        // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
         if session.alpn_protocol() != Some(b"h2") {
             session.set_buffer_limit(Some(TLS_WRITE_BYTES));
         }

@@ -1,6 +1,8 @@
 //! Ten thousand idle connections and hundreds of slow uploads, and a client that just wants to work:
 //! it is served, and when the others have gone nothing of them is left.
 
+mod streams;
+
 use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +19,8 @@ use crate::support::server::Server;
 
 const IDLE: usize = 10_000;
 const SLOW: usize = 300;
-/// Six times what the memory budget takes of them at once.
+/// The memory budget takes 170 of them at once.
+const CONFIG: &str = "[gateway]\nmemory_budget_bytes = 268435456\n";
 const SLOW_LEN: usize = 64 << 20;
 /// What an SDK does that is told to slow down.
 const TRIES: usize = 4;
@@ -25,7 +28,8 @@ const TRIES: usize = 4;
 #[test]
 fn ten_thousand_idle_and_hundreds_of_slow_clients_shut_nobody_out() {
     raise_file_limit();
-    let mut server = Server::start("crowd");
+    let mut server = Server::prepare("crowd").with_config(CONFIG);
+    server.restart();
     let client = server.client();
     client.create_bucket("crowd");
     let body = Random::new(3).bytes(3 << 20);

@@ -11,7 +11,7 @@ use crate::support::http::{Response, connect, read_response};
 use crate::support::random::Random;
 use crate::support::server::Server;
 
-/// What the server may hold at most, whatever its clients do.
+/// The server's peak memory under this load.
 const BOUND_KIB: u64 = 512 << 10;
 const UPLOADS: u64 = 64;
 const UPLOAD_LEN: usize = 16 << 20;

@@ -3,6 +3,8 @@
 //!
 //! One byte a second: whatever was moved is owed for two minutes, however fast the machine is.
 
+use std::time::Duration;
+
 use crate::support::client::{Call, Client};
 use crate::support::http::Response;
 use crate::support::server::Server;
@@ -65,6 +67,9 @@ fn limits_hold_at_once_for_what_they_are_of_and_survive_kill_9() {
     assert_eq!(one(BUCKET)["rate_refused"], 4);
     assert_eq!(one(FREE)["rate_refused"], 0);
     assert_eq!(server.metric("holdfast_s3_rate_limited_total"), 5);
+    server.wait_until("each is logged", Duration::from_secs(10), |server| {
+        server.log().matches("reason=\"rate_limit\"").count() == 5
+    });
 
     server.kill();
     server.restart();

@@ -138,7 +138,7 @@ impl Writing<'_> {
 
     /// Rebuilds fragments on these drives. One that fails is lost again, and the others go on.
     ///
-    /// Memory: a stripe that is being read, and two blocks for each fragment: no more than the put held before.
+    /// Memory: a stripe that is being read, and two blocks for each fragment that is rebuilt.
     async fn rebuild_on(&mut self, targets: Vec<(usize, Drive)>) -> Result<(), Unavailable> {
         let drives = self.fragments.iter().map(|fragment| match fragment {
             Fragment::Durable(drive) => Some(*drive),

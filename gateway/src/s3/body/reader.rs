@@ -89,7 +89,9 @@ struct BodyReader {
     raw: Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>,
     /// Input that is not decoded yet.
     input: Bytes,
-    /// The last piece that was decoded; given when another one, or the verified end, has come.
+    /// Bytes of the body that were not decoded yet.
+    left: u64,
+    /// The body's last piece; given when the end has been verified.
     held: Option<Bytes>,
     slot: DigestSlot,
     /// `None` once the end has been verified.
@@ -141,6 +143,7 @@ impl BodyReader {
         Self {
             raw: Box::pin(raw),
             input: Bytes::new(),
+            left: len,
             held: None,
             slot,
             work,
@@ -152,9 +155,12 @@ impl BodyReader {
         while let Some(work) = &mut self.work {
             if let Some(piece) = work.blocks.pop() {
                 work.hasher.update(&piece).await;
-                if let Some(ready) = self.held.replace(piece) {
-                    return Ok(Some(ready));
+                // The decoder gives no more than the announced length.
+                self.left -= piece.len() as u64;
+                if self.left > 0 {
+                    return Ok(Some(piece));
                 }
+                self.held = Some(piece);
                 continue;
             }
             if let Some(piece) = work.decoder.decode(&mut self.input)? {

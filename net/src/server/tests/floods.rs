@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::{Client, Limits, Server, WAIT};
+use super::{AbortReason, Client, Limits, Server, WAIT};
 
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -279,5 +279,6 @@ async fn a_client_that_takes_nothing_of_a_stream_is_given_up() {
         {}
     };
     timeout(WAIT, end).await.expect("its answer is given up");
+    assert_eq!(server.take_aborts(1).await, [AbortReason::SlowDownload]);
     server.assert_well().await;
 }

@@ -1,0 +1,140 @@
+//! The memory of a read for a client, which may be slow or pause.
+//!
+//! A download reserves nothing. It reads ahead only with spare memory, run by run, and only while its client is not slow.
+//! Otherwise it reads one block when the client asks for it, and has a share of the budget only during that read.
+//! Between two blocks the runs are parked where their own tasks can drop them, since a paused client polls nothing.
+//!
+//! So a slow client holds no share, and every download that waits for memory gets it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use holdfast_types::{BlobLocation, Layout};
+use tokio::time::sleep;
+
+use super::read_ahead::{ReadAhead, memory_of_run};
+use super::run_task::{RunMemory, RunTask};
+use super::speed::{MAX_LAG, Pace, Speed};
+use crate::blobs::Shared;
+use crate::budget::{Share, Sharer};
+
+/// Bytes that are read at once without read-ahead: one block, or several smaller ones.
+const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
+
+/// The read-ahead of all clients whose speed is not known yet, however large the budget is. A thousand slow clients
+/// that start together would otherwise have gigabytes read for nothing.
+pub(crate) const TRIAL_BYTES: u64 = 96 << 20;
+
+type Parked = Mutex<VecDeque<RunTask>>;
+
+/// The read of one blob for a client.
+pub(super) struct Download {
+    speed: Arc<Speed>,
+    sharer: Sharer,
+    parked: Arc<Parked>,
+}
+
+/// The memory of one run that is read ahead.
+pub(super) struct Spare {
+    _share: Share,
+    /// Out of [`TRIAL_BYTES`].
+    _trial: Option<Share>,
+}
+
+/// Lets the task of a run end the read-ahead of its download.
+pub(super) struct Watch {
+    speed: Arc<Speed>,
+    parked: Weak<Parked>,
+}
+
+impl Download {
+    pub(super) fn new(speed: Arc<Speed>, sharer: Sharer) -> Self {
+        Self {
+            speed,
+            sharer,
+            parked: Arc::default(),
+        }
+    }
+
+    /// How far to read ahead now; `None` for a slow client.
+    pub(super) fn read_ahead(&self, shared: &Shared, location: &BlobLocation) -> Option<ReadAhead> {
+        let layout = location.placement.layout;
+        let generous = ReadAhead::generous(layout);
+        let wished = memory_of_run(location, generous.run_stripes);
+        let is_generous = match self.speed.pace() {
+            Pace::Slow => return None,
+            Pace::Recovering => false,
+            Pace::Unknown => {
+                shared.trials.used_bytes() + wished <= TRIAL_BYTES / 3
+                    && shared.reads.has_plenty_for(wished)
+            }
+            Pace::Fast => shared.reads.has_plenty_for(wished),
+        };
+        Some(match is_generous {
+            true => generous,
+            false => ReadAhead::usual(layout),
+        })
+    }
+
+    /// Memory for a run that is read ahead, if there is some to spare.
+    pub(super) fn spare(&self, shared: &Shared, bytes: u64) -> Option<RunMemory> {
+        let trial = match self.speed.pace() {
+            Pace::Unknown => Some(shared.trials.take_free(bytes, Sharer::default())?),
+            Pace::Slow | Pace::Recovering | Pace::Fast => None,
+        };
+        let spare = Spare {
+            _share: shared.reads.take_spare(bytes, self.sharer)?,
+            _trial: trial,
+        };
+        let watch = Watch {
+            speed: Arc::clone(&self.speed),
+            parked: Arc::downgrade(&self.parked),
+        };
+        Some(RunMemory::Spare(spare, watch))
+    }
+
+    /// The start of `rest` that is read without read-ahead, and its memory.
+    pub(super) fn piece(
+        &self,
+        location: &BlobLocation,
+        rest: &Range<u64>,
+    ) -> (Range<u64>, RunMemory) {
+        let blocks = location.placement.layout.blocks(rest.clone(), location.len);
+        let mut ends = blocks.map(|block| block.blob_start + u64::from(block.data_len));
+        let first = ends.next().unwrap_or(rest.end);
+        let last = ends
+            .take_while(|end| end - rest.start <= PIECE_BYTES)
+            .last();
+        let piece = rest.start..last.unwrap_or(first).min(rest.end);
+        (piece, RunMemory::Awaited(self.sharer))
+    }
+
+    /// Keeps the runs while the client takes a block.
+    pub(super) fn park(&self, runs: VecDeque<RunTask>) {
+        *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = runs;
+    }
+
+    /// The runs that were parked; none if they were dropped meanwhile.
+    pub(super) fn unpark(&self) -> VecDeque<RunTask> {
+        take(&self.parked)
+    }
+}
+
+impl Watch {
+    /// Does not return: dropping the runs stops the task that calls this.
+    pub(super) async fn drop_runs_when_slow(self) {
+        loop {
+            sleep(MAX_LAG / 2).await;
+            if self.speed.pace() == Pace::Slow
+                && let Some(parked) = self.parked.upgrade()
+            {
+                drop(take(&parked));
+            }
+        }
+    }
+}
+
+fn take(parked: &Parked) -> VecDeque<RunTask> {
+    std::mem::take(&mut *parked.lock().unwrap_or_else(PoisonError::into_inner))
+}

@@ -1,0 +1,143 @@
+//! A run that is read in a task of its own, so that reading continues while the client is being sent to.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_types::Block;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::download::{Spare, Watch};
+use super::read_ahead::{memory_of_range, stripes_with};
+use super::{GetError, acquire};
+use crate::budget::Sharer;
+use crate::reading::{Reading, Wanted};
+use crate::run::{Begun, Run};
+
+/// Where the memory of a run comes from.
+pub(super) enum RunMemory {
+    /// The read has reserved it for all its runs.
+    Reserved,
+    /// It is spare, and held until the run's last block is taken or the client turns out to be slow.
+    Spare(Spare, Watch),
+    /// The task waits for it, and returns it when the blocks are read. They are then the client's own memory.
+    Awaited(Sharer),
+}
+
+/// A task that reads one run. Dropped, it stops.
+pub(super) struct RunTask {
+    /// Where the run ends in the blob.
+    pub(super) end: u64,
+    blocks: mpsc::Receiver<Result<Bytes, GetError>>,
+    work: JoinHandle<()>,
+    _spare: Option<Spare>,
+}
+
+impl RunTask {
+    pub(super) fn start(
+        reading: Arc<Reading>,
+        range: Range<u64>,
+        begun: Begun,
+        memory: RunMemory,
+    ) -> Self {
+        let (layout, len) = (reading.location.placement.layout, reading.location.len);
+        let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
+        // Room for all: the drives are done with a run however slowly its blocks are taken.
+        let (sender, blocks) = mpsc::channel(parts.len().max(1));
+        let (spare, watch, waiter) = match memory {
+            RunMemory::Reserved => (None, None, None),
+            RunMemory::Spare(spare, watch) => (Some(spare), Some(watch), None),
+            RunMemory::Awaited(sharer) => (None, None, Some(sharer)),
+        };
+        let end = range.end;
+        let work = tokio::spawn(async move {
+            if let Err(error) = read(reading, &range, &parts, begun, waiter, &sender).await {
+                let _reader_left = sender.send(Err(error)).await;
+            }
+            if let Some(watch) = watch {
+                watch.drop_runs_when_slow().await;
+            }
+        });
+        Self {
+            end,
+            blocks,
+            work,
+            _spare: spare,
+        }
+    }
+
+    /// The next block. Must not be called after the last one, or after an error.
+    pub(super) async fn next(&mut self) -> Result<Bytes, GetError> {
+        if let Some(block) = self.blocks.recv().await {
+            return block;
+        }
+        let error = (&mut self.work).await;
+        let error = error.expect_err("a run gives all its blocks, or an error");
+        match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The runtime is going away, and this read with it.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+impl Drop for RunTask {
+    fn drop(&mut self) {
+        self.work.abort();
+    }
+}
+
+async fn read(
+    reading: Arc<Reading>,
+    range: &Range<u64>,
+    parts: &[Block],
+    begun: Begun,
+    waiter: Option<Sharer>,
+    sender: &mpsc::Sender<Result<Bytes, GetError>>,
+) -> Result<(), GetError> {
+    let needed = memory_of_range(&reading.location, range);
+    let _share = match waiter {
+        Some(sharer) => Some(acquire(&reading.shared, needed, sharer, begun).await?),
+        None => None,
+    };
+    let stripes = stripes_with(range, reading.location.placement.layout);
+    let mut run = Run::start(reading, stripes, parts.iter().map(wanted), begun);
+    for part in parts {
+        let block = next_part(&mut run, part, range).await?;
+        if sender.send(Ok(block)).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a range within one block. With nothing to read ahead, a task would only cost a hand-over.
+pub(super) async fn read_in_place(
+    reading: Arc<Reading>,
+    part: &Block,
+    range: &Range<u64>,
+    begun: Begun,
+) -> Result<Bytes, GetError> {
+    let stripes = part.stripe..part.stripe + 1;
+    let mut run = Run::start(reading, stripes, [wanted(part)], begun);
+    next_part(&mut run, part, range).await
+}
+
+fn wanted(part: &Block) -> Wanted {
+    Wanted {
+        fragment: usize::from(part.fragment),
+        stripe: part.stripe,
+    }
+}
+
+/// What `range` has of the run's next block, which is `part`.
+async fn next_part(run: &mut Run, part: &Block, range: &Range<u64>) -> Result<Bytes, GetError> {
+    let (_, block) = run
+        .next()
+        .await
+        .expect("one block for each that is wanted")?;
+    let from = range.start.saturating_sub(part.blob_start);
+    let to = (range.end - part.blob_start).min(u64::from(part.data_len));
+    Ok(block.slice(from as usize..to as usize))
+}

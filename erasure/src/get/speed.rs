@@ -1,0 +1,127 @@
+//! How fast a client takes a download, which decides how far it is read ahead.
+//!
+//! Only the time between handing out a block and the request for the next one counts: slow drives do not make a slow
+//! client. That time fills a leaky bucket, which the bytes drain at [`FAST_BYTES_PER_SEC`]. A client is slow from when
+//! the bucket is full until it is empty again. So it takes at least 2 MiB between two losses of its read-ahead.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Below this rate the socket's buffer lasts longer than the read of one block, so reading ahead gains nothing.
+const FAST_BYTES_PER_SEC: u64 = 4 << 20;
+/// The size of the bucket: how far a client may fall behind that rate, or pause.
+pub(super) const MAX_LAG: Duration = Duration::from_millis(500);
+/// A client that has taken so much without lagging is fast. Socket buffers alone take less.
+const PROOF_BYTES: u64 = 4 << 20;
+
+/// A client's speed, in the classes that decide its read-ahead.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// It has taken too little to tell.
+    #[default]
+    Unknown,
+    Slow,
+    /// It was slow, and has caught up.
+    Recovering,
+    Fast,
+}
+
+/// The speed of one client, over all blobs of its download.
+#[derive(Debug, Default)]
+pub(crate) struct Speed(Mutex<Meter>);
+
+#[derive(Debug, Default)]
+struct Meter {
+    pace: Pace,
+    lag: Duration,
+    /// Since the client was last slow.
+    taken_bytes: u64,
+    /// When the last block was handed out, and its length. `None` while the client waits for us.
+    handed: Option<(Instant, u64)>,
+}
+
+impl Speed {
+    /// The client was given a block.
+    pub(super) fn handed(&self, bytes: usize) {
+        self.meter().handed = Some((Instant::now(), bytes as u64));
+    }
+
+    /// The client asks for the next block.
+    pub(super) fn asked(&self) {
+        let mut meter = self.meter();
+        let lag = meter.current_lag();
+        let Some((_, bytes)) = meter.handed.take() else {
+            return;
+        };
+        meter.lag = lag.min(MAX_LAG);
+        meter.taken_bytes += bytes;
+        meter.pace = match meter.pace {
+            _ if lag >= MAX_LAG => Pace::Slow,
+            Pace::Slow if lag.is_zero() => Pace::Recovering,
+            Pace::Unknown | Pace::Recovering if meter.taken_bytes >= PROOF_BYTES => Pace::Fast,
+            same => same,
+        };
+        if meter.pace == Pace::Slow {
+            meter.taken_bytes = 0;
+        }
+    }
+
+    /// The pace now, also in the middle of a pause.
+    pub(super) fn pace(&self) -> Pace {
+        let meter = self.meter();
+        match meter.current_lag() >= MAX_LAG {
+            true => Pace::Slow,
+            false => meter.pace,
+        }
+    }
+
+    fn meter(&self) -> MutexGuard<'_, Meter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Meter {
+    fn current_lag(&self) -> Duration {
+        let Some((handed_at, bytes)) = self.handed else {
+            return self.lag;
+        };
+        let allowed = Duration::from_micros(bytes * 1_000_000 / FAST_BYTES_PER_SEC);
+        (self.lag + handed_at.elapsed()).saturating_sub(allowed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Takes blocks of 128 KiB, each in so many milliseconds.
+    async fn take(speed: &Speed, blocks: usize, each_ms: u64) -> Pace {
+        for _ in 0..blocks {
+            speed.handed(128 << 10);
+            advance(Duration::from_millis(each_ms)).await;
+            speed.asked();
+        }
+        speed.pace()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pace_follows_the_client_and_not_the_drives() {
+        let speed = Speed::default();
+        assert_eq!(take(&speed, 31, 20).await, Pace::Unknown);
+        assert_eq!(take(&speed, 1, 20).await, Pace::Fast);
+        advance(Duration::from_secs(60)).await;
+        assert_eq!(speed.pace(), Pace::Fast, "it waited for a drive");
+        assert_eq!(take(&speed, 1, 400).await, Pace::Fast, "one short pause");
+        assert_eq!(take(&speed, 10, 60).await, Pace::Slow, "2 MB/s");
+        assert_eq!(take(&speed, 15, 0).await, Pace::Slow, "a short burst");
+        assert_eq!(take(&speed, 1, 0).await, Pace::Recovering);
+        assert_eq!(take(&speed, 32, 0).await, Pace::Fast);
+        speed.handed(128 << 10);
+        advance(2 * MAX_LAG).await;
+        assert_eq!(speed.pace(), Pace::Slow, "during a pause");
+    }
+}

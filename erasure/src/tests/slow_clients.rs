@@ -1,0 +1,201 @@
+//! Memory follows a client's speed: what slow and paused downloads and uploads hold, and that they all complete.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{Stream, StreamExt as _, stream};
+use holdfast_storage_node::memory::MemoryFault as Fault;
+use holdfast_types::FragmentStore as _;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::sleep;
+
+use super::{Lab, body, bytes, location, read, spec};
+use crate::testing::store_with;
+use crate::{BlobStream, Receipt};
+
+const BLOCK: usize = 128 << 10;
+const SMALL_LAYOUT: &str = "4+2/4096";
+const SMALL_STRIPE: usize = 4 * 4096;
+/// With its parity.
+const SMALL_STRIPE_MEMORY: u64 = 6 * 4096;
+const PAUSE: Duration = Duration::from_secs(2);
+
+fn download(lab: &Lab, receipt: &Receipt) -> BlobStream {
+    let blobs = lab.blobs.for_download();
+    blobs.get(location(receipt), 0..receipt.len)
+}
+
+/// Takes so many blocks, and pauses after each.
+async fn take(stream: &mut BlobStream, blocks: usize, pause: Duration) -> Vec<u8> {
+    let mut taken = Vec::new();
+    for _ in 0..blocks {
+        taken.extend_from_slice(&stream.next().await.unwrap().unwrap());
+        sleep(pause).await;
+    }
+    taken
+}
+
+/// Calls to drives since the last count, and the blocks that they read.
+fn reads(lab: &Lab) -> (usize, u64) {
+    let reads = lab.store.take_reads();
+    (reads.len(), reads.iter().map(|read| read.count).sum())
+}
+
+/// A body that pauses at these offsets.
+fn pausing(
+    data: &Bytes,
+    offsets: &[usize],
+) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<> {
+    let (offsets, mut at) = (offsets.to_vec(), 0);
+    body(data, 4096).then(move |piece| {
+        let pauses = offsets.contains(&at);
+        at += 4096;
+        async move {
+            if pauses {
+                sleep(10 * PAUSE).await;
+            }
+            piece
+        }
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_download_reads_like_the_stores_own_reads() {
+    let lab = Lab::new(6);
+    let data = bytes(68 * BLOCK, 1);
+    let receipt = lab.put("4+2", &data).await;
+    assert!(lab.get(&receipt).await.unwrap() == data);
+    let own = reads(&lab);
+    assert!(read(download(&lab, &receipt)).await.unwrap() == data);
+    assert_eq!(reads(&lab), own);
+    assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_ahead_ends_with_a_pause_and_returns_with_the_speed() {
+    let lab = Lab::new(6);
+    let data = bytes(64 * BLOCK, 1);
+    let receipt = lab.put("4+2", &data).await;
+    let blobs = lab.blobs.for_download();
+    // Two gets, like the parts of an object.
+    let halves = [0..receipt.len / 8, receipt.len / 8..receipt.len];
+    let halves = halves.map(|range| blobs.get(location(&receipt), range));
+    let mut stream: BlobStream = Box::pin(stream::iter(halves).flatten());
+
+    let mut got = take(&mut stream, 1, Duration::ZERO).await;
+    assert!(lab.blobs.memory_use().reads_bytes > 0);
+    sleep(PAUSE).await;
+    assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
+    assert_eq!(reads(&lab).1, 8, "all of the first get was read ahead");
+
+    for _ in 0..15 {
+        got.extend(take(&mut stream, 1, PAUSE).await);
+        assert_eq!(reads(&lab), (1, 1), "one block, also of the second get");
+        assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
+    }
+
+    got.extend(take(&mut stream, 20, Duration::ZERO).await);
+    assert!(lab.blobs.memory_use().reads_bytes > 0);
+    got.extend(read(stream).await.unwrap());
+    assert!(got == data);
+    assert_eq!(reads(&lab).1, 48, "no block was read twice");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_paused_downloads_hold_nothing_and_all_complete() {
+    // Enough for the read-ahead of three.
+    let lab = Lab::over(store_with(6), 16 << 20);
+    let data = bytes(8 * BLOCK, 1);
+    let receipt = lab.put("4+2", &data).await;
+    let mut streams: Vec<_> = (0..1000).map(|_| download(&lab, &receipt)).collect();
+    for block in data.chunks(BLOCK) {
+        for next in join_all(streams.iter_mut().map(|it| it.next())).await {
+            assert_eq!(next.unwrap().unwrap()[..64], block[..64]);
+        }
+        sleep(PAUSE).await;
+        assert_eq!(lab.blobs.memory_use().reads_bytes, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_range_is_right_through_pauses_and_lost_drives() {
+    let layouts = ["4+2", SMALL_LAYOUT, "3+2/12288", "copies:3"];
+    for seed in 0..24 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let budget = [8192, 4 << 20, 64 << 20][seed as usize % 3];
+        let lab = Lab::over(store_with(6), budget);
+        let data = bytes(random.random_range(1..1_500_000), seed);
+        let receipt = lab.put(layouts[seed as usize % 4], &data).await;
+        let from = random.random_range(0..=data.len() / 3);
+        let to = random.random_range(data.len() / 2..=data.len());
+        let blobs = lab.blobs.for_download();
+        let mut stream = blobs.get(location(&receipt), from as u64..to as u64);
+        let mut got = Vec::new();
+        while let Some(block) = stream.next().await {
+            got.extend_from_slice(&block.unwrap());
+            if random.random_ratio(1, 5) {
+                sleep(Duration::from_millis(random.random_range(0..1500))).await;
+                let drives = &receipt.placement.drives;
+                lab.store
+                    .away(&[drives[random.random_range(0..drives.len())].unwrap()]);
+            }
+        }
+        assert!(got == data[from..to], "seed {seed}");
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(lab.blobs.memory_use().reads_bytes, 0, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_holds_one_stripe_while_it_is_slow() {
+    let lab = Lab::new(6);
+    let data = bytes(20 * SMALL_STRIPE, 1);
+    let body = pausing(&data, &[5 * SMALL_STRIPE + 4096, 15 * SMALL_STRIPE]);
+    let watch = async {
+        let mut stripes = Vec::new();
+        for wait in [PAUSE / 4, PAUSE, 9 * PAUSE, PAUSE] {
+            sleep(wait).await;
+            stripes.push(lab.blobs.memory_use().writes_bytes / SMALL_STRIPE_MEMORY);
+        }
+        stripes
+    };
+    let put = lab.blobs.put(spec(SMALL_LAYOUT, data.len()), body);
+    let (receipt, stripes) = tokio::join!(put, watch);
+    assert_eq!(stripes, [3, 1, 3, 1]);
+    assert!(lab.get(&receipt.unwrap()).await.unwrap() == data);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_takes_as_many_slow_uploads_as_it_has_stripes() {
+    let lab = Lab::over(store_with(6), 2 * 100 * SMALL_STRIPE_MEMORY);
+    let data = bytes(5 * SMALL_STRIPE, 1);
+    let puts = (0..100).map(|_| {
+        let body = pausing(&data, &[SMALL_STRIPE + 4096, 3 * SMALL_STRIPE]);
+        lab.blobs.put(spec(SMALL_LAYOUT, data.len()), body)
+    });
+    for receipt in join_all(puts).await {
+        let receipt = receipt.unwrap();
+        assert_eq!(receipt.debts, []);
+        assert!(lab.get(&receipt).await.unwrap() == data);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_upload_replaces_a_drive_that_fails_at_its_first_block() {
+    for fault in [Fault::Write(0), Fault::HangWrite(0)] {
+        let lab = Lab::new(7);
+        let data = bytes(5 * SMALL_STRIPE, 1);
+        // The faulty drive is the spare for one upload of seven.
+        while lab.blobs.counters().fragments_replaced == 0 {
+            lab.store.fault(lab.store.drives()[0].id, fault);
+            let body = pausing(&data, &[4096, SMALL_STRIPE + 4096]);
+            let put = lab.blobs.put(spec(SMALL_LAYOUT, data.len()), body);
+            let receipt = put.await.unwrap();
+            assert_eq!(receipt.debts, []);
+            assert!(lab.get(&receipt).await.unwrap() == data);
+        }
+    }
+}
