@@ -12,7 +12,7 @@ use crate::budget::{Budget, Sharer};
 use crate::coder::Coder;
 use crate::counters::{Counters, Counting};
 use crate::failure::DebtObserver;
-use crate::get::{Speed, TRIAL_BYTES};
+use crate::get::{DownloadLimits, Speed};
 use crate::health::Health;
 use crate::placement::KeptIndex;
 use crate::put::Others;
@@ -69,8 +69,7 @@ pub(crate) struct Shared {
     pub(crate) coder: Coder,
     pub(crate) writes: Budget,
     pub(crate) reads: Budget,
-    /// Limits the part of `reads` that clients of unknown speed hold.
-    pub(crate) trials: Budget,
+    pub(crate) downloads: DownloadLimits,
     pub(crate) health: Health,
     pub(crate) drive_index: KeptIndex,
     pub(crate) counting: Counting,
@@ -117,7 +116,7 @@ impl Blobs {
             coder: Coder::new(codec),
             writes: Budget::new(limit_bytes),
             reads: Budget::new(limit_bytes),
-            trials: Budget::new(TRIAL_BYTES),
+            downloads: DownloadLimits::new(limit_bytes),
             health: Health::default(),
             drive_index: KeptIndex::default(),
             counting: Counting::default(),

@@ -25,14 +25,14 @@ use holdfast_types::{BlobLocation, Block};
 use self::download::Download;
 use self::read_ahead::{ReadAhead, memory_of_range, stripes_with};
 use self::run_task::{RunMemory, RunTask, read_in_place};
-use crate::blobs::{Blobs, Shared};
-use crate::budget::{Busy, Share, Sharer};
+use crate::blobs::Blobs;
+use crate::budget::{Budget, Busy, Share, Sharer};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::location::{Located as _, MalformedPlacement};
 use crate::reading::{Reading, Unavailable};
 use crate::run::Begun;
 
-pub(crate) use self::download::TRIAL_BYTES;
+pub(crate) use self::download::DownloadLimits;
 pub(crate) use self::read_ahead::{memory_needed, memory_of_run, run_stripes, stripes_of};
 pub(crate) use self::speed::Speed;
 
@@ -127,11 +127,11 @@ impl Blobs {
     }
 }
 
-/// Waits for memory out of the reads' budget.
-async fn acquire(shared: &Shared, bytes: u64, sharer: Sharer, begun: Begun) -> Result<Share, Busy> {
+/// Waits for a read's share of `budget`.
+async fn acquire(budget: &Budget, bytes: u64, sharer: Sharer, begun: Begun) -> Result<Share, Busy> {
     match begun {
-        Begun::No => shared.reads.acquire(bytes, sharer).await,
-        Begun::Yes => shared.reads.acquire_to_continue(bytes, sharer).await,
+        Begun::No => budget.acquire(bytes, sharer).await,
+        Begun::Yes => budget.acquire_to_continue(bytes, sharer).await,
     }
 }
 
@@ -322,7 +322,7 @@ async fn reserve(
     let needed = read_ahead.memory_needed(layout, len, &stripes);
     Ok(Memory::Reserved {
         read_ahead,
-        _share: acquire(&blobs.shared, needed, blobs.sharer, begun).await?,
+        _share: acquire(&blobs.shared.reads, needed, blobs.sharer, begun).await?,
     })
 }
 

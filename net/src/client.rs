@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
+use tokio::sync::Semaphore;
 use tower::Service;
 
 use crate::wire::{Stream, Wire};
@@ -41,6 +43,43 @@ impl Service<Uri> for Connector {
             let connected = tokio::time::timeout(DEADLINE, wire.connect(&authority)).await;
             let stream = connected.map_err(|_| io::ErrorKind::TimedOut)??;
             Ok(Io(TokioIo::new(stream)))
+        })
+    }
+}
+
+/// Connections that are opened at once. Hundreds of TLS handshakes together would all miss the deadline.
+const OPENING_AT_ONCE: usize = 32;
+
+/// A [`Connector`] for bursts: it opens a few connections at a time, and the deadline counts from each one's turn.
+#[derive(Debug, Clone)]
+pub struct QueuedConnector {
+    connector: Connector,
+    opening: Arc<Semaphore>,
+}
+
+impl From<Connector> for QueuedConnector {
+    fn from(connector: Connector) -> Self {
+        Self {
+            connector,
+            opening: Arc::new(Semaphore::new(OPENING_AT_ONCE)),
+        }
+    }
+}
+
+impl Service<Uri> for QueuedConnector {
+    type Response = Io;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Io>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (mut connector, opening) = (self.connector.clone(), Arc::clone(&self.opening));
+        Box::pin(async move {
+            let _turn = opening.acquire().await.map_err(io::Error::other)?;
+            connector.call(uri).await
         })
     }
 }

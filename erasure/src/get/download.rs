@@ -17,14 +17,39 @@ use super::read_ahead::{ReadAhead, memory_of_run};
 use super::run_task::{RunMemory, RunTask};
 use super::speed::{MAX_LAG, Pace, Speed};
 use crate::blobs::Shared;
-use crate::budget::{Share, Sharer};
+use crate::budget::{Budget, Share, Sharer};
 
 /// Bytes that are read at once without read-ahead: one block, or several smaller ones.
 const PIECE_BYTES: u64 = Layout::DEFAULT_BLOCK_LEN as u64;
 
 /// The read-ahead of all clients whose speed is not known yet, however large the budget is. A thousand slow clients
 /// that start together would otherwise have gigabytes read for nothing.
-pub(crate) const TRIAL_BYTES: u64 = 96 << 20;
+const TRIAL_BYTES: u64 = 96 << 20;
+
+/// The memory of the runs, and of the single pieces, that downloads are reading from drives at one time. A deeper queue
+/// only makes reads late, and late reads are repeated on other drives. Pieces have their own limit, so that a short
+/// download does not queue behind a thousand slow ones.
+const RUNS_IN_FLIGHT_BYTES: u64 = 128 << 20;
+const PIECES_IN_FLIGHT_BYTES: u64 = 64 << 20;
+
+/// Limits within the reads' budget, which all downloads of a process share.
+pub(crate) struct DownloadLimits {
+    trials: Budget,
+    runs_in_flight: Budget,
+    /// Acquired before the reads' budget, never after it.
+    pub(super) pieces_in_flight: Budget,
+}
+
+impl DownloadLimits {
+    /// The limits of reads in flight grow with a budget above 2 GiB.
+    pub(crate) fn new(reads_bytes: u64) -> Self {
+        Self {
+            trials: Budget::new(TRIAL_BYTES),
+            runs_in_flight: Budget::new(RUNS_IN_FLIGHT_BYTES.max(reads_bytes / 8)),
+            pieces_in_flight: Budget::new(PIECES_IN_FLIGHT_BYTES.max(reads_bytes / 16)),
+        }
+    }
+}
 
 type Parked = Mutex<VecDeque<RunTask>>;
 
@@ -66,7 +91,7 @@ impl Download {
             Pace::Slow => return None,
             Pace::Recovering => false,
             Pace::Unknown => {
-                shared.trials.used_bytes() + wished <= TRIAL_BYTES / 3
+                shared.downloads.trials.used_bytes() + wished <= TRIAL_BYTES / 3
                     && shared.reads.has_plenty_for(wished)
             }
             Pace::Fast => shared.reads.has_plenty_for(wished),
@@ -79,8 +104,10 @@ impl Download {
 
     /// Memory for a run that is read ahead, if there is some to spare.
     pub(super) fn spare(&self, shared: &Shared, bytes: u64) -> Option<RunMemory> {
+        let limits = &shared.downloads;
+        let in_flight = limits.runs_in_flight.take_free(bytes, self.sharer)?;
         let trial = match self.speed.pace() {
-            Pace::Unknown => Some(shared.trials.take_free(bytes, Sharer::default())?),
+            Pace::Unknown => Some(limits.trials.take_free(bytes, self.sharer)?),
             Pace::Slow | Pace::Recovering | Pace::Fast => None,
         };
         let spare = Spare {
@@ -91,7 +118,11 @@ impl Download {
             speed: Arc::clone(&self.speed),
             parked: Arc::downgrade(&self.parked),
         };
-        Some(RunMemory::Spare(spare, watch))
+        Some(RunMemory::Spare {
+            spare,
+            in_flight,
+            watch,
+        })
     }
 
     /// The start of `rest` that is read without read-ahead, and its memory.

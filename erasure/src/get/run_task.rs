@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::download::{Spare, Watch};
 use super::read_ahead::{memory_of_range, stripes_with};
 use super::{GetError, acquire};
-use crate::budget::Sharer;
+use crate::budget::{Share, Sharer};
 use crate::reading::{Reading, Wanted};
 use crate::run::{Begun, Run};
 
@@ -20,7 +20,12 @@ pub(super) enum RunMemory {
     /// The read has reserved it for all its runs.
     Reserved,
     /// It is spare, and held until the run's last block is taken or the client turns out to be slow.
-    Spare(Spare, Watch),
+    Spare {
+        spare: Spare,
+        /// Held only while the run is read.
+        in_flight: Share,
+        watch: Watch,
+    },
     /// The task waits for it, and returns it when the blocks are read. They are then the client's own memory.
     Awaited(Sharer),
 }
@@ -45,9 +50,13 @@ impl RunTask {
         let parts: Vec<_> = layout.blocks(range.clone(), len).collect();
         // Room for all: the drives are done with a run however slowly its blocks are taken.
         let (sender, blocks) = mpsc::channel(parts.len().max(1));
-        let (spare, watch, waiter) = match memory {
+        let (spare, ahead, waiter) = match memory {
             RunMemory::Reserved => (None, None, None),
-            RunMemory::Spare(spare, watch) => (Some(spare), Some(watch), None),
+            RunMemory::Spare {
+                spare,
+                in_flight,
+                watch,
+            } => (Some(spare), Some((in_flight, watch)), None),
             RunMemory::Awaited(sharer) => (None, None, Some(sharer)),
         };
         let end = range.end;
@@ -55,7 +64,8 @@ impl RunTask {
             if let Err(error) = read(reading, &range, &parts, begun, waiter, &sender).await {
                 let _reader_left = sender.send(Err(error)).await;
             }
-            if let Some(watch) = watch {
+            if let Some((in_flight, watch)) = ahead {
+                drop(in_flight);
                 watch.drop_runs_when_slow().await;
             }
         });
@@ -97,8 +107,12 @@ async fn read(
     sender: &mpsc::Sender<Result<Bytes, GetError>>,
 ) -> Result<(), GetError> {
     let needed = memory_of_range(&reading.location, range);
-    let _share = match waiter {
-        Some(sharer) => Some(acquire(&reading.shared, needed, sharer, begun).await?),
+    let _shares = match waiter {
+        Some(sharer) => {
+            let shared = &reading.shared;
+            let turn = acquire(&shared.downloads.pieces_in_flight, needed, sharer, begun).await?;
+            Some((turn, acquire(&shared.reads, needed, sharer, begun).await?))
+        }
         None => None,
     };
     let stripes = stripes_with(range, reading.location.placement.layout);

@@ -199,3 +199,23 @@ async fn a_slow_upload_replaces_a_drive_that_fails_at_its_first_block() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_budget_does_not_let_a_crowd_flood_the_drives() {
+    let lab = Lab::over(store_with(6), 2 << 30);
+    let data = bytes(8 * BLOCK, 1);
+    let receipt = lab.put("4+2", &data).await;
+    for drive in lab.store.drives() {
+        lab.store
+            .fault(drive.id, Fault::SlowRead(Duration::from_millis(4)));
+    }
+    let mut streams: Vec<_> = (0..1000).map(|_| download(&lab, &receipt)).collect();
+    let count = async {
+        sleep(Duration::from_millis(1)).await;
+        reads(&lab).0
+    };
+    let (firsts, calls) = tokio::join!(join_all(streams.iter_mut().map(|it| it.next())), count);
+    // The read-ahead of at most 128 stripes, and 85 single blocks.
+    assert!(calls <= 128 * 4 + 85, "{calls}");
+    assert!(firsts.into_iter().all(|it| it.unwrap().is_ok()));
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_net::HttpUrl;
-use holdfast_net::client::Connector;
+use holdfast_net::client::{Connector, QueuedConnector};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
 use holdfast_types::{Drive, DriveId, StoreError};
@@ -106,7 +106,7 @@ pub(super) struct Link {
     member: Member,
     peers: PeerIdentity,
     /// The connections, and the generation of proofs under which they were made.
-    pool: Mutex<Option<(u64, Pool)>>,
+    pool: Mutex<Option<(u64, Pools)>>,
     seen: Mutex<Seen>,
     /// The epoch of this process's database, which every request names.
     epoch: Mutex<Option<HeaderValue>>,
@@ -134,7 +134,22 @@ impl Silence {
     }
 }
 
-type Pool = Client<Connector, Sent>;
+type Pool = Client<QueuedConnector, Sent>;
+
+/// Health checks have a connection of their own. Behind a burst of new connections a healthy node would seem silent.
+struct Pools {
+    health: Pool,
+    others: Pool,
+}
+
+impl Pools {
+    fn for_path(&self, path: &str) -> Pool {
+        match path.ends_with("/node") {
+            true => self.health.clone(),
+            false => self.others.clone(),
+        }
+    }
+}
 
 /// What came of the last looks.
 #[derive(Debug, Default)]
@@ -188,13 +203,13 @@ impl Link {
     }
 
     /// The connections to the node. After a change of certificates new ones are made.
-    fn pool(&self) -> Result<Pool, Unreached> {
+    fn pool(&self, path: &str) -> Result<Pool, Unreached> {
         let generation = self.peers.generation();
         let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((made_under, pool)) = &*pool
             && *made_under == generation
         {
-            return Ok(pool.clone());
+            return Ok(pool.for_path(path));
         }
         let address = &self.member.address;
         let wire = self.peers.wire(&address.host, &self.member.name);
@@ -203,13 +218,18 @@ impl Link {
             wire,
             authority: address.authority.clone(),
         };
-        let made = Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE)
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(MOST_IDLE)
-            .build(connector);
-        *pool = Some((generation, made.clone()));
-        Ok(made)
+        let new_pool = || {
+            Client::builder(TokioExecutor::new())
+                .pool_idle_timeout(IDLE)
+                .pool_timer(TokioTimer::new())
+                .pool_max_idle_per_host(MOST_IDLE)
+                .build(QueuedConnector::from(connector.clone()))
+        };
+        let made = Pools {
+            health: new_pool(),
+            others: new_pool(),
+        };
+        Ok(pool.insert((generation, made)).1.for_path(path))
     }
 
     fn use_epoch(&self, epoch: Epoch) {
@@ -425,7 +445,7 @@ impl Link {
         }
         let (mut head, body) = request.into_parts();
         self.peers.sign(&mut head, &self.member.name);
-        let pool = self.pool().map_err(AskError::Unreached)?;
+        let pool = self.pool(path).map_err(AskError::Unreached)?;
         let mut silence = self.silence.subscribe();
         let before = *silence.borrow();
         let answer = tokio::select! {
