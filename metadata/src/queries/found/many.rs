@@ -8,10 +8,9 @@ use crate::queries::slices::{self, PackedSlice, placed_here};
 use crate::queries::versions;
 use crate::sql::{Tx, values};
 
-/// The newest version in bucket $1 of each `$key` of `$wanted`. A slice is joined only if it is the whole version, so
-/// it has no neighbours to be compared with, and only for versions of up to $3 bytes.
-macro_rules! found_many {
-    ($wanted:literal, $key:literal) => {
+/// A version and its slice. The slice is the whole version, so its neighbours' bounds are its own.
+macro_rules! select_from {
+    () => {
         concat!(
             "SELECT ",
             of_table!(
@@ -35,19 +34,36 @@ macro_rules! found_many {
             ", slices.start, slices.len, slices.blob_offset, slices.blob_id, blobs.len, \
              placements.generation, placements.layout, placements.drives, \
              blobs.content_len, blobs.wrapped_key, blobs.master_key, slices.part_number, \
-             slices.start, versions.size, placements.region FROM ",
-            $wanted,
-            " LEFT JOIN versions ON versions.uid = (SELECT found.uid FROM versions AS found \
-             WHERE found.bucket_id = $1 AND found.key = ",
-            $key,
-            " ORDER BY found.sequence DESC LIMIT 1) \
-             LEFT JOIN slices ON versions.size <= $3 AND slices.owner = versions.uid \
-             AND slices.start = 0 AND slices.len = versions.size \
-             LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
-            placed_here!()
+             slices.start, versions.size, placements.region FROM "
         )
     };
 }
+
+/// The newest version in bucket $1 of each key of $2, a JSON array of hexadecimal texts. Its slice is joined if that is
+/// the whole version and has at most $3 bytes, with its placement in region $4.
+const ON_SQLITE: &str = concat!(
+    select_from!(),
+    "json_each($2) AS wanted LEFT JOIN versions ON versions.uid = (SELECT found.uid FROM versions AS found \
+     WHERE found.bucket_id = $1 AND found.key = unhex(wanted.value) ORDER BY found.sequence DESC LIMIT 1) \
+     LEFT JOIN slices ON versions.size <= $3 AND slices.owner = versions.uid \
+     AND slices.start = 0 AND slices.len = versions.size \
+     LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
+    placed_here!()
+);
+
+/// The same. Each `LIMIT 1` forces an index lookup per key: with plain joins the planner reads all slices of a table
+/// that has not been analyzed yet.
+const ON_POSTGRES: &str = concat!(
+    select_from!(),
+    "json_array_elements_text(CAST($2 AS JSON)) AS wanted (value) \
+     LEFT JOIN LATERAL (SELECT * FROM versions AS found WHERE found.bucket_id = $1 \
+     AND found.key = decode(wanted.value, 'hex') ORDER BY found.sequence DESC LIMIT 1) AS versions ON true \
+     LEFT JOIN LATERAL (SELECT * FROM slices AS found WHERE found.owner = versions.uid AND found.start = 0 \
+     AND found.len = versions.size AND versions.size <= $3 LIMIT 1) AS slices ON true \
+     LEFT JOIN LATERAL (SELECT * FROM blobs AS found WHERE found.blob_id = slices.blob_id LIMIT 1) AS blobs ON true \
+     LEFT JOIN LATERAL (SELECT * FROM placements AS found WHERE found.blob_id = slices.blob_id \
+     AND found.region = $4 ORDER BY found.generation DESC LIMIT 1) AS placements ON true"
+);
 
 /// How many columns a version has.
 const VERSION: usize = 15;
@@ -65,13 +81,7 @@ pub(crate) async fn found_many(
 ) -> Result<Vec<(Version, Option<PackedSlice>)>, MetadataError> {
     let keys: Vec<String> = keys.iter().map(hex::encode).collect();
     let keys = crate::commands::json(&keys)?;
-    let sql = tx.dialect().pick(
-        found_many!("json_each($2) AS wanted", "unhex(wanted.value)"),
-        found_many!(
-            "json_array_elements_text(CAST($2 AS JSON)) AS wanted (value)",
-            "decode(wanted.value, 'hex')"
-        ),
-    );
+    let sql = tx.dialect().pick(ON_SQLITE, ON_POSTGRES);
     let rows = tx
         .fetch(sql, values![bucket.0, &keys, max_len, region.as_str()])
         .await?;
