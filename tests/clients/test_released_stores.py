@@ -81,6 +81,10 @@ def test_it_opens_whole(unpacked):
     if "replication" in expected:
         found = s3.get_bucket_replication(Bucket="versions")["ReplicationConfiguration"]
         assert found == expected["replication"]
+    if "transitioned_to" in expected:
+        [rule] = s3.get_bucket_lifecycle_configuration(Bucket="copies")["Rules"]
+        found = s3.head_object(Bucket="copies", Key="c")
+        assert rule["Transitions"][0]["StorageClass"] == found["StorageClass"] == expected["transitioned_to"]
     keys = store.admin("key", "list")
     assert "SECONDKEY00000000001" in keys
     assert expected.get("limited_key", "") in keys

@@ -189,9 +189,16 @@ def fill(store):
     store.admin("bucket", "read-mode", "versions", "bounded=5s")
     group = ElementTree.fromstring(store.send("POST", "/plain?x-holdfast-group")).findtext("{*}GroupId")
     store.send("PUT", "/plain/staged", b"in a group", {"x-holdfast-group": group})
+    # The policy needs more drives than there are, so the blob stays queued.
+    store.admin("policy", "create", "glacier", "--erasure", "12+3", "--force")
+    cold = {"ID": "cold", "Status": "Enabled", "Filter": {"Prefix": "c"},
+            "Transitions": [{"Date": "2020-01-01T00:00:00Z", "StorageClass": "GLACIER"}]}
+    s3.put_bucket_lifecycle_configuration(Bucket="copies", LifecycleConfiguration={"Rules": [cold]})
+    while "StorageClass" not in s3.head_object(Bucket="copies", Key="c"):
+        time.sleep(0.2)
     buckets = ["plain", "versions", "locked", "copies", "sealed"]
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
-            "replication": replication, "open_group": group,
+            "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 
