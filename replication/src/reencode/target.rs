@@ -2,6 +2,9 @@
 //!
 //! Only a blob's hottest owners count (`holdfast_metadata::storage_class`). If several are equally hot and disagree, a
 //! job follows the one that it meets first, and a layout check accepts the layout of any of them.
+//!
+//! A storage class never moves a blob to a layout that survives fewer losses than another owner's policy: any client
+//! that may read an object can become a hotter owner by copying it.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +56,18 @@ impl Policies {
             }
             first.get_or_insert(target);
         }
-        first
+        first.filter(|target| !self.weakens_an_owner(blob, target.layout, owners))
+    }
+
+    /// Whether `layout` survives fewer losses than the blob does now, and than one of its owners should.
+    fn weakens_an_owner(&self, blob: &BlobLocation, layout: Layout, owners: &BlobOwners) -> bool {
+        let needs_more = |owner: &BlobOwner| {
+            let class = owner.storage_class.as_deref();
+            let own = self.target(blob, &owner.key, class, &owner.bucket_policy);
+            own.is_none_or(|own| own.layout.m() > layout.m())
+        };
+        layout.m() < blob.placement.layout.m()
+            && (owners.is_truncated || owners.known.iter().any(needs_more))
     }
 }
 
@@ -89,15 +103,18 @@ impl JobTargets {
         Ok(targets)
     }
 
-    /// `None` if the blob has that layout already, this job has moved it, or a hotter owner shares it.
+    /// `None` if the blob has that layout already, this job has moved it, or an owner shares it that is hotter or needs
+    /// more redundancy.
     pub(super) fn of(&self, met: &MetBlob) -> Option<Target> {
         let class = met.storage_class.as_deref();
         let owners = self.owners.get(&met.blob.blob);
         if met.made_by == self.job || owners.is_some_and(|owners| !owners.is_hottest(class)) {
             return None;
         }
-        self.policies
-            .target(&met.blob, &met.key, class, &self.bucket_policy)
-            .filter(|target| target.layout != met.blob.placement.layout)
+        let (blob, policies) = (&met.blob, &self.policies);
+        let target = policies.target(blob, &met.key, class, &self.bucket_policy)?;
+        let weakens = |owners| policies.weakens_an_owner(blob, target.layout, owners);
+        let stays = target.layout == blob.placement.layout || owners.is_some_and(weakens);
+        (!stays).then_some(target)
     }
 }

@@ -140,6 +140,20 @@ async fn a_shared_blob_follows_its_hottest_owner() {
 }
 
 #[tokio::test]
+async fn a_hotter_copy_does_not_lower_the_redundancy_of_its_source() {
+    let world = World::new().await;
+    define(&world, "reduced-redundancy", "5+1").await;
+    define(&world, "glacier", "3+3").await;
+    let blob = world.put("a").await;
+    transition(&world, "a", "GLACIER").await;
+    rounds(&mut reencoder(&world)).await;
+    copy(&world, "a", "b", Some("REDUCED_REDUNDANCY")).await;
+    rounds(&mut reencoder(&world)).await;
+    assert_eq!(moved_by_a_job(&world).await, 0);
+    assert_eq!(layout_of(&world, blob).await, "3+3");
+}
+
+#[tokio::test]
 async fn a_layout_that_needs_more_drives_waits_and_holds_up_no_other() {
     let world = World::new().await;
     define(&world, "glacier", "8+3").await;
