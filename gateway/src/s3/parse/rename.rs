@@ -66,7 +66,8 @@ fn source(headers: &Headers, bucket: &BucketName) -> Result<ObjectKey, S3Error> 
     if text.contains("?versionId=") {
         return Err(invalid("Only the current version of a key can be renamed."));
     }
-    let path = decode_path(&text.strip_prefix('/').unwrap_or(text).replace('+', " "))?;
+    // `+` is no space: boto3 sends the source as it was given, and a key with a space may exist too.
+    let path = decode_path(text.strip_prefix('/').unwrap_or(text))?;
     let key = match path.split_once('/') {
         Some((first, key)) if first == bucket.as_str() => key,
         _ => &path,
