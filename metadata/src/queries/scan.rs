@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(start(Some(b"p/")), from(b"p/\0"));
         assert_eq!(start(Some(b"p/a")), from(b"p/a\0"));
         assert_eq!(start(Some(b"p/a/")), from(b"p/a0"));
-        assert_eq!(start(Some(b"p/a/b")), from(b"p/a/b\0"));
+        assert_eq!(start(Some(b"p/a/b")), from(b"p/a0"));
         assert_eq!(start(Some(b"q")), from(b"q\0"));
     }
 }

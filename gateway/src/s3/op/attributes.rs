@@ -1,6 +1,6 @@
 //! What an object carries besides its bytes: content headers, user metadata, storage class, owner.
 
-use holdfast_metadata::storage_class::{AWS_CLASSES, is_same};
+use holdfast_metadata::storage_class::AWS_CLASSES;
 
 use super::tags::TagSet;
 use crate::s3::error::{ErrorCode, S3Error};
@@ -139,8 +139,9 @@ impl StorageClass {
     /// they are reported as restored until [`Self::RESTORED_UNTIL`].
     #[must_use]
     pub fn is_archive(&self) -> bool {
-        let class = Some(self.as_str());
-        is_same(class, Some("GLACIER")) || is_same(class, Some("DEEP_ARCHIVE"))
+        // Without allocating: a listing asks for each entry.
+        let names = ["GLACIER", "DEEP_ARCHIVE", "DEEP-ARCHIVE"];
+        names.iter().any(|name| name.eq_ignore_ascii_case(&self.0))
     }
 
     /// The name.
