@@ -136,7 +136,8 @@ impl Model {
                 Some(end) => {
                     let common = key[..end].to_vec();
                     let is_new = !entries.contains(&Err(common.clone()));
-                    if !shown.is_empty() && is_new && query.after.as_ref() != Some(&common) {
+                    let is_after = query.after.as_ref().is_none_or(|after| common > *after);
+                    if !shown.is_empty() && is_new && is_after {
                         entries.push(Err(common));
                     }
                 }
