@@ -45,15 +45,23 @@ const FAULT_STEPS: u64 = 300;
 #[test]
 fn the_store_answers_as_the_model_does() {
     let seeds = setting("SEEDS", SEEDS);
-    let asked = run_seeds(1, seeds, false);
+    let first = setting("FIRST_SEED", 1);
+    let mut asked = run_seeds(first, seeds, false);
     if seeds * setting("STEPS", STEPS) >= SEEDS * STEPS {
+        // The rarest operations can be missed by chance, whenever a new step changes the draws.
+        for extra in (first + seeds..).take(SEEDS as usize) {
+            if !operations::missing(&asked).is_empty() {
+                asked.extend(run_seeds(extra, 1, false));
+            }
+        }
         operations::assert_all_asked(&asked);
     }
 }
 
 #[test]
 fn drive_faults_change_no_answer() {
-    run_seeds(1001, setting("SEEDS", SEEDS).div_ceil(2), true);
+    let first = setting("FIRST_SEED", 1001);
+    run_seeds(first, setting("SEEDS", SEEDS).div_ceil(2), true);
 }
 
 /// Every operation works, as the model says, on a cluster of which a zone is gone.
@@ -71,7 +79,6 @@ pub(crate) fn run_without_zone(seed: u64, zone: &'static str) {
 /// Runs `count` seeds, two at a time: each has a server of its own. The operations that were asked
 /// for.
 fn run_seeds(first: u64, count: u64, with_faults: bool) -> BTreeSet<&'static str> {
-    let first = setting("FIRST_SEED", first);
     let steps = if with_faults { FAULT_STEPS } else { STEPS };
     let steps = setting("STEPS", steps);
     let next = AtomicU64::new(first);
