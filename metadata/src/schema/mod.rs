@@ -104,17 +104,23 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0013_identity.sql"),
     },
+    Step {
+        version: 14,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: concat!(include_str!("0014_placement_sets.sql")),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 14,
+        version: 15,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 15,
+        version: 16,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -135,6 +141,10 @@ pub(crate) const OLDEST_WITH_TRANSITIONS: &str = "0.5.0";
 
 /// The oldest binary that knows accounts, users, bucket policies and ACLs: others would ignore a Deny or an owner.
 pub(crate) const OLDEST_WITH_IDENTITY: &str = "0.6.0";
+
+/// The oldest binary that knows drive classes and copies on demand: others would write to drives of any class, and
+/// take such a copy for a full one.
+pub(crate) const OLDEST_WITH_CLASSES: &str = "0.7.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");
