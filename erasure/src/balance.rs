@@ -53,6 +53,11 @@ impl DriveUsage {
     /// Counts the fragments of a blob.
     pub fn count(&mut self, location: &BlobLocation) {
         let bytes = location.placement.layout.fragment_len(location.len);
+        self.count_bytes(location, bytes);
+    }
+
+    /// Counts many blobs on the drives of `location`, which together have `bytes` on each of these drives.
+    pub fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
         let mut on = self.tree.find(&location.placement.drives);
         for BetterPlace { index, to, .. } in
             misplaced(&self.tree, self.spread.as_ref(), location, &on)
@@ -175,6 +180,12 @@ impl BalancePlan {
     /// does not get just the oldest.
     pub fn moves(&mut self, location: &BlobLocation) -> Vec<BetterPlace> {
         let bytes = location.placement.layout.fragment_len(location.len);
+        self.moves_of_bytes(location, bytes)
+    }
+
+    /// The moves of many blobs on the drives of `location`, which together have `bytes` on each of these drives.
+    /// They all move alike, and only to a drive that lacks at least `bytes`.
+    pub fn moves_of_bytes(&mut self, location: &BlobLocation, bytes: u64) -> Vec<BetterPlace> {
         let before = self.tree.find(&location.placement.drives);
         self.seen_bytes += bytes * before.iter().flatten().count() as u64;
         let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
