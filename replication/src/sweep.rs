@@ -7,6 +7,8 @@
 //! again later: nothing is forgotten because a drive was away. Killed at any point, a later step
 //! asks again, is told `dead` again, and finds fragments absent, which is as good as deleted.
 //!
+//! The blobs of a step share both transactions, so a step costs the same round trips for one blob as for hundreds.
+//!
 //! Fragments that the metadata never knew are not this worker's: they need to be condemned first.
 //!
 //! Bytes stay for a grace period after their removal, or for seconds while drives are short of space, and
@@ -22,10 +24,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
-use holdfast_metadata::Metadata;
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Garbage;
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
 use self::haste::Cutoff;
@@ -55,6 +57,7 @@ impl Sweeper {
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> Self {
         Self {
+            batch: batch_of(&metadata),
             metadata,
             blobs,
             region,
@@ -65,7 +68,6 @@ impl Sweeper {
             kept_this_round: 0,
             kept_last_round: 0,
             passed: 0,
-            batch: BATCH,
         }
     }
 
@@ -97,29 +99,58 @@ impl Sweeper {
         Ok(ours)
     }
 
-    async fn sweep(&self, row: &Garbage, cutoff: &Cutoff) -> Result<Swept, WorkError> {
-        let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
-        match self
-            .metadata
-            .begin_sweep_sooner(row.blob, &self.region, sooner_ms, being_read)
-            .await?
+    /// Sweeps the blobs together. A batch with a damaged row is halved until that row fails alone.
+    async fn sweep_all(&mut self, blobs: BTreeSet<BlobId>, cutoff: &Cutoff) -> Result<(), MetadataError> {
+        let (mut batches, mut failures) = (vec![blobs], Vec::new());
+        while let Some(mut batch) = batches.pop()
+            && failures.len() < MOST_FAILURES
         {
-            // The due rows went with the question: the bytes are in use.
-            SweepOutcome::Referenced => Ok(Swept::Dropped),
-            // Nothing is known of it any more: the row is all that is left.
-            SweepOutcome::Unknown => {
-                self.metadata.finish_sweep(row.clone()).await?;
-                Ok(Swept::Dropped)
-            }
-            SweepOutcome::Dead(placements) => {
-                let gone = self.delete_fragments(row.blob, &placements).await;
-                if !gone {
-                    return Ok(Swept::Kept);
+            match self.sweep(batch.clone(), cutoff).await {
+                Ok(()) => {}
+                Err(error @ (MetadataError::Corrupt(_) | MetadataError::Database(_))) => {
+                    match batch.iter().nth(batch.len() / 2).copied() {
+                        Some(middle) if batch.len() > 1 => {
+                            batches.push(batch.split_off(&middle));
+                            batches.push(batch);
+                        }
+                        _ => failures.push(error),
+                    }
                 }
-                self.metadata.finish_sweep(row.clone()).await?;
-                Ok(Swept::Gone)
+                Err(error) => return Err(error),
             }
         }
+        failures.pop().map_or(Ok(()), Err)
+    }
+
+    async fn sweep(&mut self, blobs: BTreeSet<BlobId>, cutoff: &Cutoff) -> Result<(), MetadataError> {
+        let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
+        let begun = self.metadata.begin_sweeps(blobs, &self.region, sooner_ms, being_read);
+        let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
+        for (blob, outcome) in begun.await? {
+            match outcome {
+                // Its due rows were removed: the bytes are in use.
+                SweepOutcome::Referenced => {}
+                // Only its garbage rows are left.
+                SweepOutcome::Unknown => finished.extend([blob]),
+                SweepOutcome::Dead(placements) => dead.push((blob, placements)),
+            }
+        }
+        let this = &*self;
+        let deleted: Vec<Option<BlobId>> = stream::iter(dead)
+            .map(|(blob, placements): (BlobId, Vec<Placement>)| async move {
+                this.delete_fragments(blob, &placements).await.then_some(blob)
+            })
+            .buffer_unordered(AT_ONCE)
+            .collect()
+            .await;
+        let gone = deleted.iter().flatten().count();
+        finished.extend(deleted.iter().flatten());
+        if !finished.is_empty() {
+            self.metadata.finish_sweeps(finished).await?;
+        }
+        self.swept += gone as u64;
+        self.kept_this_round += (deleted.len() - gone) as u64;
+        Ok(())
     }
 
     /// Whether every fragment of these placements is gone for certain.
@@ -163,7 +194,7 @@ impl Worker for Sweeper {
             .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
-        self.batch = if is_any_ours { BATCH } else { BATCH_OF_OTHERS };
+        self.batch = if is_any_ours { batch_of(&self.metadata) } else { BATCH_OF_OTHERS };
         if is_any_ours {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
@@ -176,21 +207,9 @@ impl Worker for Sweeper {
         };
         let ours = self.sweepable(&due, &cutoff).await?;
         self.passed += (due.len() - ours.len()) as u64;
-        // Side by side, so that their transactions share a commit and their drives are all busy.
-        let outcomes: Vec<Result<Swept, WorkError>> = stream::iter(ours)
-            .map(|row| {
-                let (this, cutoff) = (&*self, &cutoff);
-                async move { this.sweep(&row, cutoff).await }
-            })
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for outcome in outcomes {
-            match outcome? {
-                Swept::Gone => self.swept += 1,
-                Swept::Kept => self.kept_this_round += 1,
-                Swept::Dropped => {}
-            }
+        if !ours.is_empty() {
+            let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
+            self.sweep_all(blobs, &cutoff).await?;
         }
         self.after = Some(last);
         Ok(Progress::Busy)
@@ -230,15 +249,8 @@ impl fmt::Debug for Sweeper {
     }
 }
 
-/// What became of one garbage row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Swept {
-    /// Its fragments and the row are gone.
-    Gone,
-    /// A fragment is not confirmed gone: the row stays.
-    Kept,
-    /// There was nothing to delete.
-    Dropped,
+fn batch_of(metadata: &Metadata) -> usize {
+    if metadata.is_embedded() { BATCH } else { BATCH_ON_POSTGRES }
 }
 
 /// The fragments that a placement says are on drives.
@@ -261,11 +273,16 @@ fn fragments_of(
         })
 }
 
-/// Rows of one step: some hundred deletes, a fraction of a second.
+/// Rows of one step on SQLite, whose only writer serves no request meanwhile.
 const BATCH: usize = 64;
+/// A step takes about fifteen round trips, one after the other. It must free as many blobs as the region's copier,
+/// which has several transactions in flight, copies in that time.
+const BATCH_ON_POSTGRES: usize = 512;
+/// A step ends when so many blobs have failed alone: then the cause is hardly a damaged row.
+const MOST_FAILURES: usize = 4;
 /// The same behind rows of other regions, of which there may be very many while one is away.
 const BATCH_OF_OTHERS: usize = 1000;
-/// Rows at once: at 4+2 about a hundred deletes in flight.
+/// Blobs whose fragments are deleted at once: at 4+2 about a hundred deletes in flight.
 const AT_ONCE: usize = 16;
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);

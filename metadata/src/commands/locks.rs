@@ -20,6 +20,8 @@
 //! A transaction has its id from when it has the first of these locks: whoever waits until all of a
 //! moment have ended (`Metadata::running`) waits for it, whatever it has read by then.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use holdfast_types::BlobId;
 use uuid::Uuid;
 
@@ -179,18 +181,18 @@ pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
             " FROM blobs WHERE blob_id IN (SELECT slices.blob_id FROM busy, slices \
              WHERE slices.owner = $1 AND busy.digit = ",
             last_digit!("slices.blob_id"),
-            ") FOR KEY SHARE OF blobs"
+            ") ORDER BY blob_id FOR KEY SHARE OF blobs"
         ),
         values![owner],
     )
 }
 
-/// Takes the lock of a blob, and of those that share it, alone.
-pub(crate) fn blob_alone(blob: &BlobId) -> Statement<'_> {
-    Statement::lock(
-        alone!("'blobs ' || substr(encode($1, 'hex'), 32)"),
-        values![blob],
-    )
+/// Takes the locks of blobs exclusively: sixteen at most, always in the same order.
+pub(crate) fn blobs_alone(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
+    let by_digit = BTreeMap::from_iter(blobs.iter().map(|blob| (blob.as_bytes()[15] & 15, blob)));
+    let sql = alone!("'blobs ' || substr(encode($1, 'hex'), 32)");
+    let blobs = by_digit.into_values();
+    blobs.map(|blob| Statement::lock(sql, values![blob])).collect()
 }
 
 /// The row that `read` gives when the lock is held.

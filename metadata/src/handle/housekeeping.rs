@@ -1,6 +1,6 @@
 //! Keeping house: sweeping, folding, expiry, the change log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_types::{BlobId, Region};
@@ -11,7 +11,7 @@ use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::commands::expiry::{ExpireOutcomes, ExpireUploads};
 use crate::commands::fold::FoldUsage;
 use crate::commands::outcomes::{Condemn, Resolve};
-use crate::commands::sweep::{BeginSweep, BegunSweep, FinishSweep};
+use crate::commands::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
 use crate::drive_numbers::DriveNumbers;
 use crate::model::{BucketId, Change, ChangeCursor, Debt, Garbage, OpId, Totals, Usage};
 use crate::queries::housekeeping;
@@ -101,44 +101,47 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn begin_sweep(&self, blob: BlobId, region: &Region) -> Result<SweepOutcome> {
-        self.begin_sweep_sooner(blob, region, 0, Arc::default())
-            .await
+        let begun = self.begin_sweeps([blob].into(), region, 0, Arc::default());
+        Ok(begun.await?.remove(&blob).unwrap_or(SweepOutcome::Unknown))
     }
 
-    /// The same for a blob whose grace ends within so many milliseconds. Below zero: one whose grace ended
-    /// so long ago. A blob that belonged to one of the versions `being_read` is not due. The caller knows that no
-    /// other read in progress is older than the removal.
+    /// The same for many blobs in one transaction, and for those whose grace ends within `sooner_ms`. Below zero:
+    /// whose grace ended so long ago. A blob that belonged to one of the versions `being_read` is not due. The caller
+    /// knows that no other read in progress is older than the removal.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
-    pub async fn begin_sweep_sooner(
+    pub async fn begin_sweeps(
         &self,
-        blob: BlobId,
+        blobs: BTreeSet<BlobId>,
         region: &Region,
         sooner_ms: i64,
         being_read: Arc<BTreeSet<Uuid>>,
-    ) -> Result<SweepOutcome> {
-        let begun = self
-            .run(BeginSweep {
-                blob,
-                region: region.clone(),
-                sooner_ms,
-                being_read,
-            })
-            .await?;
-        match begun {
-            BegunSweep::Referenced => Ok(SweepOutcome::Referenced),
-            BegunSweep::Unknown => Ok(SweepOutcome::Unknown),
-            BegunSweep::Dead(packed) => {
-                let unpack = |numbers: &DriveNumbers| {
-                    packed
-                        .iter()
-                        .map(|placement| numbers.unpack(placement))
-                        .collect()
-                };
-                Ok(SweepOutcome::Dead(self.named(unpack).await?))
-            }
+    ) -> Result<BTreeMap<BlobId, SweepOutcome>> {
+        let begin = BeginSweeps {
+            blobs,
+            region: region.clone(),
+            sooner_ms,
+            being_read,
+        };
+        let mut outcomes = BTreeMap::new();
+        for (blob, begun) in self.run(begin).await? {
+            let outcome = match begun {
+                BegunSweep::Referenced => SweepOutcome::Referenced,
+                BegunSweep::Unknown => SweepOutcome::Unknown,
+                BegunSweep::Dead(packed) => {
+                    let unpack = |numbers: &DriveNumbers| {
+                        packed
+                            .iter()
+                            .map(|placement| numbers.unpack(placement))
+                            .collect()
+                    };
+                    SweepOutcome::Dead(self.named(unpack).await?)
+                }
+            };
+            outcomes.insert(blob, outcome);
         }
+        Ok(outcomes)
     }
 
     /// Says that a dead blob's fragments are gone (in this handle's region).
@@ -146,11 +149,16 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn finish_sweep(&self, garbage: Garbage) -> Result<()> {
-        self.run(FinishSweep {
-            garbage,
-            region: self.inner.region.clone(),
-        })
-        .await
+        self.finish_sweeps([garbage.blob].into()).await
+    }
+
+    /// The same for many blobs in one transaction.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn finish_sweeps(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
+        let region = self.inner.region.clone();
+        self.run(FinishSweeps { blobs, region }).await
     }
 
     /// Makes an id unpublishable, unless it is published.

@@ -65,6 +65,9 @@ impl Tx<'_> {
         &mut self,
         statements: &[Statement<'_>],
     ) -> Result<Vec<Vec<Row>>, MetadataError> {
+        if statements.is_empty() {
+            return Ok(Vec::new());
+        }
         if let Connection::Sqlite(_) = self.connection {
             let mut answers = Vec::with_capacity(statements.len());
             for statement in statements {

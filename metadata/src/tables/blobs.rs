@@ -96,15 +96,12 @@ pub(crate) async fn lock_live(tx: &mut Tx<'_>, blob: &BlobId) -> Result<bool, Me
 }
 
 /// Declares a blob dead whose row the caller has locked. Its key goes at once.
-pub(crate) async fn declare_dead(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
-    let now_ms = tx.now_ms();
-    tx.execute(
+pub(crate) fn declare_dead(blob: &BlobId, now_ms: u64) -> Statement<'_> {
+    Statement::new(
         "UPDATE blobs SET state = 'dead', since_ms = $2, wrapped_key = NULL, \
          master_key = NULL WHERE blob_id = $1",
         values![blob, now_ms],
     )
-    .await?;
-    Ok(())
 }
 
 /// Forgets ids that ended before a time, `limit` at most; how many. A dead blob whose fragments are

@@ -291,15 +291,12 @@ pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> 
     )
 }
 
-/// A blob is dead.
-pub(crate) async fn forget_dead(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
-    let writes = [
-        objectives::record_missed(blob, tx.now_ms()),
+/// Forgets the pending copies of a dead blob. The caller has recorded the objectives that they missed.
+pub(crate) fn forget_dead(blob: &BlobId) -> [Statement<'_>; 2] {
+    [
         Statement::new("DELETE FROM owed_copies WHERE blob_id = $1", values![blob]),
         Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
-    ];
-    tx.execute_all(&writes).await?;
-    Ok(())
+    ]
 }
 
 /// Gives the age and deadline of an old version's pending copies to the next version of its key. The same transaction

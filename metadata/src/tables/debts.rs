@@ -179,16 +179,22 @@ pub(crate) async fn forget_stale(
     blob: &BlobId,
     region: &Region,
 ) -> Result<(), MetadataError> {
-    strays::leave_for_stale_debts(tx, blob, region).await?;
-    tx.execute(
+    for write in stale_removal(tx, blob, region) {
+        tx.execute_statement(&write).await?;
+    }
+    Ok(())
+}
+
+/// The statements of [`forget_stale`], in their order.
+pub(crate) fn stale_removal<'v>(tx: &Tx<'_>, blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
+    let delete = Statement::new(
         "DELETE FROM debts WHERE blob_id = $1 AND region = $2 AND NOT EXISTS \
          (SELECT 1 FROM blobs JOIN placements ON placements.blob_id = blobs.blob_id \
          WHERE blobs.blob_id = $1 AND blobs.state = 'live' \
          AND placements.region = debts.region AND placements.generation = debts.generation)",
         values![blob, region.as_str()],
-    )
-    .await?;
-    Ok(())
+    );
+    [strays::leave_for_stale_debts(tx, blob, region), delete]
 }
 
 /// Debts in the order of blob, region, generation, index, after one of them.

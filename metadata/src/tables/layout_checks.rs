@@ -68,7 +68,7 @@ pub(crate) fn check_version(version: &Uuid) -> Statement<'_> {
 
 /// Queues a blob that has lost an owner, perhaps its hottest. It can only get colder if all remaining owners have a
 /// class, so testing one of them is enough.
-pub(crate) async fn check_after_drop(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(), MetadataError> {
+pub(crate) fn check_after_drop(blob: &BlobId) -> Statement<'_> {
     let sql = concat!(
         "INSERT INTO layout_checks (region, blob_id) SELECT held.region, $1 FROM ( \
          SELECT region FROM placements WHERE blob_id = $1 \
@@ -78,8 +78,7 @@ pub(crate) async fn check_after_drop(tx: &mut Tx<'_>, blob: &BlobId) -> Result<(
              WHERE slices.blob_id = $1 LIMIT 1"
         )
     );
-    tx.execute(sql, values![blob]).await?;
-    Ok(())
+    Statement::new(sql, values![blob])
 }
 
 /// A region's checks that are due, new ones first, each with its blob's placement still packed.

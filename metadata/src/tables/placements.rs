@@ -132,17 +132,11 @@ pub(crate) async fn insert_reencoded(
 }
 
 /// Deletes a blob's placements in a region: its fragments are gone, or strays.
-pub(crate) async fn delete(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<(), MetadataError> {
-    tx.execute(
+pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+    Statement::new(
         "DELETE FROM placements WHERE blob_id = $1 AND region = $2",
         values![blob, region.as_str()],
     )
-    .await?;
-    Ok(())
 }
 
 /// Puts other drives into a placement.
@@ -313,22 +307,6 @@ pub(crate) async fn newest_of(
         })
     })
     .transpose()
-}
-
-/// All placements of a blob in a region, oldest generation first.
-pub(crate) async fn of_blob(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<Vec<PackedPlacement>, MetadataError> {
-    let rows = tx
-        .fetch(
-            "SELECT generation, layout, drives FROM placements \
-             WHERE blob_id = $1 AND region = $2 ORDER BY generation",
-            values![blob, region.as_str()],
-        )
-        .await?;
-    rows.iter().map(|row| read(row, 0, region)).collect()
 }
 
 fn read_blob(row: &Row, region: &Region) -> Result<PackedBlob, MetadataError> {

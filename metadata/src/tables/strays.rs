@@ -183,13 +183,9 @@ pub(crate) async fn leave_replaced(
 
 /// Notes what late writers may still put on drives for debts that are about to be forgotten: see
 /// [`super::debts::forget_stale`].
-pub(super) async fn leave_for_stale_debts(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-) -> Result<(), MetadataError> {
+pub(super) fn leave_for_stale_debts<'v>(tx: &Tx<'_>, blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
     let not_before_ms = tx.garbage_not_before_ms();
-    tx.execute(
+    Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
          not_before_ms, doomed) SELECT debts.drive_number, debts.blob_id, debts.region, \
          debts.generation, debts.fragment_index, $3, 0 FROM debts \
@@ -203,8 +199,6 @@ pub(super) async fn leave_for_stale_debts(
          ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) DO NOTHING",
         values![blob, region.as_str(), not_before_ms],
     )
-    .await?;
-    Ok(())
 }
 
 /// Makes what a re-encode has written in one generation due after the grace, if it would be later.

@@ -345,3 +345,25 @@ async fn many_are_swept_in_one_round() {
     assert_eq!(sweeper.swept, count as u64);
     assert_eq!(garbage(&world).await, 0);
 }
+
+#[tokio::test]
+async fn each_blob_of_a_batch_has_its_own_outcome() {
+    let world = World::new().await;
+    let mut blobs = Vec::new();
+    for key in ["plain", "damaged", "shared", "last"] {
+        blobs.push(world.put(key).await);
+        if key == "shared" {
+            world.copy(key, "copy").await;
+        }
+        world.delete(key).await;
+    }
+    world.set_layout(blobs[1], "?").await;
+    world.clock.advance_ms(2 * HOUR_MS);
+    let mut sweeper = sweeper(&world);
+    let error = sweeper.work().await.unwrap_err();
+    assert!(error.to_string().contains("layout `?`"), "{error}");
+    for (blob, fragments) in blobs.iter().zip([0, 6, 6, 0]) {
+        assert_eq!(world.fragments(*blob).await, fragments);
+    }
+    assert_eq!((sweeper.swept, garbage(&world).await), (2, 1));
+}
