@@ -1,7 +1,7 @@
 //! Compares what the metadata says with what lies on the drives, both ways, in one merge.
 //!
-//! Placements are read in the order of blob ids, a page at a time; beside each page every drive's
-//! list of fragments is walked over the same ids. What a placement wants and the drive does not have
+//! Placements are read in the order of blob ids, a page at a time, and merged with the drives'
+//! lists of fragments (`cycle`). Each id is listed once, so requests grow with fragments alone. What a placement wants and the drive does not have
 //! becomes a debt, without a reader. What lies on the drive and no placement wants goes the condemn
 //! way: only when its id is older than any publish can take, the metadata is asked what it is, and
 //! condemns the id if it never heard of it, so that no publish can win later; then it is noted as a
@@ -12,35 +12,38 @@
 //! that seems missing is asked for by name, and the debt is only taken if the placement still names
 //! the drive. One that seems unknown is judged under its blob's lock. A drive that is not online, or
 //! stops being so, is skipped until it is back. A fragment that its placement lacks is adopted
-//! (`adopt`), and drives that went back in time are compared first (`behind`).
+//! (`adopt`), and drives that went back in time are compared first (`behind`). A cycle continues after a
+//! restart (`checkpoint`).
 
 mod adopt;
 mod behind;
+mod checkpoint;
+mod cycle;
+mod judge;
 mod walk;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::inventory::{FoundFragment, FoundVerdict, NoteFound};
-use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::walk::{PlacementPage, PlacementWalk};
-use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobId, Clock, DriveId, FragmentId, FragmentStore, Region, StoreError};
+use holdfast_types::{BlobId, Clock, Drive, DriveId, FragmentStore, Region};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::config::WorkerConfig;
 use crate::marks::Marks;
 use crate::worker::{Progress, WorkError, Worker};
 use behind::Behind;
-use walk::{Expected, Walk};
+use checkpoint::Checkpoint;
+use cycle::Cycle;
 
 /// What a cycle found.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct InventoryReport {
     /// When the cycle ended; 0 while it goes on.
     pub as_of_ms: u64,
@@ -95,41 +98,16 @@ pub struct Inventory {
     patience: Patience,
     cycle: Option<Cycle>,
     last: watch::Sender<InventoryReport>,
-    began: tokio::time::Instant,
+    /// When the next cycle begins.
+    due: Instant,
+    /// `None` until the first step under a lease has read it.
+    checkpoint: Option<Checkpoint>,
+    saved_ms: u64,
+    /// Where the pass over the newest blobs began, and its findings: they may call for another.
+    recent_to_repeat: Option<(BlobId, InventoryReport)>,
     behind: Option<Behind>,
     /// Whether a wait was ended for a drive that is behind, and not for the next cycle.
     is_between_cycles: bool,
-}
-
-/// A cycle that is under way.
-struct Cycle {
-    report: InventoryReport,
-    /// All blobs that it has passed were compared.
-    placements: PlacementWalk,
-    walks: Vec<Walk>,
-    page: Option<Page>,
-}
-
-/// The blobs after the last page's.
-struct Page {
-    /// `None` behind the last placement: what the drives have beyond it.
-    placements: Option<PlacementPage>,
-    expected: Expected,
-    /// Drives of which this page is still to be walked.
-    todo: VecDeque<usize>,
-}
-
-impl Page {
-    /// The last blob whose fragments are compared with it; `None`: all that are left.
-    fn up_to(&self) -> Option<BlobId> {
-        self.placements.as_ref().map(PlacementPage::end)
-    }
-
-    /// Whether a blob's placement can't be read: it may want what no other placement does.
-    fn hides(&self, blob: BlobId) -> bool {
-        let placements = self.placements.as_ref();
-        placements.is_some_and(|placements| placements.hides(blob))
-    }
 }
 
 impl Inventory {
@@ -151,7 +129,10 @@ impl Inventory {
             patience,
             cycle: None,
             last,
-            began: tokio::time::Instant::now(),
+            due: Instant::now(),
+            checkpoint: None,
+            saved_ms: 0,
+            recent_to_repeat: None,
             behind: None,
             is_between_cycles: false,
         };
@@ -166,194 +147,29 @@ impl Inventory {
     }
 
     fn is_online(&self, drive: DriveId) -> bool {
-        self.store
-            .drives()
+        let drives = self.store.known_drives();
+        drives
             .iter()
             .any(|found| found.id == drive && found.state.is_well())
     }
 
-    fn begin(&mut self) -> Cycle {
-        self.began = tokio::time::Instant::now();
-        if let Some(behind) = &mut self.behind {
-            behind.begin_cycle();
-        }
-        let drives = self.store.drives();
-        Cycle {
-            report: InventoryReport::default(),
-            placements: PlacementWalk::of_newest(),
-            walks: drives.iter().map(|drive| Walk::new(drive.id)).collect(),
-            page: None,
-        }
+    /// Whether a drive that a pass skipped is back, or the pass adopted a fragment. A drive takes one fragment of a
+    /// placement, so an adoption may have made room for another.
+    fn calls_for_repeat(&self, report: &InventoryReport) -> bool {
+        let is_back = |drive: &Drive| drive.state.is_well() && report.skipped.contains(&drive.id);
+        report.adopted > 0
+            || !report.skipped.is_empty() && self.store.known_drives().iter().any(is_back)
     }
 
-    async fn next_page(&self, cycle: &Cycle) -> Result<Page, WorkError> {
-        let next = self.metadata.next_placements(&cycle.placements, PAGE);
-        let placements = next.await?;
-        let placed = placements.as_ref().map(|page| page.placed.as_slice());
-        Ok(Page {
-            expected: Expected::of(placed.unwrap_or_default()),
-            placements,
-            todo: (0..cycle.walks.len()).collect(),
-        })
-    }
-
-    /// Walks one drive on by one list of fragments; whether the drive is done with the page.
-    async fn walk(
-        &self,
-        walk: &mut Walk,
-        page: &mut Page,
-        report: &mut InventoryReport,
-    ) -> Result<bool, WorkError> {
-        let drive = walk.drive();
-        if !self.is_online(drive) {
-            return Ok(skip(walk, page, report));
-        }
-        let found = match walk.next(&*self.store, page.up_to()).await {
-            Ok(found) => found,
-            Err(_) => return Ok(skip(walk, page, report)),
-        };
-        for fragment in &found.fragments {
-            if page.expected.take(drive, fragment) || page.hides(fragment.blob) {
-                continue;
-            }
-            if self.adopt(page, drive, fragment).await? {
-                tracing::info!(%drive, %fragment, "added an existing fragment to the placement that lacked it");
-                report.adopted += 1;
-            } else {
-                self.judge(drive, fragment, report).await?;
-            }
-        }
-        if !found.is_end {
-            return Ok(false);
-        }
-        report.expected += page.expected.count(drive);
-        for fragment in page.expected.left(drive) {
-            match self.is_missing(drive, &fragment).await {
-                Some(true) => {
-                    report.missing += 1;
-                    self.report_missing(drive, &fragment).await?;
-                }
-                Some(false) => {}
-                None => return Ok(skip(walk, page, report)),
-            }
-        }
-        Ok(true)
-    }
-
-    /// Whether an online drive says that it does not have the fragment; `None` where it says
-    /// nothing.
-    async fn is_missing(&self, drive: DriveId, fragment: &FragmentId) -> Option<bool> {
-        match self.store.stat(drive, fragment).await {
-            Err(StoreError::NotFound { .. }) => self.is_online(drive).then_some(true),
-            // It came between the list and now, or is bad, which is for the scrub to say.
-            Ok(_) | Err(StoreError::Corrupt { .. }) => Some(false),
-            Err(_) => None,
-        }
-    }
-
-    async fn report_missing(&self, drive: DriveId, fragment: &FragmentId) -> Result<(), WorkError> {
-        let debt = Debt {
-            fragment: fragment.clone(),
-            drive: Some(drive),
-            kind: DebtKind::Missing,
-        };
-        // Taken only if the placement still names the drive.
-        let report = ReportDebts { debts: vec![debt] };
-        Ok(self.metadata.report_debts(report).await?)
-    }
-
-    /// What to do about a fragment that no placement wanted when the page was read.
-    async fn judge(
-        &self,
-        drive: DriveId,
-        fragment: &FragmentId,
-        report: &mut InventoryReport,
-    ) -> Result<(), WorkError> {
-        if !self.is_old(fragment) {
-            report.young += 1;
+    async fn end(&mut self, mut cycle: Cycle) -> Result<(), WorkError> {
+        if let Some(after) = cycle.recent_after {
+            self.recent_to_repeat = Some((after, cycle.report));
             return Ok(());
         }
-        if mutant::active(Mutant::DeleteByAbsence) {
-            let _ = self.store.delete(drive, fragment).await;
-        }
-        let elsewhere = match self.note(drive, fragment, None, report).await? {
-            FoundVerdict::Surplus { elsewhere } => elsewhere,
-            _ => return Ok(()),
-        };
-        if let Some(other) = elsewhere
-            && self.is_online(other)
-            && self.is_whole(other, fragment).await
-            && !matches!(
-                self.note(drive, fragment, Some(other), report).await?,
-                FoundVerdict::Surplus { .. }
-            )
-        {
-            return Ok(());
-        }
-        report.surplus_kept += 1;
-        Ok(())
+        cycle.report.as_of_ms = self.clock.now_ms();
+        self.last.send_replace(cycle.report);
+        Ok(self.save(None).await?)
     }
-
-    /// An id that says no time is none of ours; one of a time to come is not old.
-    fn is_old(&self, fragment: &FragmentId) -> bool {
-        let now_ms = self.metadata.trusted_ms();
-        fragment.blob.made_ms().is_some_and(|made_ms| {
-            now_ms.saturating_sub(made_ms) >= self.patience.unknown_age_ms && made_ms <= now_ms
-        })
-    }
-
-    async fn note(
-        &self,
-        drive: DriveId,
-        fragment: &FragmentId,
-        seen_on: Option<DriveId>,
-        report: &mut InventoryReport,
-    ) -> Result<FoundVerdict, WorkError> {
-        let note = NoteFound {
-            found: FoundFragment {
-                drive,
-                fragment: fragment.clone(),
-            },
-            seen_on,
-            quarantine_ms: self.patience.quarantine_ms,
-        };
-        let verdict = self.metadata.note_found(note).await?;
-        match verdict {
-            FoundVerdict::Noted => {
-                tracing::info!(%drive, %fragment, "quarantined an unreferenced fragment");
-                report.noted += 1;
-            }
-            FoundVerdict::Known => report.in_quarantine += 1,
-            FoundVerdict::Placed | FoundVerdict::Surplus { .. } => {}
-        }
-        Ok(verdict)
-    }
-
-    /// Whether the drive has the fragment with every block as it was written: the other one may be
-    /// the only good one.
-    async fn is_whole(&self, drive: DriveId, fragment: &FragmentId) -> bool {
-        let Ok(header) = self.store.stat(drive, fragment).await else {
-            return false;
-        };
-        let at_once = (READ_BYTES / u64::from(header.layout.block_len()).max(1)).max(1);
-        let mut first = 0;
-        while first < header.blocks() {
-            let count = at_once.min(header.blocks() - first);
-            match self.store.read(drive, &header, first, count).await {
-                Ok(read) if read.blocks.iter().all(Option::is_some) => first += count,
-                _ => return false,
-            }
-        }
-        true
-    }
-}
-
-/// A drive that is not online is left out of the page: nothing is concluded.
-fn skip(walk: &mut Walk, page: &mut Page, report: &mut InventoryReport) -> bool {
-    report.skipped.insert(walk.drive());
-    page.expected.forget(walk.drive());
-    walk.skip_to(page.up_to());
-    true
 }
 
 #[async_trait]
@@ -370,44 +186,54 @@ impl Worker for Inventory {
         Some(&mut self.metadata)
     }
 
+    fn lease_lost(&mut self) {
+        (self.cycle, self.checkpoint) = (None, None);
+    }
+
+    /// After `Idle` the next call begins a cycle, as `admin worker run` asks, unless `wait` has ended for other work.
     async fn work(&mut self) -> Result<Progress, WorkError> {
         if self.compare_behind().await? {
             return Ok(Progress::Busy);
         }
         let is_between_cycles = std::mem::take(&mut self.is_between_cycles);
-        if self.behind.as_ref().is_some_and(Behind::needs_cycle) {
+        if self.checkpoint.is_none() {
+            self.cycle = Some(self.resume().await?);
+        } else if self.behind.as_ref().is_some_and(Behind::needs_cycle) {
             self.cycle = None;
         } else if is_between_cycles {
             return Ok(Progress::Idle);
         }
         let mut cycle = match self.cycle.take() {
             Some(cycle) => cycle,
-            None => self.begin(),
+            None => self.begin().await?,
         };
         let step = self.step(&mut cycle).await;
-        if !matches!(step, Ok(Progress::Idle)) {
-            // A step that failed is done again; what it did is done again with it, to no effect.
-            self.cycle = Some(cycle);
+        if matches!(step, Ok(Progress::Idle)) {
+            self.end(cycle).await?;
             return step;
         }
-        cycle.report.as_of_ms = self.clock.now_ms();
-        self.last.send_replace(cycle.report);
-        Ok(Progress::Idle)
+        let saved = self.save_position(&cycle).await;
+        self.cycle = Some(cycle);
+        saved?;
+        step
     }
 
     /// Until the next cycle is due, a drive that was skipped is back, or the marks call for work.
     async fn wait(&mut self) {
-        let due = self.began + self.patience.period;
         loop {
-            let left = due.saturating_duration_since(tokio::time::Instant::now());
-            // A drive takes one fragment of a placement, so an adoption may have made room for another.
+            let left = self.due.saturating_duration_since(Instant::now());
             if left.is_zero() || self.last.borrow().adopted > 0 {
-                // Never one after the other without a breath, whatever the period is.
+                // Never one after the other without a pause, whatever the period is.
                 return tokio::time::sleep(SHORTEST_PAUSE).await;
             }
             tokio::time::sleep(left.min(LOOK_EVERY)).await;
-            let skipped = self.last.borrow().skipped.clone();
-            if skipped.into_iter().any(|drive| self.is_online(drive)) {
+            if self.calls_for_repeat(&self.last.borrow()) {
+                return;
+            }
+            if let Some((after, report)) = &self.recent_to_repeat
+                && self.calls_for_repeat(report)
+            {
+                self.cycle = Some(Cycle::recent(*after));
                 return;
             }
             if self.is_called_by_marks() {
@@ -439,44 +265,6 @@ impl Worker for Inventory {
     }
 }
 
-impl Inventory {
-    async fn step(&self, cycle: &mut Cycle) -> Result<Progress, WorkError> {
-        let mut page = match cycle.page.take() {
-            Some(page) => page,
-            None => self.next_page(cycle).await?,
-        };
-        let Some(&at) = page.todo.front() else {
-            let Some(placements) = &page.placements else {
-                // All that the drives have beyond the last placement was walked.
-                return Ok(Progress::Idle);
-            };
-            cycle.placements.pass(placements);
-            cycle.report.unreadable = cycle.placements.unreadable();
-            return Ok(Progress::Busy);
-        };
-        let mut walked = cycle.report.clone();
-        let before = cycle.walks[at].clone();
-        match self
-            .walk(&mut cycle.walks[at], &mut page, &mut walked)
-            .await
-        {
-            Ok(is_done) => {
-                cycle.report = walked;
-                if is_done {
-                    page.todo.pop_front();
-                }
-                cycle.page = Some(page);
-                Ok(Progress::Busy)
-            }
-            Err(error) => {
-                cycle.walks[at] = before;
-                cycle.page = Some(page);
-                Err(error)
-            }
-        }
-    }
-}
-
 impl fmt::Debug for Inventory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inventory")
@@ -487,8 +275,6 @@ impl fmt::Debug for Inventory {
 
 /// Blobs of one page: some thousand expected fragments, a few hundred kilobytes.
 const PAGE: usize = 500;
-/// Bytes read at once of a fragment that must be whole.
-const READ_BYTES: u64 = 1 << 20;
 /// How soon a drive that is back is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Between two cycles at least.

@@ -100,7 +100,11 @@ impl Sweeper {
     }
 
     /// Sweeps the blobs together. A batch with a damaged row is halved until that row fails alone.
-    async fn sweep_all(&mut self, blobs: BTreeSet<BlobId>, cutoff: &Cutoff) -> Result<(), MetadataError> {
+    async fn sweep_all(
+        &mut self,
+        blobs: BTreeSet<BlobId>,
+        cutoff: &Cutoff,
+    ) -> Result<(), MetadataError> {
         let (mut batches, mut failures) = (vec![blobs], Vec::new());
         while let Some(mut batch) = batches.pop()
             && failures.len() < MOST_FAILURES
@@ -122,9 +126,15 @@ impl Sweeper {
         failures.pop().map_or(Ok(()), Err)
     }
 
-    async fn sweep(&mut self, blobs: BTreeSet<BlobId>, cutoff: &Cutoff) -> Result<(), MetadataError> {
+    async fn sweep(
+        &mut self,
+        blobs: BTreeSet<BlobId>,
+        cutoff: &Cutoff,
+    ) -> Result<(), MetadataError> {
         let (sooner_ms, being_read) = (cutoff.sooner_ms(), Arc::clone(&cutoff.being_read));
-        let begun = self.metadata.begin_sweeps(blobs, &self.region, sooner_ms, being_read);
+        let begun = self
+            .metadata
+            .begin_sweeps(blobs, &self.region, sooner_ms, being_read);
         let (mut finished, mut dead) = (BTreeSet::new(), Vec::new());
         for (blob, outcome) in begun.await? {
             match outcome {
@@ -138,7 +148,9 @@ impl Sweeper {
         let this = &*self;
         let deleted: Vec<Option<BlobId>> = stream::iter(dead)
             .map(|(blob, placements): (BlobId, Vec<Placement>)| async move {
-                this.delete_fragments(blob, &placements).await.then_some(blob)
+                this.delete_fragments(blob, &placements)
+                    .await
+                    .then_some(blob)
             })
             .buffer_unordered(AT_ONCE)
             .collect()
@@ -194,7 +206,11 @@ impl Worker for Sweeper {
             .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
-        self.batch = if is_any_ours { batch_of(&self.metadata) } else { BATCH_OF_OTHERS };
+        self.batch = if is_any_ours {
+            batch_of(&self.metadata)
+        } else {
+            BATCH_OF_OTHERS
+        };
         if is_any_ours {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
@@ -250,7 +266,11 @@ impl fmt::Debug for Sweeper {
 }
 
 fn batch_of(metadata: &Metadata) -> usize {
-    if metadata.is_embedded() { BATCH } else { BATCH_ON_POSTGRES }
+    if metadata.is_embedded() {
+        BATCH
+    } else {
+        BATCH_ON_POSTGRES
+    }
 }
 
 /// The fragments that a placement says are on drives.

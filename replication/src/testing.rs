@@ -212,10 +212,15 @@ impl World {
 
     /// Writes 100,000 bytes that nobody has published.
     pub(crate) async fn write(&self, blob: BlobId) -> Receipt {
-        let body = Bytes::from(vec![7; 100_000]);
+        self.write_len(blob, 100_000).await
+    }
+
+    /// The same with another length.
+    pub(crate) async fn write_len(&self, blob: BlobId, len: usize) -> Receipt {
+        let body = Bytes::from(vec![7; len]);
         let spec = PutSpec {
             blob,
-            len: 100_000,
+            len: len as u64,
             layout: layout(),
             region: self.region.clone(),
             generation: Generation(0),

@@ -279,7 +279,8 @@ impl Process {
         let patience = Patience {
             unknown_age_ms: HOUR_MS,
             quarantine_ms: HOUR_MS,
-            period: Duration::from_secs(1),
+            // Each new worker begins a cycle.
+            period: Duration::ZERO,
         };
         vec![
             Box::new(LostDrives::new(

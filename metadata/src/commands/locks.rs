@@ -192,7 +192,9 @@ pub(crate) fn blobs_alone(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
     let by_digit = BTreeMap::from_iter(blobs.iter().map(|blob| (blob.as_bytes()[15] & 15, blob)));
     let sql = alone!("'blobs ' || substr(encode($1, 'hex'), 32)");
     let blobs = by_digit.into_values();
-    blobs.map(|blob| Statement::lock(sql, values![blob])).collect()
+    blobs
+        .map(|blob| Statement::lock(sql, values![blob]))
+        .collect()
 }
 
 /// The row that `read` gives when the lock is held.

@@ -74,7 +74,8 @@ impl Apply for SwitchPlacement {
         }
         self.take_reservations(tx).await?;
         self.leave_strays(tx, &current.drives).await?;
-        tx.execute_statement(&placements::deletion(&self.blob, region)).await?;
+        tx.execute_statement(&placements::deletion(&self.blob, region))
+            .await?;
         let packed = tx.drives().pack(&self.to.drives)?;
         let named = numbers(&packed).map(|(_, number)| number);
         if !duty::removed_of(tx, named).await?.is_empty() {

@@ -49,7 +49,8 @@ impl Apply for BeginSweeps {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
         let Locked { live, mut dead } = self.lock(tx).await?;
-        let mut outcomes = BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
+        let mut outcomes =
+            BTreeMap::from_iter(self.blobs.iter().map(|it| (*it, BegunSweep::Unknown)));
         let unreferenced = unreferenced(tx, Vec::from_iter(live.keys().copied())).await?;
         let due_ms = horizon::due_sooner_ms(tx, self.sooner_ms).await?;
         let unneeded = self.all_due(tx, &unreferenced, due_ms).await?;
@@ -73,7 +74,9 @@ impl Apply for BeginSweeps {
         let mut rows = tx.fetch_batch(&batch).await?;
         for (blob, handle) in placed {
             let rows = rows.take(handle);
-            let packed = rows.iter().map(|row| placements::read(row, 0, &self.region));
+            let packed = rows
+                .iter()
+                .map(|row| placements::read(row, 0, &self.region));
             outcomes.insert(blob, BegunSweep::Dead(packed.collect::<Result<_, _>>()?));
         }
         Ok(outcomes)
@@ -117,11 +120,14 @@ impl BeginSweeps {
     ) -> Result<BTreeMap<BlobId, bool>, MetadataError> {
         let (mut reads, mut handles) = (Reads::new(), Vec::with_capacity(blobs.len()));
         for blob in blobs {
-            let overdue = tx.has_regions().then(|| reads.add(overdue_copy(blob, tx.now_ms())));
+            let overdue = tx
+                .has_regions()
+                .then(|| reads.add(overdue_copy(blob, tx.now_ms())));
             handles.push((**blob, reads.add(garbage_of(blob)), overdue));
         }
         let mut rows = tx.fetch_batch(&reads).await?;
-        let is_due = |row: &GarbageRow| self.is_due(row, due_ms) || mutant::active(Mutant::SweepEarly);
+        let is_due =
+            |row: &GarbageRow| self.is_due(row, due_ms) || mutant::active(Mutant::SweepEarly);
         let mut due = BTreeMap::new();
         for (blob, garbage, overdue) in handles {
             let garbage = read_garbage(&rows.take(garbage))?;
@@ -138,7 +144,12 @@ impl BeginSweeps {
     }
 
     /// Removes the due garbage rows of a blob that stays.
-    fn drop_due<'v>(&self, blob: &'v BlobId, garbage: &'v [GarbageRow], due_ms: u64) -> Vec<Statement<'v>> {
+    fn drop_due<'v>(
+        &self,
+        blob: &'v BlobId,
+        garbage: &'v [GarbageRow],
+        due_ms: u64,
+    ) -> Vec<Statement<'v>> {
         let mut writes = Vec::new();
         for row in garbage.iter().filter(|row| self.is_due(row, due_ms)) {
             writes.push(Statement::new(

@@ -186,7 +186,11 @@ pub(crate) async fn forget_stale(
 }
 
 /// The statements of [`forget_stale`], in their order.
-pub(crate) fn stale_removal<'v>(tx: &Tx<'_>, blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
+pub(crate) fn stale_removal<'v>(
+    tx: &Tx<'_>,
+    blob: &'v BlobId,
+    region: &'v Region,
+) -> [Statement<'v>; 2] {
     let delete = Statement::new(
         "DELETE FROM debts WHERE blob_id = $1 AND region = $2 AND NOT EXISTS \
          (SELECT 1 FROM blobs JOIN placements ON placements.blob_id = blobs.blob_id \

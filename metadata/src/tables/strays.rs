@@ -183,7 +183,11 @@ pub(crate) async fn leave_replaced(
 
 /// Notes what late writers may still put on drives for debts that are about to be forgotten: see
 /// [`super::debts::forget_stale`].
-pub(super) fn leave_for_stale_debts<'v>(tx: &Tx<'_>, blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+pub(super) fn leave_for_stale_debts<'v>(
+    tx: &Tx<'_>,
+    blob: &'v BlobId,
+    region: &'v Region,
+) -> Statement<'v> {
     let not_before_ms = tx.garbage_not_before_ms();
     Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \

@@ -6,7 +6,8 @@ use holdfast_types::{
     BlobId, BlobLocation, DriveId, DriveState, FragmentHeader, FragmentId, StoreError,
 };
 
-use super::{Inventory, Page};
+use super::Inventory;
+use super::cycle::Page;
 use crate::worker::WorkError;
 
 impl Inventory {

@@ -6,14 +6,14 @@
 //! A rollback by less than the time between two marks leaves no trace in them. So after every restart of a
 //! storage node the blobs of its last minutes are compared too, without an alarm.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::walk::PlacementWalk;
-use holdfast_types::{BlobId, BlobLocation, DriveId};
+use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
-use super::walk::{Expected, Walk};
+use super::walk::{LIST, NEWEST, OLDEST, expected_by};
 use super::{Inventory, PAGE};
 use crate::marks::Marks;
 use crate::worker::WorkError;
@@ -25,8 +25,10 @@ pub(super) struct Behind {
     sessions: HashMap<DriveId, (u64, u64)>,
     /// The drives that are being compared.
     passes: BTreeMap<DriveId, Pass>,
-    /// The reconcile state for which a cycle has begun.
-    reconciling_since_ms: Option<u64>,
+    /// The reconcile state for which a cycle has begun, by the database and by the marks.
+    reconciling_since_ms: [Option<u64>; 2],
+    /// When a step last found no drive to compare.
+    idle_ms: Option<u64>,
 }
 
 /// The comparison of one drive.
@@ -45,18 +47,21 @@ impl Behind {
             marks,
             sessions: HashMap::new(),
             passes: BTreeMap::new(),
-            reconciling_since_ms: None,
+            reconciling_since_ms: [None; 2],
+            idle_ms: None,
         }
     }
 
     /// Whether the reconcile state was entered since the last cycle began.
     pub(super) fn needs_cycle(&self) -> bool {
         let since_ms = self.marks.status().reconcile_pending_since_ms;
-        since_ms.is_some() && since_ms != self.reconciling_since_ms
+        since_ms.is_some() && !self.reconciling_since_ms.contains(&since_ms)
     }
 
-    pub(super) fn begin_cycle(&mut self) {
-        self.reconciling_since_ms = self.marks.status().reconcile_pending_since_ms;
+    /// The marks learn of the database's reconcile state a little later, and may still show the previous one.
+    pub(super) fn begin_cycle(&mut self, reconcile_pending_since_ms: Option<u64>) {
+        let shown = self.marks.status().reconcile_pending_since_ms;
+        self.reconciling_since_ms = [reconcile_pending_since_ms, shown];
     }
 
     /// Plans passes for those of `online` that need one; the drives that have one.
@@ -108,14 +113,25 @@ impl Inventory {
 
     /// Compares the newest page that any drive still needs. Whether a drive made progress.
     pub(super) async fn compare_behind(&mut self) -> Result<bool, WorkError> {
+        let now_ms = self.clock.now_ms();
+        let idle_ms = self.behind.as_ref().and_then(|behind| behind.idle_ms);
+        if self.cycle.is_some()
+            && idle_ms.is_some_and(|idle_ms| now_ms.abs_diff(idle_ms) < PLAN_EVERY_MS)
+        {
+            return Ok(false);
+        }
         let mut passes = self.passes();
+        if let Some(behind) = &mut self.behind {
+            behind.idle_ms = passes.is_empty().then_some(now_ms);
+        }
         // Newest first, and drives that have come equally far share the page.
         passes.sort_by_key(|(_, pass)| pass.end);
         while let Some(&(_, Pass { end, .. })) = passes.last() {
             let (first, placed) = self.page_before(end).await?;
-            let mut has_progress = false;
+            let (mut expected, mut has_progress) = (expected_by(&placed), false);
             while let Some((drive, pass)) = passes.pop_if(|(_, pass)| pass.end == end) {
-                if self.compare_page(drive, &placed).await? {
+                let wanted = expected.remove(&drive).unwrap_or_default();
+                if self.compare_page(drive, wanted).await? {
                     self.pass_page(drive, Pass { end: first, ..pass }).await?;
                     has_progress = true;
                 }
@@ -143,31 +159,32 @@ impl Inventory {
         Ok((first, placed))
     }
 
-    /// Records as debts the fragments of `placed` that the drive lacks; `false` if it did not answer.
+    /// Records as debts the fragments of `wanted` that the drive lacks; `false` if it did not answer.
     async fn compare_page(
         &self,
         drive: DriveId,
-        placed: &[BlobLocation],
+        mut wanted: BTreeSet<FragmentId>,
     ) -> Result<bool, WorkError> {
-        let mut expected = Expected::of(placed);
-        let wanted = expected.left(drive);
-        let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
+        let (Some(mut after), Some(last)) = (wanted.first().cloned(), wanted.last().cloned())
+        else {
             return Ok(true);
         };
-        let mut walk = Walk::after(drive, first.clone());
-        loop {
-            let Ok(found) = walk.next(&*self.store, Some(last.blob)).await else {
+        let mut limit = wanted.len();
+        while after < last {
+            let Ok(mut listed) = self.store.list(drive, Some(&after), limit).await else {
                 return Ok(false);
             };
-            for fragment in &found.fragments {
-                expected.take(drive, fragment);
+            for fragment in &listed {
+                wanted.remove(fragment);
             }
-            if found.is_end {
-                break;
+            let is_end = listed.len() < limit;
+            match listed.pop() {
+                Some(next) if !is_end => (after, limit) = (next, LIST),
+                _ => break,
             }
         }
         let mut debts = Vec::new();
-        for fragment in expected.left(drive) {
+        for fragment in wanted {
             match self.is_missing(drive, &fragment).await {
                 Some(true) => debts.push(Debt {
                     fragment,
@@ -204,9 +221,9 @@ impl Inventory {
     }
 }
 
-const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
-const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
+/// Planning visits every drive, so a running cycle does not do it for each step.
+const PLAN_EVERY_MS: u64 = 1000;
 /// A blob's id is made when its upload begins, which may be this long before the node took the fragment.
-const RECENT_MS: u64 = 600_000;
+pub(super) const RECENT_MS: u64 = 600_000;
 /// Each debt locks its blob until the transaction ends.
 const DEBTS_AT_ONCE: usize = 50;

@@ -16,6 +16,8 @@ use holdfast_types::{
 use super::*;
 use crate::testing::{HOUR_MS, World};
 
+mod pages;
+
 const PATIENCE: Patience = Patience {
     unknown_age_ms: 24 * HOUR_MS,
     quarantine_ms: 7 * 24 * HOUR_MS,
@@ -42,8 +44,8 @@ fn inventory(world: &World) -> Inventory {
 
 /// A cycle whose first page was read, and nothing else.
 async fn page_read(inventory: &mut Inventory) {
-    let mut cycle = inventory.begin();
-    cycle.page = Some(inventory.next_page(&cycle).await.unwrap());
+    let mut cycle = inventory.begin().await.unwrap();
+    cycle.page = Some(inventory.next_page(&mut cycle).await.unwrap());
     inventory.cycle = Some(cycle);
 }
 

@@ -1,143 +1,115 @@
-//! The two sides of the merge: what a page of placements expects on each drive, and a walk over a
-//! drive's fragments in the order of their ids.
+//! The two sides of the merge: the fragments that a page of placements expects on each drive, and the walks over the
+//! drives' fragments in the order of their ids.
+//!
+//! A walk keeps the ids beyond the current page for later pages, so each id is listed once. A page visits only the
+//! drives on which it expects a fragment or whose next id is within it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, FragmentStore, StoreError};
+use holdfast_types::{
+    BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, FragmentStore, Generation, Region,
+    StoreError,
+};
 
-/// The fragments that a page of placements wants, by drive.
-#[derive(Debug, Default)]
-pub(super) struct Expected {
-    by_drive: HashMap<DriveId, Wanted>,
-}
+/// The fragments that placements expect, by drive.
+pub(super) type Expected = BTreeMap<DriveId, BTreeSet<FragmentId>>;
 
-#[derive(Debug, Default)]
-struct Wanted {
-    all: HashSet<FragmentId>,
-    seen: HashSet<FragmentId>,
-}
-
-impl Expected {
-    pub(super) fn of(page: &[BlobLocation]) -> Self {
-        let mut expected = Self::default();
-        for placed in page {
-            // An empty blob has no fragments anywhere.
-            if placed.len == 0 {
-                continue;
-            }
-            for (drive, fragment) in placed.fragments() {
-                let wanted = expected.by_drive.entry(drive).or_default();
-                wanted.all.insert(fragment);
-            }
-        }
-        expected
-    }
-
-    /// Notes that the drive has the fragment; whether it was expected there.
-    pub(super) fn take(&mut self, drive: DriveId, fragment: &FragmentId) -> bool {
-        match self.by_drive.get_mut(&drive) {
-            Some(wanted) if wanted.all.contains(fragment) => {
-                wanted.seen.insert(fragment.clone());
-                true
-            }
-            _ => false,
+pub(super) fn expected_by(page: &[BlobLocation]) -> Expected {
+    let mut expected = Expected::new();
+    // An empty blob has no fragments anywhere.
+    for placed in page.iter().filter(|placed| placed.len > 0) {
+        for (drive, fragment) in placed.fragments() {
+            expected.entry(drive).or_default().insert(fragment);
         }
     }
+    expected
+}
 
-    /// How many the drive should have.
-    pub(super) fn count(&self, drive: DriveId) -> u64 {
-        self.by_drive.get(&drive).map_or(0, |w| w.all.len() as u64)
-    }
+/// The walks over the drives that are online.
+#[derive(Debug, Default)]
+pub(super) struct Walks {
+    by_drive: BTreeMap<DriveId, Walk>,
+    /// The drives by the blob at which each needs its next visit. A surplus entry only costs a visit.
+    queue: BTreeSet<(BlobId, DriveId)>,
+}
 
-    /// Those that the drive should have and that were not seen.
-    pub(super) fn left(&self, drive: DriveId) -> Vec<FragmentId> {
-        let left = self.by_drive.get(&drive).map(|wanted| {
-            let mut left: Vec<_> = wanted.all.difference(&wanted.seen).cloned().collect();
-            left.sort();
-            left
+impl Walks {
+    /// Starts a walk with the next page, unless the drive has one.
+    pub(super) fn add(&mut self, drive: DriveId) {
+        self.by_drive.entry(drive).or_insert_with(|| {
+            self.queue.insert((OLDEST, drive));
+            Walk::default()
         });
-        left.unwrap_or_default()
     }
 
-    /// Expects nothing of a drive any more.
-    pub(super) fn forget(&mut self, drive: DriveId) {
+    pub(super) fn remove(&mut self, drive: DriveId) {
         self.by_drive.remove(&drive);
     }
+
+    pub(super) fn of(&mut self, drive: DriveId) -> Option<&mut Walk> {
+        self.by_drive.get_mut(&drive)
+    }
+
+    /// Takes from the queue the drives that may have a fragment of a blob up to `end`.
+    pub(super) fn take_due(&mut self, end: BlobId) -> Vec<DriveId> {
+        let mut due = Vec::new();
+        while self.queue.first().is_some_and(|(blob, _)| *blob <= end) {
+            due.extend(self.queue.pop_first().map(|(_, drive)| drive));
+        }
+        due
+    }
+
+    /// Queues a drive that is done with a page, unless its list has ended.
+    pub(super) fn requeue(&mut self, drive: DriveId) {
+        if let Some(next) = self.by_drive.get(&drive).and_then(|walk| walk.ids.front()) {
+            self.queue.insert((next.blob, drive));
+        }
+    }
 }
 
-/// Where the walk over a drive is.
-#[derive(Debug, Clone)]
+/// The position of the walk over one drive.
+#[derive(Debug, Default)]
 pub(super) struct Walk {
-    drive: DriveId,
-    after: Option<FragmentId>,
-    /// Fragments of blobs up to this one are left out: the drive was away when it was their turn.
-    skipped: Option<Option<BlobId>>,
-}
-
-/// A step of a walk.
-#[derive(Debug)]
-pub(super) struct Found {
-    /// In order.
-    pub(super) fragments: Vec<FragmentId>,
-    /// Whether the walk has come to the end of the page.
-    pub(super) is_end: bool,
+    /// Listed and not compared yet, in order.
+    pub(super) ids: VecDeque<FragmentId>,
+    last: Option<FragmentId>,
+    /// Whether the last list reached the drive's end.
+    pub(super) has_ended: bool,
+    /// The number of the page for which it was requested.
+    pub(super) listed_for: u64,
 }
 
 impl Walk {
-    pub(super) const fn new(drive: DriveId) -> Self {
-        Self {
-            drive,
-            after: None,
-            skipped: None,
-        }
-    }
-
-    /// A walk that begins after a fragment.
-    pub(super) const fn after(drive: DriveId, fragment: FragmentId) -> Self {
-        Self {
-            drive,
-            after: Some(fragment),
-            skipped: None,
-        }
-    }
-
-    pub(super) const fn drive(&self) -> DriveId {
-        self.drive
-    }
-
-    /// Leaves out what is left of the page.
-    pub(super) const fn skip_to(&mut self, up_to: Option<BlobId>) {
-        self.skipped = Some(up_to);
-    }
-
-    /// The next fragments of blobs up to `up_to` (`None`: of all).
+    /// Lists the next ids, without those of blobs up to `passed`.
     ///
     /// # Errors
-    /// What the store says; the walk stays where it is.
-    pub(super) async fn next(
+    /// The store's; the walk stays where it is.
+    pub(super) async fn list(
         &mut self,
         store: &dyn FragmentStore,
-        up_to: Option<BlobId>,
-    ) -> Result<Found, StoreError> {
-        let listed = store.list(self.drive, self.after.as_ref(), LIST).await?;
-        let is_last = listed.len() < LIST;
-        let count = listed.len();
-        let mut fragments: Vec<FragmentId> = listed
-            .into_iter()
-            .take_while(|fragment| up_to.is_none_or(|up_to| fragment.blob <= up_to))
-            .collect();
-        let is_end = is_last || fragments.len() < count;
-        if let Some(last) = fragments.last() {
-            self.after = Some(last.clone());
+        drive: DriveId,
+        region: &Region,
+        passed: BlobId,
+    ) -> Result<(), StoreError> {
+        let floor = FragmentId {
+            blob: passed,
+            region: region.clone(),
+            generation: Generation(0),
+            index: FragmentIndex(0),
+        };
+        let after = self.last.as_ref().map_or(&floor, |last| last.max(&floor));
+        let listed = store.list(drive, Some(after), LIST).await?;
+        self.has_ended = listed.len() < LIST;
+        if let Some(last) = listed.last() {
+            self.last = Some(last.clone());
         }
-        match self.skipped {
-            Some(None) => fragments.clear(),
-            Some(Some(skipped)) => fragments.retain(|fragment| fragment.blob > skipped),
-            None => {}
-        }
-        Ok(Found { fragments, is_end })
+        self.ids = listed.into();
+        self.ids.retain(|id| id.blob > passed);
+        Ok(())
     }
 }
 
-/// Fragments that are listed at once: some milliseconds.
-const LIST: usize = 500;
+pub(super) const OLDEST: BlobId = BlobId::from_bytes([0; 16]);
+pub(super) const NEWEST: BlobId = BlobId::from_bytes([0xff; 16]);
+/// Ids that are listed at once, and kept for each drive at most: under 40 MB for 1,000 drives.
+pub(super) const LIST: usize = 500;

@@ -1,0 +1,126 @@
+//! The inventory's position and schedule, kept in a setting so that they survive a restart and a change of the lease
+//! holder.
+//!
+//! A stale checkpoint only repeats work. One from another reconcile state is ignored: the database was restored, or
+//! the restore was confirmed, and both call for a new cycle.
+
+use std::time::Duration;
+
+use holdfast_metadata::MetadataError;
+use holdfast_types::BlobId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::behind::RECENT_MS;
+use super::cycle::Cycle;
+use super::walk::{NEWEST, OLDEST};
+use super::{Inventory, InventoryReport};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    /// When the last cycle began.
+    began_ms: u64,
+    /// The reconcile state in which it began.
+    reconcile_pending_since_ms: Option<u64>,
+    /// While it runs: the last blob that it has compared, and its findings up to there.
+    running: Option<(BlobId, InventoryReport)>,
+    /// The findings of the last complete cycle.
+    last: InventoryReport,
+}
+
+impl Inventory {
+    /// Begins a cycle.
+    pub(super) async fn begin(&mut self) -> Result<Cycle, MetadataError> {
+        let reconcile_pending_since_ms = self.metadata.reconcile_pending().await?;
+        self.due = Instant::now() + self.patience.period;
+        self.saved_ms = self.clock.now_ms();
+        self.checkpoint = Some(Checkpoint {
+            began_ms: self.saved_ms,
+            reconcile_pending_since_ms,
+            ..Checkpoint::default()
+        });
+        self.recent_to_repeat = None;
+        if let Some(behind) = &mut self.behind {
+            behind.begin_cycle(reconcile_pending_since_ms);
+        }
+        Ok(Cycle::after(OLDEST, InventoryReport::default()))
+    }
+
+    /// The first work under a lease: the rest of an interrupted cycle, a new one if it is due, or else a pass over the
+    /// newest blobs. The outage that stopped the previous process may have cost the drives their last writes.
+    pub(super) async fn resume(&mut self) -> Result<Cycle, MetadataError> {
+        let text = self.metadata.setting(&self.setting()).await?;
+        let pending = self.metadata.reconcile_pending().await?;
+        let saved = text.and_then(|text| serde_json::from_str::<Checkpoint>(&text).ok());
+        let Some(mut saved) = saved.filter(|it| it.reconcile_pending_since_ms == pending) else {
+            return self.begin().await;
+        };
+        self.last.send_replace(saved.last.clone());
+        self.saved_ms = self.clock.now_ms();
+        // A cycle that began in the future shows that the clock was wrong, and the next one is due.
+        let age = self
+            .saved_ms
+            .checked_sub(saved.began_ms)
+            .map(Duration::from_millis);
+        let left = age.map_or(Duration::ZERO, |age| {
+            self.patience.period.saturating_sub(age)
+        });
+        let cycle = match saved.running.take() {
+            Some((passed, report)) => Cycle::after(passed, report),
+            None if left.is_zero() => return self.begin().await,
+            None => Cycle::recent(self.before_last_writes().await?),
+        };
+        self.due = Instant::now() + left;
+        self.checkpoint = Some(saved);
+        if let Some(behind) = &mut self.behind {
+            behind.begin_cycle(pending);
+        }
+        Ok(cycle)
+    }
+
+    async fn before_last_writes(&self) -> Result<BlobId, MetadataError> {
+        let newest = self.metadata.first_blob_before(NEWEST, 1).await?;
+        let newest_ms = newest.and_then(|blob| blob.made_ms()).unwrap_or(0);
+        let newest_ms = newest_ms.min(self.clock.now_ms());
+        Ok(BlobId::first_made(newest_ms.saturating_sub(RECENT_MS)))
+    }
+
+    /// Saves the position of a cycle that is between two pages, every few seconds.
+    pub(super) async fn save_position(&mut self, cycle: &Cycle) -> Result<(), MetadataError> {
+        let is_time = self.clock.now_ms().abs_diff(self.saved_ms) >= SAVE_EVERY_MS;
+        if !is_time || cycle.page.is_some() || cycle.recent_after.is_some() {
+            return Ok(());
+        }
+        self.save(Some((cycle.passed, cycle.report.clone()))).await
+    }
+
+    /// A database that takes no writes does not stop the comparison.
+    pub(super) async fn save(
+        &mut self,
+        running: Option<(BlobId, InventoryReport)>,
+    ) -> Result<(), MetadataError> {
+        let setting = self.setting();
+        let Some(checkpoint) = &mut self.checkpoint else {
+            return Ok(());
+        };
+        checkpoint.running = running;
+        checkpoint.last = self.last.borrow().clone();
+        let text = serde_json::to_string(checkpoint).expect("numbers and ids are valid JSON");
+        self.saved_ms = self.clock.now_ms();
+        match self.metadata.put_setting(&setting, &text).await {
+            Err(error @ MetadataError::LeaseLost(_)) => return Err(error),
+            Err(error) => tracing::debug!(
+                "can't save the inventory's position, so a restart repeats some work: {error}"
+            ),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    fn setting(&self) -> String {
+        format!("inventory {}", self.region.as_str())
+    }
+}
+
+/// A restart repeats the work of this time at most, and one page.
+pub(super) const SAVE_EVERY_MS: u64 = 10_000;
