@@ -9,6 +9,7 @@
 //! connections between them.
 
 pub mod address;
+mod buffered;
 pub mod client;
 pub mod guard;
 pub mod peers;

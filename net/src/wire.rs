@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::buffered::Buffered;
 use crate::trust::Trust;
 
 /// What TLS may encrypt for one write to a socket. With rustls's 64 KiB a block and its checksum take three.
@@ -105,7 +106,8 @@ impl Wire {
         Ok(match self {
             Self::Plain => stream,
             Self::Tls(connector, name) => {
-                let mut stream = connector.connect(name.clone(), stream).await?;
+                let socket = Buffered::new(stream);
+                let mut stream = connector.connect(name.clone(), socket).await?;
                 stream.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES));
                 Box::new(stream)
             }

@@ -18,7 +18,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
+    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
     ServerConfig, SignatureScheme,
 };
 use tokio_rustls::TlsConnector;
@@ -61,7 +61,11 @@ impl ShownCertificates {
 
 impl TlsProof {
     pub(super) fn load(files: &PeerFiles, me: Peer) -> Result<Self, PeerError> {
-        let provider = Arc::new(ring::default_provider());
+        let mut provider = ring::default_provider();
+        // Every byte of an object passes through it, and AES-128 has 10 rounds where AES-256 has 14.
+        let suites = &mut provider.cipher_suites;
+        suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let provider = Arc::new(provider);
         let credentials = Credentials::read(files, &me, &provider)?;
         Ok(Self {
             me,

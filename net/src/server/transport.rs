@@ -15,6 +15,7 @@ use super::proxies::{HeaderError, MAX_HEADER_LEN, Parsed, Proxies, parse_header}
 use super::socket::Socket;
 use super::tls::Tls;
 use super::wire::Wire;
+use crate::buffered::Buffered;
 use crate::wire::TLS_WRITE_BYTES;
 
 /// How clients reach a listener. By default: plain HTTP, from the address that connects.
@@ -107,7 +108,7 @@ impl Transport {
         let Some(tls) = &self.tls else {
             return Ok((Wire::plain(socket, activity), announced));
         };
-        let mut stream = tls.acceptor().accept(socket).await?;
+        let mut stream = tls.acceptor().accept(Buffered::new(socket)).await?;
         let (_, session) = stream.get_mut();
         // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
         if session.alpn_protocol() != Some(b"h2") {

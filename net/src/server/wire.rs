@@ -10,6 +10,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::activity::Activity;
 use super::socket::Socket;
+use crate::buffered::Buffered;
 use crate::peers::ShownCertificates;
 
 /// The bytes of HTTP, as the client meant them. Reports what comes in.
@@ -22,7 +23,7 @@ pub(super) struct Wire {
 #[derive(Debug)]
 enum Stream {
     Plain(Socket),
-    Tls(Box<TlsStream<Socket>>),
+    Tls(Box<TlsStream<Buffered<Socket>>>),
 }
 
 impl Wire {
@@ -33,7 +34,7 @@ impl Wire {
         }
     }
 
-    pub(super) fn tls(stream: TlsStream<Socket>, activity: Arc<Activity>) -> Self {
+    pub(super) fn tls(stream: TlsStream<Buffered<Socket>>, activity: Arc<Activity>) -> Self {
         Self {
             stream: Stream::Tls(Box::new(stream)),
             activity,
