@@ -27,6 +27,7 @@ use crate::identity::secrets::Secrets;
 use crate::lease::Fence;
 use crate::model::Upload;
 use crate::pin::Pin;
+use crate::queries::found::ReplicationHint;
 use crate::rule_cache::RuleCache;
 use crate::servers::DatabaseProbe;
 use crate::tables::placements::PackedBlob;
@@ -85,6 +86,7 @@ struct Inner {
     key_uses: RecentUses,
     secrets: Arc<Secrets>,
     contexts: Arc<ContextCache>,
+    replication_hint: ReplicationHint,
 }
 
 impl std::fmt::Debug for Metadata {
@@ -163,6 +165,7 @@ impl Metadata {
                 key_uses: RecentUses::default(),
                 secrets: Arc::default(),
                 contexts: Arc::default(),
+                replication_hint: ReplicationHint::default(),
             }),
             fence: None,
             pin: Pin::default(),
@@ -264,7 +267,7 @@ macro_rules! query {
             let answer = bounds
                 .keep(Box::pin($($query)::+(&mut reader.tx_assuming($self.assumption.as_ref()), $($argument),*)))
                 .await;
-            drop(reader);
+            reader.finish(answer.is_ok());
             match answer {
                 Err(error) if engine.asks_again(&error, &mut tries).await => {}
                 answer => break answer,

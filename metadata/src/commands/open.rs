@@ -9,7 +9,21 @@ use crate::commands::write::{Existing, Head, Writing, existing_columns, locked_h
 use crate::error::MetadataError;
 use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
-use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, values};
+use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
+use crate::tables::copies::Policies;
+
+/// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
+pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
+    let open = |keys| Open::new("", b"", keys);
+    vec![
+        Lock::bucket("").share(),
+        buckets::by_name(""),
+        open(Keys::All).head(Dialect::Postgres, 0),
+        open(Keys::KnownOrVersioned).head(Dialect::Postgres, 0),
+        open(Keys::All).existing(),
+        Policies::of_bucket_and_class("", ""),
+    ]
+}
 
 /// Which keys are locked; the others have no head and get none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,7 +147,7 @@ impl<'o> Open<'o> {
     /// Adds the key's lock and the read of its version. A [`BucketRead`] must come before.
     pub(crate) fn add_to(&self, tx: &Tx<'_>, reads: &mut Reads<'o>) -> KeyRead {
         KeyRead {
-            head: reads.add(self.head(tx)),
+            head: reads.add(self.head(tx.dialect(), tx.now_ms())),
             existing: reads.add(self.existing()),
         }
     }
@@ -147,7 +161,7 @@ impl<'o> Open<'o> {
     }
 
     /// Takes the key's lock.
-    fn head(&self, tx: &Tx<'_>) -> Statement<'o> {
+    fn head(&self, dialect: Dialect, now_ms: u64) -> Statement<'o> {
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(
@@ -178,8 +192,8 @@ impl<'o> Open<'o> {
             ),
         };
         Statement::new(
-            tx.dialect().pick(sqlite, postgres),
-            values![self.bucket, self.key, tx.now_ms()],
+            dialect.pick(sqlite, postgres),
+            values![self.bucket, self.key, now_ms],
         )
     }
 

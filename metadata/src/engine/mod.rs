@@ -334,6 +334,9 @@ impl Bounds {
 /// given back.
 trait Lent: Send {
     fn connection(&mut self) -> Connection<'_>;
+
+    /// Gives it back after a query that succeeded.
+    fn finish(self: Box<Self>, _bounds: &Bounds) {}
 }
 
 impl Lent for Embedded {
@@ -345,6 +348,12 @@ impl Lent for Embedded {
 impl Lent for PoolConnection<Postgres> {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(self)
+    }
+
+    fn finish(self: Box<Self>, bounds: &Bounds) {
+        if let Bounds::Leader(leader) = bounds {
+            leader.keep(*self);
+        }
     }
 }
 
@@ -365,6 +374,13 @@ impl Reader {
         let mut tx = self.tx();
         tx.assume(assumption, Purpose::Query);
         tx
+    }
+
+    /// Gives the connection back. That is cheaper than dropping it if the query has succeeded.
+    pub(crate) fn finish(self, has_succeeded: bool) {
+        if has_succeeded {
+            self.lent.finish(&self.bounds);
+        }
     }
 
     /// What its queries are to keep to.

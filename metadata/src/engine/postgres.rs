@@ -12,6 +12,7 @@ mod imported;
 mod leader;
 mod local;
 mod notices;
+mod pool;
 mod pooler;
 mod probe;
 mod progress;
@@ -412,7 +413,7 @@ impl Shared {
             Ok(Err(error)) => roll_back(&mut tx, error, deadline).await,
         };
         if ended.reusable {
-            held.give_back();
+            held.give_back(&leader);
         }
         ended.attempt
     }
@@ -551,8 +552,10 @@ fn jitter(attempts: u32) -> Duration {
 struct Held(Option<PoolConnection<Postgres>>);
 
 impl Held {
-    fn give_back(&mut self) {
-        self.0 = None;
+    fn give_back(&mut self, leader: &Leader) {
+        if let Some(connection) = self.0.take() {
+            leader.keep(connection);
+        }
     }
 }
 

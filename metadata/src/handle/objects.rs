@@ -145,11 +145,17 @@ impl Metadata {
         at: Option<u64>,
         detail: Detail,
     ) -> Result<Found> {
-        let region = &self.inner.region;
-        let packed = query!(
-            self.reader(Lookup),
-            found::found(bucket, key, selector, at, detail, region)
-        )?;
+        let (region, hint) = (&self.inner.region, &self.inner.replication_hint);
+        let packed = match at {
+            Some(at) => query!(
+                self.reader(Lookup),
+                found::with_slice(bucket, key, selector, at, detail, region)
+            ),
+            None => query!(
+                self.reader(Lookup),
+                found::without_slice(bucket, key, selector, detail, hint)
+            ),
+        }?;
         let first = match packed.slice {
             Some(slice) => Some(self.named(|numbers| unpack_slice(numbers, &slice)).await?),
             None => None,

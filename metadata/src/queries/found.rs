@@ -1,5 +1,7 @@
 //! What a read begins with, in one statement: the bucket, the version, and where its first bytes are.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use holdfast_types::Region;
 
 use crate::commands::buckets;
@@ -9,7 +11,7 @@ use crate::queries::replication_status::{self, status_columns};
 use crate::queries::slices::{self, PackedSlice, placed_anywhere, placed_here, slice_columns};
 use crate::queries::versions;
 use crate::regions::Replication;
-use crate::sql::{Tx, Value, values};
+use crate::sql::{Row, Tx, values};
 
 /// Columns of a table by their full names, so that they can stand beside another's.
 macro_rules! of_table {
@@ -20,10 +22,9 @@ macro_rules! of_table {
 
 pub(crate) mod many;
 
-/// The bucket named $1, a version of key $2 that `$version` chooses, the slice with its byte $3, which is
-/// `$placed` (see [`slices`]), and `$more`.
-macro_rules! found {
-    ($version:literal, $placed:expr $(, $more:expr)*) => {
+/// The bucket named $1, the version of key $2 that `$version` chooses, and the columns `$more` of the tables `$joined`.
+macro_rules! version_and {
+    ($version:literal, $joined:expr $(, $more:expr)*) => {
         concat!(
             "SELECT ",
             of_table!(
@@ -37,19 +38,39 @@ macro_rules! found {
                 "is_marker", "size", "etag", "last_modified_ms", "parts", "attributes",
                 "lock_mode", "retain_until_ms", "legal_hold"
             ),
-            ", ",
-            slice_columns!(),
             $(", ", $more,)*
             " FROM buckets LEFT JOIN versions ON versions.uid = (SELECT found.uid \
              FROM versions AS found WHERE found.bucket_id = buckets.bucket_id AND found.key = $2 ",
             $version,
-            ") LEFT JOIN slices ON slices.owner = versions.uid AND slices.start = \
-             (SELECT MAX(first.start) FROM slices AS first \
-             WHERE first.owner = versions.uid AND first.start <= $3) \
-             LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
-            $placed,
+            ") ",
+            $joined,
             "WHERE buckets.name = $1"
         )
+    };
+}
+
+/// The same with the slice that has byte $3, which is `$placed` (see [`slices`]), and `$more`.
+macro_rules! found {
+    ($version:literal, $placed:expr $(, $more:expr)*) => {
+        version_and!(
+            $version,
+            concat!(
+                "LEFT JOIN slices ON slices.owner = versions.uid AND slices.start = \
+                 (SELECT MAX(first.start) FROM slices AS first \
+                 WHERE first.owner = versions.uid AND first.start <= $3) \
+                 LEFT JOIN blobs ON blobs.blob_id = slices.blob_id ",
+                $placed
+            ),
+            slice_columns!()
+            $(, $more)*
+        )
+    };
+}
+
+/// A column that is not NULL if any policy may name a region: a policy without regions has no such member.
+macro_rules! names_regions {
+    () => {
+        "(SELECT name FROM policies WHERE detail LIKE '%\"regions\"%' LIMIT 1)"
     };
 }
 
@@ -85,28 +106,40 @@ pub(crate) struct PackedFound {
     pub(crate) durable_in: Vec<Region>,
 }
 
-/// See [`PackedFound`].
-pub(crate) async fn found(
+/// Whether this process has seen a policy or a bucket that sends objects to regions. Until then a lookup leaves out
+/// the columns of the replication status, which cost more than the rest of it.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicationHint(AtomicBool);
+
+/// What a lookup without a slice reads beside the bucket and the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    Nothing,
+    NamesRegions,
+    Status,
+}
+
+/// The version and the slice that has its byte `at`.
+pub(crate) async fn with_slice(
     tx: &mut Tx<'_>,
     bucket: &str,
     key: &[u8],
     selector: &VersionSelector,
-    at: Option<u64>,
+    at: u64,
     detail: Detail,
     region: &Region,
 ) -> Result<PackedFound, MetadataError> {
-    let byte = at.map_or(Value::Number(None), Value::from);
     let has_regions = tx.has_regions();
-    let with_status = has_regions && (at.is_none() || detail == Detail::WithRegions);
-    let (rows, absent) = match selector {
+    let with_status = has_regions && detail == Detail::WithRegions;
+    let rows = match selector {
         VersionSelector::Current => {
             let sql = if has_regions {
                 found_anywhere!(tx, with_status, "ORDER BY found.sequence DESC LIMIT 1")
             } else {
                 found!("ORDER BY found.sequence DESC LIMIT 1", placed_here!())
             };
-            let values = values![bucket, key, byte, region.as_str()];
-            (tx.fetch(sql, values).await?, MetadataError::NoSuchKey)
+            let values = values![bucket, key, at, region.as_str()];
+            tx.fetch(sql, values).await?
         }
         VersionSelector::Exact(id) => {
             let sql = if has_regions {
@@ -114,35 +147,113 @@ pub(crate) async fn found(
             } else {
                 found!("AND found.version_id = $5", placed_here!())
             };
-            let values = values![bucket, key, byte, region.as_str(), &id.0];
-            (tx.fetch(sql, values).await?, MetadataError::NoSuchVersion)
+            let values = values![bucket, key, at, region.as_str(), &id.0];
+            tx.fetch(sql, values).await?
         }
     };
-    let row = rows.into_iter().next();
-    let row = row.ok_or(MetadataError::NoSuchBucket)?;
-    let bucket = buckets::read(&row)?;
-    let row = row.without(BUCKET);
-    if row.optional_bytes(0)?.is_none() {
-        return Err(absent);
+    let (mut found, row) = PackedFound::read(rows, selector)?;
+    if row.optional_number(0)?.is_some() {
+        found.slice = Some(slices::placed(tx, &row, &found.version.uid, region).await?);
     }
-    let version = versions::read(&row)?;
-    let row = row.without(VERSION);
-    let slice = match row.optional_number(0)? {
-        Some(_) => Some(slices::placed(tx, &row, &version.uid, region).await?),
-        None => None,
+    if with_status {
+        found
+            .add_status(tx, &row.without(SLICE), at, detail)
+            .await?;
+    }
+    Ok(found)
+}
+
+/// The version alone, as HEAD needs it. It takes a second statement when it sets the hint.
+pub(crate) async fn without_slice(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    key: &[u8],
+    selector: &VersionSelector,
+    detail: Detail,
+    hint: &ReplicationHint,
+) -> Result<PackedFound, MetadataError> {
+    if !tx.has_regions() {
+        return Ok(fetch(tx, bucket, key, selector, Extra::Nothing).await?.0);
+    }
+    if detail == Detail::Plain && !hint.0.load(Ordering::Relaxed) {
+        let (found, row) = fetch(tx, bucket, key, selector, Extra::NamesRegions).await?;
+        if row.optional_text(0)?.is_none() && found.bucket.replication.rules.is_empty() {
+            return Ok(found);
+        }
+        hint.0.store(true, Ordering::Relaxed);
+    }
+    let (mut found, row) = fetch(tx, bucket, key, selector, Extra::Status).await?;
+    found.add_status(tx, &row, 0, detail).await?;
+    Ok(found)
+}
+
+async fn fetch(
+    tx: &mut Tx<'_>,
+    bucket: &str,
+    key: &[u8],
+    selector: &VersionSelector,
+    extra: Extra,
+) -> Result<(PackedFound, Row), MetadataError> {
+    let dialect = tx.dialect();
+    macro_rules! of_version {
+        ($version:literal) => {
+            match extra {
+                Extra::Nothing => version_and!($version, ""),
+                Extra::NamesRegions => version_and!($version, "", names_regions!()),
+                Extra::Status => dialect.pick(
+                    version_and!($version, "", status_columns!(sqlite)),
+                    version_and!($version, "", status_columns!(postgres)),
+                ),
+            }
+        };
+    }
+    let sql = match selector {
+        VersionSelector::Current => of_version!("ORDER BY found.sequence DESC LIMIT 1"),
+        VersionSelector::Exact(_) => of_version!("AND found.version_id = $4"),
     };
-    let (row, mut replication, mut durable_in) = (row.without(SLICE), None, Vec::new());
-    if with_status && at.unwrap_or(0) == 0 {
-        replication = replication_status::read(tx, &row, &bucket, &version).await?;
+    // The status takes $3 as the first byte that is read.
+    let id = selector.exact().map(|id| id.0.as_str());
+    let rows = tx.fetch(sql, values![bucket, key, 0_u64, id]).await?;
+    PackedFound::read(rows, selector)
+}
+
+impl PackedFound {
+    /// Reads the bucket and the version, and returns the remaining columns.
+    fn read(mut rows: Vec<Row>, selector: &VersionSelector) -> Result<(Self, Row), MetadataError> {
+        let row = rows.pop().ok_or(MetadataError::NoSuchBucket)?;
+        let bucket = buckets::read(&row)?;
+        let row = row.without(BUCKET);
+        if row.optional_bytes(0)?.is_none() {
+            return Err(match selector {
+                VersionSelector::Current => MetadataError::NoSuchKey,
+                VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
+            });
+        }
+        let found = Self {
+            bucket,
+            version: versions::read(&row)?,
+            slice: None,
+            replication: None,
+            durable_in: Vec::new(),
+        };
+        Ok((found, row.without(VERSION)))
     }
-    if with_status && detail == Detail::WithRegions {
-        durable_in = replication_status::durable_in(&row)?;
+
+    /// Reads [`status_columns!`] for a read that begins at byte `at`.
+    async fn add_status(
+        &mut self,
+        tx: &mut Tx<'_>,
+        row: &Row,
+        at: u64,
+        detail: Detail,
+    ) -> Result<(), MetadataError> {
+        if at == 0 {
+            self.replication =
+                replication_status::read(tx, row, &self.bucket, &self.version).await?;
+        }
+        if detail == Detail::WithRegions {
+            self.durable_in = replication_status::durable_in(row)?;
+        }
+        Ok(())
     }
-    Ok(PackedFound {
-        bucket,
-        version,
-        slice,
-        replication,
-        durable_in,
-    })
 }

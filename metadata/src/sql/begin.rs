@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use sqlx::{AssertSqlSafe, Either, PgConnection};
 
 use super::checked::Check;
+use super::statement::Form;
 use super::{Connection, Row, Statement, Tx, statement};
 use crate::error::MetadataError;
 
@@ -20,7 +21,8 @@ pub(super) enum Begin {
 }
 
 impl Tx<'_> {
-    /// Begins a transaction with `sql` as soon as it has a statement to send.
+    /// Begins a transaction with `sql` as soon as it has a statement to send. The connection must have been
+    /// [prepared](super::prepared).
     pub(crate) const fn begin_with(&mut self, sql: &'static str) {
         self.begin = Begin::Due(sql);
     }
@@ -46,7 +48,7 @@ impl Tx<'_> {
     /// began, so also what the one before it has waited for: first come the locks, then what is read
     /// under them.
     ///
-    /// They are planned anew each time, so they are for what is found by a key.
+    /// All but the [frequent ones](super::prepared) are planned each time, so they are for what is found by a key.
     pub(crate) async fn fetch_in_turn(
         &mut self,
         statements: &[Statement<'_>],
@@ -84,18 +86,26 @@ impl Tx<'_> {
             Begin::Unanswered | Begin::Done => None,
         };
         let check = self.due_check()?;
-        let sql = match check {
-            Some(_) => statement::in_turn(begin, &[statements, &[Check::statement()]].concat()),
-            None => statement::in_turn(begin, statements),
+        let statements: &[Statement<'_>] = match check {
+            Some(_) => &[statements, &[Check::statement()]].concat(),
+            None => statements,
+        };
+        // Only the first message is known to go to a prepared connection.
+        let form = begin.map_or(Form::Text, |_| Form::Prepared);
+        let sql = statement::in_turn(begin, statements, form);
+        // A hook recognises statements by their text.
+        let shown = match self.hook {
+            Some(_) => statement::in_turn(begin, statements, Form::Text),
+            None => String::new(),
         };
         if begin.is_some() {
             self.begin = Begin::Unanswered;
         }
-        self.before(&sql).await?;
+        self.before(&shown).await?;
         let Connection::Postgres(connection) = &mut self.connection else {
             return Ok(Vec::new());
         };
-        let answers = send(connection, &sql).await;
+        let answers = send(connection, sql).await;
         if !answers.as_ref().is_err_and(is_broken) {
             self.begin = Begin::Done;
         }
@@ -106,15 +116,15 @@ impl Tx<'_> {
         }
         let rows = answers.iter().map(|rows| rows.len() as u64).sum();
         self.rows_visited += rows;
-        self.after(&sql, rows).await?;
+        self.after(&shown, rows).await?;
         Ok(answers)
     }
 }
 
 /// Sends a message of several statements; the rows that each gave.
-async fn send(connection: &mut PgConnection, sql: &str) -> Result<Vec<Vec<Row>>, sqlx::Error> {
+async fn send(connection: &mut PgConnection, sql: String) -> Result<Vec<Vec<Row>>, sqlx::Error> {
     let (mut answers, mut rows) = (Vec::new(), Vec::new());
-    let mut stream = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).fetch_many(connection);
+    let mut stream = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(connection);
     while let Some(answer) = stream.try_next().await? {
         match answer {
             Either::Right(row) => rows.push(row.into()),

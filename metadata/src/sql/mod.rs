@@ -9,6 +9,7 @@ mod batch;
 mod begin;
 mod checked;
 pub(crate) mod embedded;
+pub(crate) mod prepared;
 mod row;
 mod statement;
 mod transactions;

@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use super::Value;
+use super::{Value, prepared};
 
 /// A statement with its values.
 #[derive(Debug, Clone)]
@@ -73,12 +73,24 @@ pub(super) fn together<'v>(writes: &[Statement<'v>]) -> (String, Vec<Value<'v>>)
     (format!("{sql} SELECT {counts}"), values)
 }
 
+/// How a message names the statements that are [`prepared`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// By their text, as all others.
+    Text,
+    /// By `EXECUTE`.
+    Prepared,
+}
+
 /// One message for PostgreSQL with all the statements. It has no parameters: the values stand in it.
-pub(super) fn in_turn(begin: Option<&str>, statements: &[Statement<'_>]) -> String {
+pub(super) fn in_turn(begin: Option<&str>, statements: &[Statement<'_>], form: Form) -> String {
     let mut sql = begin.map_or_else(String::new, |begin| format!("{begin}; "));
     for (number, statement) in statements.iter().enumerate() {
         if number > 0 {
             sql.push_str("; ");
+        }
+        if form == Form::Prepared && prepared::write_execute(&mut sql, statement) {
+            continue;
         }
         replace_placeholders(&mut sql, statement.sql, |sql, placeholder| {
             if let Some(value) = statement.values.get(placeholder - 1) {
@@ -137,12 +149,22 @@ mod tests {
     }
 
     #[test]
+    fn a_frequent_statement_is_run_by_name_beside_the_text_of_another() {
+        let bucket = crate::commands::buckets::by_name("b");
+        let other = Statement::new("SELECT 1", &[]);
+        assert_eq!(
+            in_turn(None, &[bucket, other], Form::Prepared),
+            "EXECUTE holdfast_1(convert_from(decode('62', 'hex'), 'UTF8')); SELECT 1"
+        );
+    }
+
+    #[test]
     fn nothing_in_a_value_ends_its_literal() {
         let values = values!["a'; \\ $1 --", &b"'\0"[..], -5_i64, None::<u32>];
         let statement = Statement::new("SELECT $1, $2, $3, $4, $1", values);
         let text = "convert_from(decode('61273b205c202431202d2d', 'hex'), 'UTF8')";
         assert_eq!(
-            in_turn(Some("BEGIN"), &[statement.clone(), statement]),
+            in_turn(Some("BEGIN"), &[statement.clone(), statement], Form::Text),
             format!(
                 "BEGIN; SELECT {text}, decode('2700', 'hex'), CAST(-5 AS BIGINT), \
                  CAST(NULL AS BIGINT), {text}; SELECT {text}, decode('2700', 'hex'), \

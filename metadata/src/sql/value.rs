@@ -29,13 +29,22 @@ impl Value<'_> {
         .map_err(sqlx::Error::Encode)
     }
 
+    pub(super) const fn postgres_type(&self) -> &'static str {
+        match self {
+            Self::Number(_) => "BIGINT",
+            Self::Text(_) => "TEXT",
+            Self::Bytes(_) => "BYTEA",
+        }
+    }
+
     /// Adds it to a statement of PostgreSQL's that has no parameters. Texts and bytes are written as
     /// hexadecimal digits, so that nothing in them can end the literal, whatever the server's settings.
     pub(super) fn write_literal(&self, sql: &mut String) {
         let hex = |sql: &mut String, bytes: &[u8]| {
             sql.push_str("decode('");
             for byte in bytes {
-                let _ = write!(sql, "{byte:02x}");
+                let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
+                sql.extend([digit(byte >> 4), digit(byte & 0xF)]);
             }
             sql.push_str("', 'hex')");
         };

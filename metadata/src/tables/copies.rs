@@ -43,10 +43,15 @@ impl Policies {
         bucket: &'v str,
         class: &'v str,
     ) -> Option<Statement<'v>> {
+        tx.has_regions()
+            .then(|| Self::of_bucket_and_class(bucket, class))
+    }
+
+    /// The statement of [`Self::of_write`].
+    pub(crate) fn of_bucket_and_class<'v>(bucket: &'v str, class: &'v str) -> Statement<'v> {
         let sql = "SELECT detail FROM policies \
                    WHERE name IN ($2, (SELECT policy FROM buckets WHERE buckets.name = $1))";
-        tx.has_regions()
-            .then(|| Statement::new(sql, values![bucket, class]))
+        Statement::new(sql, values![bucket, class])
     }
 
     /// From the rows of either.

@@ -15,11 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::hosts::PATIENCE;
 use super::late;
+use super::pool::{MAX_KEPT, Pool};
 use super::standby_rule::StandbyRule;
 use crate::config::Failover;
 use crate::engine::DEADLINE;
 use crate::error::MetadataError;
-use crate::sql::Tx;
+use crate::sql::{Tx, prepared};
 
 /// Connections that were idle for longer are asked whether they still live before they are used.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
@@ -44,7 +45,7 @@ const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 pub(crate) struct Leader {
     /// The lock that all its connections share.
     marker: i64,
-    pool: PgPool,
+    pool: Pool,
     standby_rule: Option<StandbyRule>,
     /// Another one leads: whatever is under way here is given up.
     over: CancellationToken,
@@ -163,11 +164,16 @@ impl Leader {
         Ok(setting.and_then(|setting| rule.violation(&setting)))
     }
 
+    /// Takes back a connection whose work ended well.
+    pub(crate) fn keep(&self, connection: PoolConnection<Postgres>) {
+        self.pool.keep(connection);
+    }
+
     pub(super) const fn has_standby_rule(&self) -> bool {
         self.standby_rule.is_some()
     }
 
-    pub(super) const fn pool(&self) -> &PgPool {
+    pub(super) const fn pool(&self) -> &Pool {
         &self.pool
     }
 }
@@ -310,10 +316,17 @@ impl Seen {
         deadline: Instant,
     ) -> Result<PoolConnection<Postgres>, MetadataError> {
         let mut view = self.view.subscribe();
+        let trusts_kept = view.borrow().trusted_idle() >= MAX_KEPT;
+        let connection = async {
+            match trusts_kept {
+                true => leader.pool.acquire().await,
+                false => leader.pool.acquire_checked().await,
+            }
+        };
         let acquired = leader.during(deadline, async {
             tokio::select! {
                 biased;
-                connection = leader.pool.acquire() => Ok(connection?),
+                connection = connection => Ok(connection?),
                 _ = view.wait_for(|view| view.absence.is_some()) => Err(Lapse::Over.into()),
             }
         });
@@ -415,7 +428,7 @@ impl Seen {
         let over = CancellationToken::new();
         let leader = Leader {
             marker,
-            pool: self.pool(options, marker, &over),
+            pool: Pool::new(self.pool(options, marker, &over)),
             standby_rule,
             over,
         };
@@ -489,7 +502,7 @@ impl Seen {
             self.suspicion.store(true, Ordering::Relaxed);
             self.wake.notify_one();
         }
-        Ok(())
+        prepared::prepare(connection).await
     }
 
     /// Takes note that standbys have all that the leader showed when there were so many doubts.

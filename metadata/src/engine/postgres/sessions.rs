@@ -68,7 +68,7 @@ impl Shared {
         let mut held = Held(None);
         let asked = query(held.0.insert(connection));
         let answer = leader.during(Instant::now() + DEADLINE, asked).await??;
-        held.give_back();
+        held.give_back(&leader);
         Ok(answer)
     }
 }
