@@ -8,12 +8,15 @@ use std::fmt;
 
 use holdfast_erasure::what_if::{WhatIf, Writes};
 use holdfast_metadata::model::Policy;
-use holdfast_types::{Drive, DriveState, FailureDomain, Layout, Region};
+use holdfast_types::{Drive, FailureDomain, Layout, Pool, Region};
 
 /// A layout of a policy that the drives can't take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortfall {
     pub(crate) layout: Layout,
+    pub(crate) pool: Pool,
+    /// See [`of_class`].
+    pub(crate) of_class: String,
     protect: FailureDomain,
     needed: usize,
     online: usize,
@@ -28,17 +31,18 @@ impl fmt::Display for Shortfall {
             needed,
             online,
             domains,
+            of_class,
             ..
         } = self;
         let domain = match self.protect {
             _ if online < needed => {
                 return write!(
                     f,
-                    "writes need {needed} drives online, but only {online} are"
+                    "writes need {needed} drives{of_class} online, but only {online} are"
                 );
             }
             FailureDomain::Drive => {
-                return write!(f, "writes need {needed} drives with free space");
+                return write!(f, "writes need {needed} drives{of_class} with free space");
             }
             FailureDomain::Node => "node",
             FailureDomain::Zone => "zone",
@@ -46,7 +50,7 @@ impl fmt::Display for Shortfall {
         write!(
             f,
             "writes of {layout} must survive the loss of a {domain}, which is not possible with \
-             {online} online drives in {domains} {domain}s"
+             {online} online drives{of_class} in {domains} {domain}s"
         )
     }
 }
@@ -58,17 +62,10 @@ pub(crate) fn shortfall(
     drives: &[Drive],
     tolerated: Writes,
 ) -> Option<Shortfall> {
-    let layouts = layouts_in(policy, region).into_iter();
-    let mut cases = layouts.map(|layout| WhatIf {
-        drives,
-        region,
-        layout,
-        protect: policy.protect,
-        quorum: policy.quorum_for(layout),
-    });
+    let schemes = policy.schemes_in(region);
+    let mut cases = schemes.iter().map(|scheme| WhatIf::new(drives, scheme));
     let case = cases.find(|case| case.writes() > tolerated)?;
-    let is_online = |it: &&Drive| it.region == *region && it.state == DriveState::Online;
-    let online = drives.iter().filter(is_online);
+    let online = drives.iter().filter(|it| case.pool.can_write(it, 0));
     let domain = |drive: &Drive| match policy.protect {
         FailureDomain::Zone => drive.zone.clone(),
         FailureDomain::Node | FailureDomain::Drive => drive.node.clone(),
@@ -79,6 +76,8 @@ pub(crate) fn shortfall(
     };
     Some(Shortfall {
         layout: case.layout,
+        pool: case.pool.clone(),
+        of_class: of_class(case.pool, drives),
         protect: policy.protect,
         needed: usize::from(needed),
         online: online.clone().count(),
@@ -91,13 +90,10 @@ pub(crate) fn can_write(policy: &Policy, region: &Region, drives: &[Drive]) -> b
     shortfall(policy, region, drives, Writes::Owing).is_none()
 }
 
-/// All layouts that the policy gives to blobs in a region.
-fn layouts_in(policy: &Policy, region: &Region) -> Vec<Layout> {
-    let mut named = policy.regions.iter();
-    match named.any(|it| it.region == *region && it.layout.is_some()) {
-        true => [u64::MAX, 1]
-            .map(|len| policy.layout_in(region, len))
-            .into(),
-        false => policy.layouts(),
+/// ` of class hdd`, to follow the word "drives"; nothing in a store that has only the default class.
+pub(crate) fn of_class(pool: &Pool, drives: &[Drive]) -> String {
+    match pool.class.is_default() && drives.iter().all(|drive| drive.class.is_default()) {
+        true => String::new(),
+        false => format!(" of class {}", pool.class),
     }
 }

@@ -418,6 +418,7 @@ fn named_region(view: &PolicyRegionView) -> Result<PolicyRegion, AdminError> {
     Ok(PolicyRegion {
         region: region.map_err(|error| AdminError::invalid(error.to_string()))?,
         layout: view.layout.as_deref().map(str::parse).transpose()?,
+        class: None,
     })
 }
 
@@ -427,6 +428,7 @@ fn rule(view: &RuleView) -> Result<PolicyRule, AdminError> {
         at_least_bytes: view.at_least_bytes,
         below_bytes: view.below_bytes,
         layout: view.layout.parse::<Layout>()?,
+        class: None,
     })
 }
 

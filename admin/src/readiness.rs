@@ -96,7 +96,7 @@ pub(crate) fn readiness(
 #[cfg(test)]
 mod tests {
     use holdfast_metadata::journal::Position;
-    use holdfast_types::{DriveId, Layout, Region};
+    use holdfast_types::{DriveClass, DriveId, Layout, Region};
 
     use super::*;
 
@@ -109,6 +109,7 @@ mod tests {
                 region: Region::parse("us-east-1").unwrap(),
                 zone: "local".to_owned(),
                 node: "local".to_owned(),
+                class: DriveClass::DEFAULT,
                 state: *state,
                 reason: if *state == DriveState::Online {
                     ""

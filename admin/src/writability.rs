@@ -111,7 +111,7 @@ impl KnownPolicies {
         let rule = SizeRule::new(layout);
         let assumed = Policy::new(DEFAULT_POLICY.to_owned(), rule, FailureDomain::Drive);
         let default = self.all.iter().find(|it| it.name == DEFAULT_POLICY);
-        let current = default.map_or(layout, |it| it.layout_in(region, u64::MAX));
+        let current = default.map_or(layout, |it| it.scheme_in(region, u64::MAX).layout);
         let mut writability = Writability {
             layout: current,
             read_layout: min_by_key(current, layout, |it| it.k()),

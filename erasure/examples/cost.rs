@@ -12,7 +12,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_codec::{Code, Codec as _, Reference};
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec, Receipt};
 use holdfast_storage_node::memory::MemoryStore;
-use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout, Region};
+use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout, Pool, Region};
 
 const BLOB_BYTES: usize = 64 << 20;
 const ROUNDS: usize = 16;
@@ -89,7 +89,7 @@ async fn put(blobs: &Blobs, layout: Layout, data: &Bytes) -> Receipt {
         blob: BlobId::generate(),
         len: data.len() as u64,
         layout,
-        region: Region::parse("local").expect("it is a plain name"),
+        pool: Pool::default_in(Region::parse("local").expect("it is a plain name")),
         generation: Generation(0),
         protect: FailureDomain::Drive,
         quorum: None,

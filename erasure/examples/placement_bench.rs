@@ -12,8 +12,8 @@ use holdfast_codec::Reference;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{
-    BlobId, Deleted, Drive, DriveId, DriveState, FailureDomain, FragmentHeader, FragmentId,
-    FragmentStore, FragmentWriter, Generation, ReadBlocks, Region, StoreError,
+    BlobId, Deleted, Drive, DriveClass, DriveId, DriveState, FailureDomain, FragmentHeader,
+    FragmentId, FragmentStore, FragmentWriter, Generation, Pool, ReadBlocks, Region, StoreError,
 };
 
 const DRIVES_OF_A_NODE: usize = 12;
@@ -109,7 +109,7 @@ fn measure(nodes: usize) {
         blob: BlobId::generate(),
         len: 4096,
         layout: "4+2".parse().expect("it is a layout"),
-        region,
+        pool: Pool::default_in(region),
         generation: Generation(0),
         protect: FailureDomain::Node,
         quorum: None,
@@ -137,6 +137,7 @@ fn drive(region: &Region, node: usize, number: usize) -> Drive {
         region: region.clone(),
         zone: format!("zone-{}", node % 3),
         node: format!("node-{node}"),
+        class: DriveClass::DEFAULT,
         state: DriveState::Online,
         reason: String::new(),
         path: format!("/srv/disk{number}"),

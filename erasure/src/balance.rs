@@ -12,42 +12,29 @@
 //! where it will put them.
 //!
 //! The time to decide on a blob grows with its number of fragments, not with the number of drives.
+//! Each drive class is balanced by itself: no fragment moves to another class.
 
 mod occupancy;
+mod pool;
 mod shares;
 mod takers;
 mod tree;
 
-use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
+use holdfast_types::{BlobLocation, Drive, DriveId};
 
-use self::occupancy::{Limits, Occupancy};
-use self::takers::Takers;
-use self::tree::DriveTree;
-use crate::spread::{BetterPlace, Spread};
+use self::pool::{PoolPlan, PoolUsage};
+use crate::pools::Pools;
+use crate::spread::BetterPlace;
 
 /// What placements have on each drive.
 #[derive(Debug)]
-pub struct DriveUsage {
-    tree: DriveTree,
-    /// Bytes on each drive.
-    held: Vec<u64>,
-    limits: Limits,
-    spread: Option<Spread>,
-    waiting_bytes: u64,
-}
+pub struct DriveUsage(Pools<PoolUsage>);
 
 impl DriveUsage {
     /// Nothing on any of these drives yet.
     #[must_use]
     pub fn of(drives: &[Drive]) -> Self {
-        let tree = DriveTree::new(drives);
-        Self {
-            held: vec![0; tree.drives.len()],
-            limits: Limits::new(&tree),
-            tree,
-            spread: Spread::over(drives),
-            waiting_bytes: 0,
-        }
+        Self(Pools::new(drives, PoolUsage::of))
     }
 
     /// Counts the fragments of a blob.
@@ -58,121 +45,52 @@ impl DriveUsage {
 
     /// Counts many blobs on the drives of `location`, which together have `bytes` on each of these drives.
     pub fn count_bytes(&mut self, location: &BlobLocation, bytes: u64) {
-        let mut on = self.tree.find(&location.placement.drives);
-        for BetterPlace { index, to, .. } in
-            misplaced(&self.tree, self.spread.as_ref(), location, &on)
-        {
-            on[usize::from(index.0)] = self.tree.by_id.get(&to).copied();
-            self.waiting_bytes += bytes;
+        if let Some(pool) = self.0.of_mut(&location.placement) {
+            pool.count_bytes(location, bytes);
         }
-        for &drive in on.iter().flatten() {
-            self.held[drive] += bytes;
-        }
-        self.limits.add(&Occupancy::of(&self.tree, &on), bytes);
     }
 
     /// What is to be moved. A drive that is less than `least_bytes` from its share is not far from it.
     #[must_use]
     pub fn plan(self, least_bytes: u64) -> BalancePlan {
-        let shares = shares::shares(&self.tree, &self.held, &self.limits);
-        let loads = self.held.iter().zip(shares).map(|(&held, share)| {
-            let away = held.abs_diff(share);
-            Load {
-                share,
-                first: held,
-                now: held,
-                is_far: permille(away, share) >= FAR_PERMILLE && away >= least_bytes.max(1),
-            }
-        });
-        BalancePlan::new(self.tree, loads.collect(), self.spread)
+        BalancePlan(self.0.map(|pool| pool.plan(least_bytes)))
     }
 
     /// Bytes that lie too close together now, and are left to the worker `spread`.
     #[must_use]
-    pub const fn waiting_bytes(&self) -> u64 {
-        self.waiting_bytes
+    pub fn waiting_bytes(&self) -> u64 {
+        self.0.all().map(PoolUsage::waiting_bytes).sum()
     }
 
     /// Whether so much is left to `spread` that shares mean little before it is done, as after a zone was added.
     #[must_use]
     pub fn waits_for_spread(&self) -> bool {
-        let held: u64 = self.held.iter().sum();
-        self.waiting_bytes > held / 10
-    }
-}
-
-/// What would lie better elsewhere of a blob whose fragments are `on` these drives.
-fn misplaced(
-    tree: &DriveTree,
-    spread: Option<&Spread>,
-    location: &BlobLocation,
-    on: &[Option<usize>],
-) -> Vec<BetterPlace> {
-    match spread {
-        Some(spread) if Occupancy::of(tree, on).is_uneven() => spread.moves(location),
-        _ => Vec::new(),
+        self.0.all().any(PoolUsage::waits_for_spread)
     }
 }
 
 /// Which fragments move so that drives come to their shares. It takes what it has named for moved.
 #[derive(Debug)]
-pub struct BalancePlan {
-    tree: DriveTree,
-    loads: Vec<Load>,
-    takers: Takers,
-    spread: Option<Spread>,
-    /// Bytes of all placements, and of those that it was shown.
-    total_bytes: u64,
-    seen_bytes: u64,
-}
-
-/// A drive's part in the plan.
-#[derive(Debug)]
-struct Load {
-    share: u64,
-    /// Bytes that it had, and has with what was moved.
-    first: u64,
-    now: u64,
-    is_far: bool,
-}
+pub struct BalancePlan(Pools<PoolPlan>);
 
 impl BalancePlan {
-    fn new(tree: DriveTree, loads: Vec<Load>, spread: Option<Spread>) -> Self {
-        let mut takers = Takers::new(&tree);
-        for (drive, load) in loads.iter().enumerate() {
-            takers.set(&tree, drive, load.rank_as_taker());
-        }
-        Self {
-            total_bytes: loads.iter().map(|load| load.first).sum(),
-            seen_bytes: 0,
-            tree,
-            loads,
-            takers,
-            spread,
-        }
-    }
-
     /// Bytes that have to move; 0 if no drive is far from its share.
     #[must_use]
     pub fn wanted_bytes(&self) -> u64 {
-        let far = self.loads.iter().filter(|load| load.is_far);
-        let [lacking, spare] = far.fold([0, 0], |[lacking, spare], load| {
-            [lacking + load.lacks(), spare + load.surplus()]
-        });
-        lacking.max(spare)
+        self.0.all().map(PoolPlan::wanted_bytes).sum()
     }
 
     /// How far the drive that is furthest from its share is from it, in thousandths.
     #[must_use]
     pub fn worst_permille(&self) -> u64 {
-        let away = |load: &Load| permille(load.now.abs_diff(load.share), load.share);
-        self.loads.iter().map(away).max().unwrap_or_default()
+        let each = self.0.all().map(PoolPlan::worst_permille);
+        each.max().unwrap_or_default()
     }
 
     /// Gives a drive no more: it takes no writes now.
     pub fn close(&mut self, drive: DriveId) {
-        if let Some(&drive) = self.tree.by_id.get(&drive) {
-            self.takers.set(&self.tree, drive, None);
+        if let Some(pool) = self.0.of_drive_mut(drive) {
+            pool.close(drive);
         }
     }
 
@@ -186,136 +104,12 @@ impl BalancePlan {
     /// The moves of many blobs on the drives of `location`, which together have `bytes` on each of these drives.
     /// They all move alike, and only to a drive that lacks at least `bytes`.
     pub fn moves_of_bytes(&mut self, location: &BlobLocation, bytes: u64) -> Vec<BetterPlace> {
-        let before = self.tree.find(&location.placement.drives);
-        self.seen_bytes += bytes * before.iter().flatten().count() as u64;
-        let waits = !misplaced(&self.tree, self.spread.as_ref(), location, &before).is_empty();
-        if waits || bytes == 0 {
-            return Vec::new();
-        }
-        let mut blob = Moving {
-            on: before.clone(),
-            before,
-            bytes,
-        };
-        let mut moves = Vec::new();
-        while let Some((which, from, to)) = self.next_move(&blob) {
-            self.loads[from].now -= bytes;
-            self.loads[to].now += bytes;
-            for drive in [from, to] {
-                if self.takers.has(drive) {
-                    let rank = self.loads[drive].rank_as_taker();
-                    self.takers.set(&self.tree, drive, rank);
-                }
-            }
-            blob.on[which] = Some(to);
-            let index = u8::try_from(which).expect("a blob has at most 48 fragments");
-            moves.push(BetterPlace {
-                index: FragmentIndex(index),
-                from: self.tree.drives[from].id,
-                to: self.tree.drives[to].id,
-            });
-        }
-        moves
-    }
-
-    /// Which fragment goes, from where, to where: from the drive that is fullest by its share.
-    fn next_move(&self, blob: &Moving) -> Option<(usize, usize, usize)> {
-        // What was written since the count is beyond the total.
-        let progress = rank(self.seen_bytes, self.total_bytes).min(WHOLE);
-        let here = blob.on.iter().zip(&blob.before).enumerate();
-        let mut givers: Vec<(usize, usize)> = here
-            .filter(|(_, (now, before))| now == before)
-            .filter_map(|(which, (now, _))| Some((which, (*now)?)))
-            .filter(|&(_, drive)| self.loads[drive].can_give(blob.bytes))
-            .collect();
-        if givers.is_empty() {
-            return None;
-        }
-        givers.sort_by_key(|&(_, drive)| {
-            let load = &self.loads[drive];
-            std::cmp::Reverse(rank(load.now, load.share))
-        });
-        let occupancy = Occupancy::of(&self.tree, &blob.on);
-        givers.into_iter().find_map(|(which, from)| {
-            let limit = if self.loads[from].is_behind(progress) {
-                u64::MAX
-            } else {
-                progress
-            };
-            let fits = |drive: usize| {
-                self.loads[drive].lacks() >= blob.bytes
-                    && !blob.on.contains(&Some(drive))
-                    && !blob.before.contains(&Some(drive))
-            };
-            let to = self.takers.first(&occupancy.ways(from), limit, fits)?;
-            Some((which, from, to))
-        })
-    }
-}
-
-/// A blob whose moves are chosen.
-struct Moving {
-    /// The drive of each fragment, as it was and with what was chosen.
-    before: Vec<Option<usize>>,
-    on: Vec<Option<usize>>,
-    /// Of one fragment.
-    bytes: u64,
-}
-
-impl Load {
-    const fn lacks(&self) -> u64 {
-        self.share.saturating_sub(self.now)
-    }
-
-    const fn surplus(&self) -> u64 {
-        self.now.saturating_sub(self.share)
-    }
-
-    /// Whether it can do without a fragment: a drive that is far below its share would not be filled by
-    /// what others have above theirs to the byte.
-    const fn can_give(&self, bytes: u64) -> bool {
-        self.now >= bytes.saturating_add(self.share - self.share / GIVES_BELOW)
-    }
-
-    /// Whether it is to be relieved and has given less than is due by now.
-    fn is_behind(&self, progress: u64) -> bool {
-        let given = self.first.saturating_sub(self.now);
-        let due = self.first.saturating_sub(self.share);
-        self.is_far && self.now > self.share && rank(given, due) < progress
-    }
-
-    /// The order in which drives are given something: those far below their share by how much of what they
-    /// lacked they have got, then the others, the emptiest first.
-    fn rank_as_taker(&self) -> Option<u64> {
-        if self.lacks() == 0 {
-            None
-        } else if self.is_far && self.first < self.share {
-            Some(rank(
-                self.now.saturating_sub(self.first),
-                self.share - self.first,
-            ))
-        } else {
-            Some(WHOLE + rank(self.now, self.share))
+        match self.0.of_mut(&location.placement) {
+            Some(pool) => pool.moves_of_bytes(location, bytes),
+            None => Vec::new(),
         }
     }
 }
-
-/// A part of a whole as a number that can be compared: [`WHOLE`] is all of it.
-fn rank(part: u64, whole: u64) -> u64 {
-    let rank = u128::from(part) * u128::from(WHOLE) / u128::from(whole.max(1));
-    u64::try_from(rank).unwrap_or(u64::MAX)
-}
-
-fn permille(part: u64, whole: u64) -> u64 {
-    part.saturating_mul(1000) / whole.max(1)
-}
-
-const WHOLE: u64 = 1 << 32;
-/// How far a drive is from its share when it is brought there, in thousandths of it. Below that new
-/// writes, which go where room is, even it out.
-const FAR_PERMILLE: u64 = 100;
-/// A drive gives until it is so small a part below its share: a fiftieth.
-const GIVES_BELOW: u64 = 50;
 
 #[cfg(test)]
 mod tests;

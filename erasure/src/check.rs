@@ -5,14 +5,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, StoreError};
+use holdfast_types::{
+    BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, Pool, StoreError,
+};
 use tokio::time::timeout;
 
 use crate::background::{Reads, Runs};
 use crate::blobs::Blobs;
 use crate::location::Located as _;
-use crate::placement::{Order, pick, room_for, weighted};
-use crate::spread::can_take;
+use crate::placement::{Group, Order, pick, room_for, weighted};
 
 /// How long a drive may take for one run of blocks.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -95,10 +96,9 @@ impl Blobs {
         readable.count() >= usize::from(location.placement.layout.k())
     }
 
-    /// Drives that may take the fragments `indices`, which are to be made anew: none that has
-    /// another fragment of the blob, none of `not`; from the zones and nodes that have fewest of
-    /// the others, at random in proportion to free space. Where there are not enough, the last
-    /// indices get none.
+    /// Drives of the blob's pool that may take the fragments `indices`: none that has another fragment of the blob,
+    /// none of `not`; from the zones and nodes that have fewest of the others, in proportion to free space. In a large
+    /// pool all blobs on the same drives get the same targets. Where there are not enough, the last indices get none.
     #[must_use]
     pub fn choose_targets(
         &self,
@@ -106,23 +106,29 @@ impl Blobs {
         indices: &[FragmentIndex],
         not: &[DriveId],
     ) -> Vec<(FragmentIndex, DriveId)> {
-        let drives = self.shared.store.drives();
+        let drives = self.shared.store.known_drives();
         let placement = &location.placement;
+        let pool = Pool::of(placement, &drives);
+        let pool_drives = drives.iter().filter(|drive| pool.admits(drive)).count();
+        let group = Group::of_set(pool_drives, placement.drives.iter().flatten().copied());
         let room = room_for(placement.layout.fragment_len(location.len));
         let is_here = |drive: &&Drive| placement.drives.contains(&Some(drive.id));
         let is_allowed = |drive: &&Drive| !not.contains(&drive.id);
         // What is on a drive that shall not have it any more does not count for its zone.
         let stay = drives.iter().filter(is_here).filter(is_allowed);
-        let free = drives.iter().filter(|drive| {
-            can_take(drive, &placement.region, room) && !is_here(drive) && is_allowed(drive)
-        });
+        let free = drives
+            .iter()
+            .filter(|drive| pool.can_write(drive, room) && !is_here(drive) && is_allowed(drive));
         let (stay, free): (Vec<_>, Vec<_>) = (stay.collect(), free.collect());
         let mut rng = self
             .shared
             .rng
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        let mut choose = |drives: &[&Drive], among: &[usize]| weighted(drives, among, &mut *rng);
+        let mut choose = |drives: &[&Drive], among: &[usize]| match group {
+            Some(group) => group.choose(drives, among),
+            None => weighted(drives, among, &mut *rng),
+        };
         let mut picked = pick(&free, &stay, indices.len(), Order::ByZone, &mut choose);
         // Even zones must not give a node more fragments than may be lost, where even nodes avoid that.
         let crowds_a_node = |picked: &[&Drive]| {

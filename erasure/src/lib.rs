@@ -24,6 +24,7 @@ mod location;
 mod nearest;
 mod parity;
 mod placement;
+mod pools;
 mod put;
 mod quorum;
 mod readers;

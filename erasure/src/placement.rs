@@ -6,17 +6,21 @@
 //! be added at any time. No drive gets two fragments of a blob. The layout is never shrunk: a
 //! fragment that has no drive is a debt, and with fewer drives than the write rule needs there is
 //! no plan but a reason.
+//!
+//! Only drives of the blob's pool count. In a large pool a group takes the place of chance (`groups.rs`).
 
 use std::collections::HashMap;
 use std::fmt;
 
-use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Region};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool};
 use rand::{Rng, RngExt as _};
 
 use crate::quorum::{FragmentSet, WriteRule, write_quorum};
 
+mod groups;
 mod index;
 
+pub(crate) use groups::Group;
 pub(crate) use index::KeptIndex;
 
 /// How many drives beyond the blob's width are kept in mind to replace one that fails.
@@ -32,7 +36,7 @@ pub(crate) const fn room_for(fragment_len: u64) -> u64 {
 pub(crate) struct Want<'a> {
     pub(crate) layout: Layout,
     pub(crate) blob_len: u64,
-    pub(crate) region: &'a Region,
+    pub(crate) pool: &'a Pool,
     pub(crate) protect: FailureDomain,
     pub(crate) quorum: Option<u8>,
 }
@@ -51,6 +55,8 @@ pub(crate) struct Plan {
 pub struct TooFewDrives {
     /// The layout that was asked for.
     pub layout: Layout,
+    /// The class of the drives that it needs.
+    pub class: DriveClass,
     /// The failure domain whose loss must leave the blob readable.
     pub protect: FailureDomain,
     /// How many drives there must be at least.
@@ -71,10 +77,11 @@ impl fmt::Display for TooFewDrives {
             eligible,
             ..
         } = self;
-        write!(
-            f,
-            "a write of {layout} needs {needed} drives, but only {eligible} are usable"
-        )?;
+        write!(f, "a write of {layout} needs {needed} drives")?;
+        if !self.class.is_default() {
+            write!(f, " of class {}", self.class)?;
+        }
+        write!(f, ", but only {eligible} are usable")?;
         match self.protect {
             FailureDomain::Drive => {}
             FailureDomain::Node => {
@@ -118,7 +125,7 @@ pub(crate) fn place_by(
     let mut eligible = Vec::new();
     let mut reasons = Vec::new();
     let mut full = Vec::new();
-    for drive in drives.iter().filter(|drive| drive.region == *want.region) {
+    for drive in drives.iter().filter(|drive| want.pool.admits(drive)) {
         match why_not(drive, want) {
             None => eligible.push(drive),
             Some(reason) => {
@@ -167,6 +174,7 @@ pub(crate) fn place_by(
         .any(|order| meets(&plan(&with_full, want, order, choose), want));
     Err(TooFewDrives {
         layout: want.layout,
+        class: want.pool.class.clone(),
         protect: want.protect,
         needed: usize::from(write_quorum(want.layout, want.quorum)),
         eligible: eligible.len(),

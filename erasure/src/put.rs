@@ -28,7 +28,7 @@ use bytes::Bytes;
 use futures::Stream;
 use holdfast_types::{
     BlobId, DriveId, FailureDomain, FragmentId, FragmentIndex, Generation, Layout, LayoutError,
-    Placement, Region,
+    Placement, Pool, Scheme,
 };
 use tokio::time::timeout;
 
@@ -36,7 +36,7 @@ use crate::blobs::Blobs;
 use crate::budget::{Busy, Share};
 use crate::failure::{FragmentFailure, Reasons};
 use crate::health::Use;
-use crate::placement::{Plan, TooFewDrives, Want, place};
+use crate::placement::{Plan, TooFewDrives, Want};
 use crate::quorum::write_quorum;
 use crate::stripe::{BodyError, StripeReader};
 
@@ -80,8 +80,8 @@ pub struct PutSpec {
     pub len: u64,
     /// How it is to be kept.
     pub layout: Layout,
-    /// The region whose drives take it.
-    pub region: Region,
+    /// The drives that may take it.
+    pub pool: Pool,
     /// The generation of the placement that comes out.
     pub generation: Generation,
     /// The failure domain whose loss must leave it readable.
@@ -92,6 +92,20 @@ pub struct PutSpec {
 }
 
 impl PutSpec {
+    /// A put of a blob's first generation.
+    #[must_use]
+    pub fn new(blob: BlobId, len: u64, scheme: Scheme) -> Self {
+        Self {
+            blob,
+            len,
+            layout: scheme.layout,
+            pool: scheme.pool,
+            generation: Generation::default(),
+            protect: scheme.protect,
+            quorum: scheme.quorum,
+        }
+    }
+
     /// How many fragments must be durable at least.
     #[must_use]
     pub fn write_quorum(&self) -> u8 {
@@ -230,7 +244,7 @@ struct BodyErrorOf<E> {
 }
 
 impl Blobs {
-    /// Puts a body of exactly `spec.len` bytes on the region's drives.
+    /// Puts a body of exactly `spec.len` bytes on the pool's drives.
     ///
     /// Memory: one to three stripes of `k + m` blocks (less for a shorter blob), out of the budget.
     /// Cancelled at any point it leaves garbage at most and blocks nobody.
@@ -265,18 +279,15 @@ impl Blobs {
         let want = Want {
             layout,
             blob_len: spec.len,
-            region: &spec.region,
+            pool: &spec.pool,
             protect: spec.protect,
             quorum: spec.quorum,
         };
         let drives = shared.store.known_drives();
-        let index = shared.drive_index.of(&drives, &spec.region);
+        let index = shared.drive_index.of(&drives, &spec.pool);
         let avoid = |drive| shared.health.suspect(drive, Use::Write);
         let mut rng = shared.rng.lock().expect("choosing does not panic");
-        match index.draw(&want, avoid, &mut *rng) {
-            Some(plan) => Ok(plan),
-            None => place(&drives, &want, avoid, &mut *rng),
-        }
+        index.plan(&want, avoid, &mut *rng)
     }
 
     /// Chooses drives for a put that must name them before it writes: see [`Blobs::put_on`].

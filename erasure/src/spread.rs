@@ -7,18 +7,21 @@
 //! stays and that of the nodes falls: moves come to an end, and no other worker takes them back as
 //! long as it goes by the rule in `balance/occupancy.rs`. What `placement.rs` chooses
 //! while all drives are well needs no move.
+//!
+//! Each drive class is spread by itself. A fragment on a drive of another class than its blob's moves first.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use holdfast_types::{
-    BlobLocation, Drive, DriveId, DriveState, FailureDomain, FragmentIndex, Region,
+    BlobLocation, Drive, DriveId, DriveState, FailureDomain, FragmentIndex, Pool,
 };
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 
-use crate::placement::{room_for, weighted};
+use crate::placement::{Group, room_for, weighted};
+use crate::pools::Pools;
 use crate::quorum::domain_of;
 use crate::what_if::as_if_well;
 
@@ -36,6 +39,14 @@ pub struct BetterPlace {
 /// The drives that placements are spread over.
 #[derive(Debug)]
 pub struct Spread {
+    pools: Pools<Sites>,
+    /// The drives of all classes that can be read.
+    readable: HashSet<DriveId>,
+}
+
+/// The drives of one class.
+#[derive(Debug)]
+struct Sites {
     sites: Vec<Site>,
     by_id: HashMap<DriveId, usize>,
     zones: usize,
@@ -51,35 +62,16 @@ struct Site {
 }
 
 impl Spread {
-    /// Over the drives as they are; `None` if they are all on one node: no drive is better than
+    /// Over the drives as they are; `None` if they are all on one node and of one class: no drive is better than
     /// another then.
     #[must_use]
     pub fn over(drives: &[Drive]) -> Option<Self> {
-        let mut numbers = [HashMap::new(), HashMap::new()];
-        let mut by_id = HashMap::with_capacity(drives.len());
-        let mut sites = Vec::with_capacity(drives.len());
-        for drive in drives {
-            let mut number = |at: usize, kind| {
-                let next = numbers[at].len();
-                *numbers[at].entry(domain_of(drive, kind)).or_insert(next)
-            };
-            let (zone, node) = (
-                number(0, FailureDomain::Zone),
-                number(1, FailureDomain::Node),
-            );
-            by_id.insert(drive.id, sites.len());
-            sites.push(Site {
-                drive: drive.clone(),
-                zone,
-                node,
-            });
-        }
-        let [zones, nodes] = numbers.map(|numbers| numbers.len());
-        (nodes > 1).then_some(Self {
-            sites,
-            by_id,
-            zones,
-            nodes,
+        let pools = Pools::new(drives, Sites::of);
+        let has_choice = pools.all().len() > 1 || pools.all().any(|pool| pool.nodes > 1);
+        let readable = drives.iter().filter(|drive| drive.state.readable());
+        has_choice.then(|| Self {
+            pools,
+            readable: readable.map(|drive| drive.id).collect(),
         })
     }
 
@@ -100,8 +92,44 @@ impl Spread {
     /// What must move, the most urgent first; nothing if no drive that can take a fragment is better.
     #[must_use]
     pub fn moves(&self, location: &BlobLocation) -> Vec<BetterPlace> {
-        let mut lie = Lie::of(self, location);
-        if lie.is_even() {
+        let pool = self.pools.of(&location.placement);
+        pool.map_or_else(Vec::new, |pool| pool.moves(location, &self.readable))
+    }
+}
+
+impl Sites {
+    fn of(drives: &[Drive]) -> Self {
+        let mut numbers = [HashMap::new(), HashMap::new()];
+        let mut by_id = HashMap::with_capacity(drives.len());
+        let mut sites = Vec::with_capacity(drives.len());
+        for drive in drives {
+            let mut number = |at: usize, kind| {
+                let next = numbers[at].len();
+                *numbers[at].entry(domain_of(drive, kind)).or_insert(next)
+            };
+            let (zone, node) = (
+                number(0, FailureDomain::Zone),
+                number(1, FailureDomain::Node),
+            );
+            by_id.insert(drive.id, sites.len());
+            sites.push(Site {
+                drive: drive.clone(),
+                zone,
+                node,
+            });
+        }
+        let [zones, nodes] = numbers.map(|numbers| numbers.len());
+        Self {
+            sites,
+            by_id,
+            zones,
+            nodes,
+        }
+    }
+
+    fn moves(&self, location: &BlobLocation, readable: &HashSet<DriveId>) -> Vec<BetterPlace> {
+        let mut lie = Lie::of(self, location, readable);
+        if lie.foreign.is_empty() && (self.nodes < 2 || lie.is_even()) {
             return Vec::new();
         }
         let layout = location.placement.layout;
@@ -109,8 +137,12 @@ impl Spread {
         let seed = id[8..]
             .iter()
             .fold(0, |seed, byte| (seed << 8) | u64::from(*byte));
+        let seed = lie.group.map_or(seed, Group::seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let mut moves = Vec::new();
+        while let Some(one) = lie.next_foreign_move(&mut rng) {
+            moves.push(one);
+        }
         while let Some(one) = lie.next_move(0, &mut rng) {
             moves.push(one);
         }
@@ -130,7 +162,11 @@ impl Spread {
 
 /// How one blob lies, with the moves that were chosen.
 struct Lie<'a> {
-    over: &'a Spread,
+    over: &'a Sites,
+    /// In a large pool: chooses among equally good drives, so that blobs on the same drives move alike.
+    group: Option<Group>,
+    /// Fragments on readable drives of another class.
+    foreign: Vec<(FragmentIndex, DriveId)>,
     /// Fragments that may move, with where they are.
     fragments: Vec<(FragmentIndex, usize)>,
     /// Drives that could take one.
@@ -141,11 +177,13 @@ struct Lie<'a> {
 }
 
 impl<'a> Lie<'a> {
-    fn of(over: &'a Spread, location: &BlobLocation) -> Self {
+    fn of(over: &'a Sites, location: &BlobLocation, readable: &HashSet<DriveId>) -> Self {
         let placement = &location.placement;
         let room = room_for(placement.layout.fragment_len(location.len));
         let mut lie = Self {
             over,
+            group: Group::of_set(over.sites.len(), placement.drives.iter().flatten().copied()),
+            foreign: Vec::new(),
             fragments: Vec::with_capacity(placement.drives.len()),
             free: Vec::new(),
             of_zone: vec![0; over.zones],
@@ -158,13 +196,23 @@ impl<'a> Lie<'a> {
                     lie.count(at);
                     lie.fragments.push((index, at));
                 }
-                None => homeless += 1,
+                None => match drive.filter(|drive| readable.contains(drive)) {
+                    Some(drive) => lie.foreign.push((index, drive)),
+                    None => homeless += 1,
+                },
             }
         }
-        if homeless == 0 && lie.is_even() {
+        if lie.foreign.is_empty() && (over.nodes < 2 || homeless == 0 && lie.is_even()) {
             return lie;
         }
-        let takes = |site: &Site| can_take(&site.drive, &placement.region, room);
+        // The moves must not depend on the order of the fragments.
+        lie.fragments.sort_unstable_by_key(|fragment| fragment.1);
+        lie.foreign.sort_unstable_by_key(|fragment| fragment.1);
+        let pool = Pool {
+            region: placement.region.clone(),
+            class: over.sites[0].drive.class.clone(),
+        };
+        let takes = |site: &Site| pool.can_write(&site.drive, room);
         let is_taken = |at: usize| lie.fragments.iter().any(|fragment| fragment.1 == at);
         lie.free = (0..over.sites.len())
             .filter(|&at| takes(&over.sites[at]) && !is_taken(at))
@@ -214,11 +262,34 @@ impl<'a> Lie<'a> {
         zone_gets + 1 < zone_has && node_gets < node_has.max(node_limit)
     }
 
+    /// Takes the next move from a drive of another class, to where the blob has least.
+    fn next_foreign_move(&mut self, rng: &mut StdRng) -> Option<BetterPlace> {
+        let (index, from) = self.foreign.pop()?;
+        let least = self.free.iter().map(|&to| self.load(to)).min()?;
+        let as_good: Vec<usize> = (0..self.free.len())
+            .filter(|&at| self.load(self.free[at]) == least)
+            .collect();
+        let to = self.take(&as_good, rng);
+        Some(BetterPlace { index, from, to })
+    }
+
+    /// Gives a fragment to one of the drives at the positions `among` of `free`.
+    fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
+        let sites = &self.over.sites;
+        let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();
+        let chosen = match self.group {
+            Some(group) => group.choose(&drives, among),
+            None => weighted(&drives, among, rng),
+        };
+        let to = self.free.swap_remove(chosen);
+        self.count(to);
+        sites[to].drive.id
+    }
+
     /// Takes the next move to be made.
     fn next_move(&mut self, node_limit: usize, rng: &mut StdRng) -> Option<BetterPlace> {
         // From where most is to where least is, so that no fragment goes twice. Of several as good any
         // goes, so that what lay evenly on drives does so afterwards.
-        let drive = |at: usize| &self.over.sites[at].drive;
         let places: Vec<(usize, _, _)> = (0..self.fragments.len())
             .filter_map(|which| {
                 let from = self.fragments[which].1;
@@ -243,26 +314,14 @@ impl<'a> Lie<'a> {
                 self.load(to) == best && self.is_better(from, to, node_limit)
             })
             .collect();
-        let drives: Vec<&Drive> = self.free.iter().map(|&at| drive(at)).collect();
-        let chosen = weighted(&drives, &as_good, rng);
-        let place = BetterPlace {
-            index,
-            from: drive(from).id,
-            to: drives[chosen].id,
-        };
-        let to = self.free.swap_remove(chosen);
+        let to = self.take(&as_good, rng);
         self.fragments.swap_remove(which);
         let site = &self.over.sites[from];
         self.of_zone[site.zone] -= 1;
         self.of_node[site.node] -= 1;
-        self.count(to);
-        Some(place)
+        let from = site.drive.id;
+        Some(BetterPlace { index, from, to })
     }
-}
-
-/// Whether a drive takes a fragment that needs so much room.
-pub(crate) fn can_take(drive: &Drive, region: &Region, room: u64) -> bool {
-    drive.state == DriveState::Online && drive.region == *region && drive.free_bytes >= room
 }
 
 #[cfg(test)]

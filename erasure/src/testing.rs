@@ -1,10 +1,14 @@
 //! Drives in memory for tests, and where they are.
 
 use holdfast_storage_node::memory::MemoryStore;
-use holdfast_types::{Drive, DriveId, DriveState, Region};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Pool, Region};
 
 pub(crate) fn region() -> Region {
     Region::parse("here").unwrap()
+}
+
+pub(crate) fn pool() -> Pool {
+    Pool::default_in(region())
 }
 
 /// A healthy drive on the given node of the given zone.
@@ -14,6 +18,7 @@ pub(crate) fn drive_in(zone: &str, node: &str) -> Drive {
         region: region(),
         zone: zone.to_owned(),
         node: node.to_owned(),
+        class: DriveClass::DEFAULT,
         state: DriveState::Online,
         reason: String::new(),
         path: String::new(),

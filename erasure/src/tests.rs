@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_codec::Reference;
 use holdfast_storage_node::memory::MemoryStore;
-use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout};
+use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout, Pool};
 
 use crate::testing::{region, store_with};
 use crate::{Blobs, Config, DebtObserver, FragmentReport, GetError, PutError, PutSpec, Receipt};
@@ -97,7 +97,7 @@ fn spec(layout: &str, len: usize) -> PutSpec {
         blob: BlobId::generate(),
         len: len as u64,
         layout: layout.parse::<Layout>().unwrap(),
-        region: region(),
+        pool: Pool::default_in(region()),
         generation: Generation(1),
         protect: FailureDomain::Drive,
         quorum: None,

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Region};
+use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Pool, Scheme};
 
 use crate::placement::{Want, place_by};
 use crate::quorum::{domain_of, write_quorum};
@@ -21,8 +21,8 @@ use crate::quorum::{domain_of, write_quorum};
 pub struct WhatIf<'a> {
     /// All drives of all regions.
     pub drives: &'a [Drive],
-    /// The region that the blob is in.
-    pub region: &'a Region,
+    /// The pool that the blob is in.
+    pub pool: &'a Pool,
     /// How it is kept.
     pub layout: Layout,
     /// The failure domain that its policy protects.
@@ -85,7 +85,19 @@ pub struct Outcome {
     pub writes: Writes,
 }
 
-impl WhatIf<'_> {
+impl<'a> WhatIf<'a> {
+    /// For blobs that are stored by `scheme`.
+    #[must_use]
+    pub const fn new(drives: &'a [Drive], scheme: &'a Scheme) -> Self {
+        Self {
+            drives,
+            pool: &scheme.pool,
+            layout: scheme.layout,
+            protect: scheme.protect,
+            quorum: scheme.quorum,
+        }
+    }
+
     /// How many fragments more than `k` are durable when a write is acknowledged.
     #[must_use]
     pub fn spares_at_acknowledgement(&self) -> u8 {
@@ -187,7 +199,7 @@ impl WhatIf<'_> {
         let here: Vec<&Drive> = self
             .drives
             .iter()
-            .filter(|drive| drive.region == *self.region)
+            .filter(|drive| self.pool.admits(drive))
             .collect();
         let mut units = Vec::new();
         for kind in [FailureDomain::Zone, FailureDomain::Node] {
@@ -238,7 +250,7 @@ impl WhatIf<'_> {
         Want {
             layout: self.layout,
             blob_len: 1,
-            region: self.region,
+            pool: self.pool,
             protect: self.protect,
             quorum: self.quorum,
         }

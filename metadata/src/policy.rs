@@ -8,7 +8,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use holdfast_types::{FailureDomain, Layout, Region, SizeRule};
+use holdfast_types::{DriveClass, FailureDomain, Layout, Pool, Region, Scheme, SizeRule};
 use serde::{Deserialize, Serialize};
 
 use crate::destinations::ObjectFilter;
@@ -20,6 +20,9 @@ pub struct Policy {
     pub name: String,
     /// Which layout for which size.
     pub rule: SizeRule,
+    /// The class of the drives that take its blobs, unless a rule or a region names another.
+    #[serde(default, skip_serializing_if = "DriveClass::is_default")]
+    pub class: DriveClass,
     /// The domain whose loss a write must survive from its acknowledgement on.
     pub protect: FailureDomain,
     /// Rises with each change.
@@ -100,9 +103,12 @@ pub struct PolicyRegion {
     /// How the bytes are kept there, if not as the policy says otherwise. Small objects are copies there too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<Layout>,
+    /// The drive class of all blobs there, in place of the policy's and those of its rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<DriveClass>,
 }
 
-/// Blobs that a policy keeps in another layout.
+/// Blobs that a policy keeps in another layout or on another class of drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyRule {
@@ -118,6 +124,9 @@ pub struct PolicyRule {
     /// How they are kept. The policy's threshold for small blobs holds here too: of an erasure
     /// layout, those are kept as `copies(m + 1)`.
     pub layout: Layout,
+    /// Their drive class, if it is not the policy's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<DriveClass>,
 }
 
 /// What keeps a policy.
@@ -211,6 +220,7 @@ impl Policy {
         Self {
             name,
             rule,
+            class: DriveClass::DEFAULT,
             protect,
             generation: 1,
             rules: Vec::new(),
@@ -301,71 +311,65 @@ impl Policy {
         self.regions.iter().any(|named| named.region == *region)
     }
 
-    /// The layout of a blob of `len` bytes. The rules are taken for what fits the key: ask
+    /// Whether it names a drive class anywhere.
+    #[must_use]
+    pub fn names_a_class(&self) -> bool {
+        !self.class.is_default()
+            || self.rules.iter().any(|rule| rule.class.is_some())
+            || self.regions.iter().any(|named| named.class.is_some())
+    }
+
+    /// How a blob of `len` bytes is stored in a region. All rules are taken to match the key: call
     /// [`Policy::for_key`] first.
     #[must_use]
-    pub fn layout_for(&self, len: u64) -> Layout {
+    pub fn scheme_in(&self, region: &Region, len: u64) -> Scheme {
         let fits = |rule: &&PolicyRule| {
             len >= rule.at_least_bytes && rule.below_bytes.is_none_or(|below| len < below)
         };
-        match self.rules.iter().find(fits) {
-            Some(rule) => SizeRule {
-                layout: rule.layout,
-                copies_up_to_bytes: self.rule.copies_up_to_bytes,
-                small_copies: None,
-            }
-            .layout_for(len),
-            None => self.rule.layout_for(len),
-        }
+        self.scheme_by(self.rules.iter().find(fits), region, len)
     }
 
-    /// The layout of a blob of `len` bytes in a region.
+    /// Every way in which a blob may be stored in a region, each once, that of large objects without a rule first.
     #[must_use]
-    pub fn layout_in(&self, region: &Region, len: u64) -> Layout {
-        let named = self.regions.iter().find(|it| it.region == *region);
-        match named.and_then(|named| named.layout) {
-            Some(layout) => SizeRule {
-                layout,
-                copies_up_to_bytes: self.rule.copies_up_to_bytes,
-                small_copies: None,
-            }
-            .layout_for(len),
-            None => self.layout_for(len),
-        }
-    }
-
-    /// The write quorum of a blob in `layout`, where it is not the layout's own.
-    #[must_use]
-    pub fn quorum_for(&self, layout: Layout) -> Option<u8> {
-        self.quorum.filter(|_| layout == self.rule.layout)
-    }
-
-    /// All layouts that a blob may get, each once, the policy's own first.
-    #[must_use]
-    pub fn layouts(&self) -> Vec<Layout> {
-        let small = |layout| SizeRule {
-            layout,
-            copies_up_to_bytes: self.rule.copies_up_to_bytes,
-            small_copies: None,
-        };
-        let mut all = vec![self.rule.layout];
-        if self.rule.copies_up_to_bytes > 0 {
-            all.push(self.rule.layout_for(1));
-        }
-        for rule in &self.rules {
-            all.push(rule.layout);
-            if self.rule.copies_up_to_bytes > rule.at_least_bytes {
-                all.push(small(rule.layout).layout_for(1));
+    pub fn schemes_in(&self, region: &Region) -> Vec<Scheme> {
+        let mut all = Vec::new();
+        for rule in std::iter::once(None).chain(self.rules.iter().map(Some)) {
+            for scheme in self.schemes_by(rule, region) {
+                if !all.contains(&scheme) {
+                    all.push(scheme);
+                }
             }
         }
-        let mut seen = Vec::with_capacity(all.len());
-        all.retain(|layout| {
-            !seen.contains(layout) && {
-                seen.push(*layout);
-                true
-            }
-        });
         all
+    }
+
+    /// How the large and the small blobs of a rule, or of no rule, are stored. The two may be equal.
+    #[must_use]
+    pub fn schemes_by(&self, rule: Option<&PolicyRule>, region: &Region) -> [Scheme; 2] {
+        let shortest = rule.map_or(0, |rule| rule.at_least_bytes).max(1);
+        [u64::MAX, shortest].map(|len| self.scheme_by(rule, region, len))
+    }
+
+    fn scheme_by(&self, rule: Option<&PolicyRule>, region: &Region, len: u64) -> Scheme {
+        let named = self.regions.iter().find(|it| it.region == *region);
+        let other = named.and_then(|it| it.layout).or(rule.map(|it| it.layout));
+        let sizes = other.map_or(self.rule, |layout| SizeRule {
+            layout,
+            small_copies: None,
+            ..self.rule
+        });
+        let layout = sizes.layout_for(len);
+        let class = named.and_then(|it| it.class.as_ref());
+        let class = class.or(rule.and_then(|it| it.class.as_ref()));
+        Scheme {
+            pool: Pool {
+                region: region.clone(),
+                class: class.unwrap_or(&self.class).clone(),
+            },
+            layout,
+            protect: self.protect,
+            quorum: self.quorum.filter(|_| layout == self.rule.layout),
+        }
     }
 
     /// The policy that a storage class names: `VIDEO`, `video` and `Video` are `video`, and
@@ -415,6 +419,10 @@ mod tests {
         text.parse().unwrap()
     }
 
+    fn here() -> Region {
+        Region::parse("here").unwrap()
+    }
+
     fn policy(text: &str) -> Policy {
         let rule = SizeRule::new(layout(text));
         Policy::new("video".to_owned(), rule, FailureDomain::Drive)
@@ -426,6 +434,7 @@ mod tests {
             at_least_bytes,
             below_bytes,
             layout: layout(kept),
+            class: None,
         }
     }
 
@@ -439,7 +448,7 @@ mod tests {
         ];
         let kept = |key: &str, len: u64| {
             let policy = policy.clone().for_key(key.as_bytes());
-            policy.layout_for(len).to_string()
+            policy.scheme_in(&here(), len).layout.to_string()
         };
         assert_eq!(kept("logs/a", 500), "copies:2");
         assert_eq!(kept("logs/a", 1 << 20), "8+3");
@@ -455,15 +464,59 @@ mod tests {
         policy.rule.small_copies = Some(5);
         policy.rules = vec![rule("logs/", 0, None, "8+3")];
         assert_eq!(
-            policy.clone().for_key(b"x").layout_for(9),
+            policy.clone().for_key(b"x").scheme_in(&here(), 9).layout,
             layout("copies:5")
         );
         assert_eq!(
-            policy.clone().for_key(b"logs/").layout_for(9),
+            policy
+                .clone()
+                .for_key(b"logs/")
+                .scheme_in(&here(), 9)
+                .layout,
             layout("copies:4")
         );
-        let all: Vec<_> = policy.layouts().iter().map(Layout::to_string).collect();
+        let all: Vec<_> = policy
+            .schemes_in(&here())
+            .iter()
+            .map(|it| it.layout.to_string())
+            .collect();
         assert_eq!(all, ["4+2", "copies:5", "8+3", "copies:4"]);
+    }
+
+    #[test]
+    fn a_regions_class_comes_before_a_rules_and_that_before_the_policys() {
+        let mut policy = policy("4+2");
+        assert!(!policy.names_a_class());
+        policy.class = "hdd".parse().unwrap();
+        policy.rules = vec![
+            rule("", 0, Some(1 << 20), "4+2"),
+            rule("", 1 << 30, None, "8+3"),
+        ];
+        policy.rules[0].class = "nvme".parse().ok();
+        let west = Region::parse("west").unwrap();
+        policy.regions = vec![PolicyRegion {
+            region: west.clone(),
+            layout: Some(layout("2+1")),
+            class: Some(DriveClass::DEFAULT),
+        }];
+        let text = |it: &Scheme| format!("{} {}", it.layout, it.pool.class);
+        let all = |region: &Region| -> Vec<String> {
+            policy.schemes_in(region).iter().map(text).collect()
+        };
+        assert_eq!(text(&policy.scheme_in(&here(), 9)), "copies:3 nvme");
+        assert_eq!(text(&policy.scheme_in(&here(), 1 << 20)), "4+2 hdd");
+        assert_eq!(text(&policy.scheme_in(&west, 9)), "copies:2 default");
+        assert_eq!(all(&west), ["2+1 default", "copies:2 default"]);
+        assert_eq!(
+            all(&here()),
+            [
+                "4+2 hdd",
+                "copies:3 hdd",
+                "4+2 nvme",
+                "copies:3 nvme",
+                "8+3 hdd"
+            ]
+        );
     }
 
     #[test]
@@ -502,8 +555,8 @@ mod tests {
     fn a_quorum_is_for_the_policys_own_layout_only() {
         let mut policy = policy("4+2");
         policy.quorum = Some(6);
-        assert_eq!(policy.quorum_for(layout("4+2")), Some(6));
-        assert_eq!(policy.quorum_for(layout("copies:3")), None);
+        assert_eq!(policy.scheme_in(&here(), 1 << 20).quorum, Some(6));
+        assert_eq!(policy.scheme_in(&here(), 1).quorum, None);
     }
 
     #[test]

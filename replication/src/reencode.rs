@@ -3,7 +3,7 @@
 //! A job is a row that an operator makes; this worker takes it, holds its lease, and saves a cursor
 //! and counts after every step, so that a restart, or another worker, goes on from there. First all
 //! is counted, then moved: parts of open uploads, then every version of every key. A blob whose
-//! layout is not the policy's for its key, class and size is read, written as a new generation of
+//! layout or drive class is not the policy's for its key, storage class and size is read, written as a new generation of
 //! its placement, and switched to when that is durable (`one.rs`); whoever reads or writes goes on.
 //! A blob that several objects share is moved once a job, through the first of its hottest owners that is met
 //! (`target.rs`): each placement says which job has made it. With several regions, each one's worker does this for the
@@ -25,7 +25,7 @@ use holdfast_metadata::reencode::{
     JobError, JobKind, JobProgress, JobState, MetBlob, ReencodeJob, SaveJob, Stage,
 };
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::Region;
+use holdfast_types::{Region, Scheme};
 use uuid::Uuid;
 
 use crate::worker::{Advance, Progress, WorkError, Worker};
@@ -37,7 +37,7 @@ pub(crate) mod target;
 
 use self::one::{Move, Outcome};
 pub use self::status::{ReencodeHandle, ReencodeStatus};
-use self::target::{JobTargets, Target};
+use self::target::JobTargets;
 
 /// The worker that re-encodes.
 pub struct Reencoder {
@@ -178,8 +178,14 @@ impl Reencoder {
                 (Stage::Counting, JobKind::DryRun) | (Stage::Moving, _) => Step::Done,
             });
         }
-        let targets =
-            JobTargets::read(&self.metadata, bucket.policy, active.job.number, &page).await?;
+        let targets = JobTargets::read(
+            &self.metadata,
+            self.blobs.drives(),
+            bucket.policy,
+            active.job.number,
+            &page,
+        )
+        .await?;
         match progress.stage {
             Stage::Counting => {
                 count(progress, &targets, page);
@@ -380,7 +386,7 @@ type Done = (MetBlob, Result<Outcome, MetadataError>);
 /// A blob that is to be moved.
 struct Wanted {
     met: MetBlob,
-    target: Target,
+    target: Scheme,
 }
 
 /// As much of a page as one step takes.
@@ -429,8 +435,7 @@ impl Batch {
 
 fn count(progress: &mut JobProgress, targets: &JobTargets, page: Vec<MetBlob>) {
     for met in page {
-        if let Some(Target { layout, .. }) = targets.of(&met) {
-            let change = format!("{} -> {layout}", met.blob.placement.layout);
+        if let Some(change) = targets.change_of(&met) {
             progress
                 .planned
                 .entry(change)

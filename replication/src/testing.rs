@@ -16,8 +16,8 @@ use holdfast_metadata::samples::{SampleRule, Share};
 use holdfast_metadata::{Metadata, MetadataConfig, MetadataError};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{
-    BlobId, Clock, DriveId, FailureDomain, FragmentStore, Generation, Layout, ManualClock, Region,
-    SizeRule,
+    BlobId, Clock, DriveId, FailureDomain, FragmentStore, Generation, Layout, ManualClock, Pool,
+    Region, SizeRule,
 };
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
@@ -222,7 +222,7 @@ impl World {
             blob,
             len: len as u64,
             layout: layout(),
-            region: self.region.clone(),
+            pool: Pool::default_in(self.region.clone()),
             generation: Generation(0),
             protect: FailureDomain::Drive,
             quorum: None,

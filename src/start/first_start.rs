@@ -486,6 +486,7 @@ async fn record(metadata: &Metadata, fixed: &Fixed, made: &[FoundDrive]) -> anyh
             region: fixed.region.clone(),
             zone: StoreConfig::LOCAL.to_owned(),
             node: StoreConfig::LOCAL.to_owned(),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             path: drive.path.display().to_string(),
@@ -531,7 +532,7 @@ pub(crate) fn cluster_of(data: &DataFolder) -> anyhow::Result<Option<ClusterId>>
 mod layout_text {
     //! A layout as people write it.
 
-    use holdfast_types::Layout;
+    use holdfast_types::{DriveClass, Layout};
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(super) fn serialize<S: Serializer>(

@@ -27,8 +27,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, mp
 use std::time::{Duration, Instant};
 
 use holdfast_types::{
-    ClusterId, Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId, FragmentWriter,
-    Layout, ReadBlocks, StoreError,
+    ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
+    FragmentWriter, Layout, ReadBlocks, StoreError,
 };
 
 use crate::counters::{Counters, DriveStats};
@@ -442,6 +442,7 @@ impl LocalDrive {
             region: self.config.region.clone(),
             zone: self.config.zone.clone(),
             node: self.config.node.clone(),
+            class: DriveClass::DEFAULT,
             state,
             reason,
             path: self.at().path.display().to_string(),

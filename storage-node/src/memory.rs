@@ -16,8 +16,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_types::{
-    Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId, FragmentIndex, FragmentStore,
-    FragmentWriter, ReadBlocks, Region, StoreError,
+    Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId, FragmentIndex,
+    FragmentStore, FragmentWriter, ReadBlocks, Region, StoreError,
 };
 
 use crate::drive::blocks::{check_block, check_range};
@@ -107,6 +107,7 @@ impl MemoryStore {
             region: Region::parse("local").expect("it is a plain name"),
             zone: format!("zone-{}", number % zones),
             node: format!("node-{}", number % zones),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             path: format!("memory-{number}"),

@@ -24,7 +24,7 @@ use holdfast_storage_node::{
 };
 use holdfast_types::{
     BlobId, BlobLocation, Clock, ClusterId, DriveId, FailureDomain, FragmentId, FragmentStore,
-    Generation, Layout, ManualClock, Region, SizeRule,
+    Generation, Layout, ManualClock, Pool, Region, SizeRule,
 };
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -213,7 +213,7 @@ impl Process {
             blob: BlobId::generate(),
             len: body.len() as u64,
             layout,
-            region: self.region.clone(),
+            pool: Pool::default_in(self.region.clone()),
             generation: Generation(0),
             protect: FailureDomain::Drive,
             quorum: None,

@@ -12,7 +12,7 @@ use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive, NewDrive, NewDriveError};
 use holdfast_storage_node::{DriveConfig, DriveStats, LocalStore, ScrubProgress, ShelfFolder};
 use holdfast_types::{
-    Clock, ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region, Shelf,
+    Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region, Shelf,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -102,6 +102,7 @@ impl DriveHost for LocalDrives {
             region: self.region.clone(),
             zone: self.zone.clone(),
             node: self.node.clone(),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             path: path.display().to_string(),

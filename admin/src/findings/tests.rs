@@ -10,7 +10,7 @@ use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
 use holdfast_metadata::regions::Lag;
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_replication::Risk;
-use holdfast_types::{Drive, DriveId, DriveState, Region};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Region};
 use uuid::Uuid;
 
 use super::facts::{Background, Records};
@@ -109,6 +109,7 @@ fn drive(number: usize, in_region: &str, zone: &str, node: &str) -> Drive {
         region: region(in_region),
         zone: zone.to_owned(),
         node: node.to_owned(),
+        class: DriveClass::DEFAULT,
         state: DriveState::Online,
         reason: String::new(),
         path: format!("/disk{}", number % 2),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use holdfast_erasure::durability::{DurabilityInputs, HOURS_PER_YEAR, RepairInputs, nines};
 use holdfast_erasure::what_if::{Outcome, Unit, WhatIf, Writes};
 use holdfast_metadata::model::Policy;
-use holdfast_types::{Drive, DriveState, FailureDomain, Layout};
+use holdfast_types::{Drive, DriveClass, DriveState, FailureDomain, Layout, Scheme};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ pub struct PolicyCheckView {
     pub generation: u64,
     /// Drives that can be written to, of all.
     pub drives_online: usize,
-    /// All drives.
+    /// All drives of the classes that the policy uses.
     pub drives: usize,
     /// Each layout that the policy uses.
     pub layouts: Vec<LayoutCheckView>,
@@ -42,6 +42,10 @@ pub struct PolicyCheckView {
 pub struct LayoutCheckView {
     /// The layout.
     pub layout: String,
+    /// The class of the drives that it is stored on.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    pub class: DriveClass,
     /// Which objects it is for.
     pub used_for: String,
     /// Bytes on drives for each byte of an object.
@@ -158,28 +162,28 @@ fn inputs(query: &api::CheckStoragePolicy) -> Result<CheckInputs, AdminError> {
 
 impl Admin {
     async fn check_policy(&self, policy: &Policy, given: &CheckInputs) -> PolicyCheckView {
-        let drives = self.drives_now().await;
+        let mut drives = self.drives_now().await;
+        let schemes = policy.schemes_in(&self.facts.region);
         let measured = self.upkeep.repair().bytes_per_second;
-        let assumed = Assumed::new(&drives, given, measured);
-        let layouts = policy.layouts();
-        let check = |layout: &Layout| {
-            let what_if = WhatIf {
-                drives: &drives,
-                region: &self.facts.region,
-                layout: *layout,
-                protect: policy.protect,
-                quorum: policy.quorum_for(*layout),
-            };
-            check_layout(&what_if, used_for(policy, *layout), &assumed)
+        let assumed = |scheme: &Scheme| {
+            let pool = drives.iter().filter(|drive| scheme.pool.admits(drive));
+            Assumed::new(&pool.cloned().collect::<Vec<_>>(), given, measured)
         };
+        let check = |scheme: &Scheme| {
+            let what_if = WhatIf::new(&drives, scheme);
+            check_layout(&what_if, used_for(policy, scheme), &assumed(scheme))
+        };
+        let layouts = schemes.iter().map(check).collect();
+        let inputs = assumed(&schemes[0]).view();
+        drives.retain(|drive| schemes.iter().any(|scheme| scheme.pool.admits(drive)));
         let online = |drive: &&Drive| drive.state == DriveState::Online;
         PolicyCheckView {
             policy: policy.name.clone(),
             generation: policy.generation,
             drives_online: drives.iter().filter(online).count(),
             drives: drives.len(),
-            layouts: layouts.iter().map(check).collect(),
-            inputs: assumed.view(),
+            layouts,
+            inputs,
             model: MODEL.iter().map(|line| (*line).to_owned()).collect(),
         }
     }
@@ -313,6 +317,7 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> La
     failures.extend(grouped(&what_if.failures()));
     LayoutCheckView {
         layout: layout.to_string(),
+        class: what_if.pool.class.clone(),
         used_for,
         overhead: f64::from(layout.width()) / f64::from(layout.k()),
         write_quorum: layout.k() + what_if.spares_at_acknowledgement(),
@@ -326,14 +331,15 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> La
     }
 }
 
-/// Which objects a layout is for.
-fn used_for(policy: &Policy, layout: Layout) -> String {
+/// Which objects a scheme is for.
+fn used_for(policy: &Policy, scheme: &Scheme) -> String {
+    let region = &scheme.pool.region;
     let mut uses = Vec::new();
-    if layout == policy.rule.layout {
+    let [large, small] = policy.schemes_by(None, region);
+    if *scheme == large {
         uses.push("objects that match no rule".to_owned());
-    }
-    let below = policy.rule.copies_up_to_bytes + 1;
-    if below > 1 && layout == policy.rule.layout_for(1) && layout != policy.rule.layout {
+    } else if *scheme == small {
+        let below = policy.rule.copies_up_to_bytes + 1;
         uses.push(format!("objects below {below} bytes"));
     }
     for rule in &policy.rules {
@@ -347,13 +353,10 @@ fn used_for(policy: &Policy, layout: Layout) -> String {
         if let Some(below) = rule.below_bytes {
             for_rule += &format!(" below {below} bytes");
         }
-        if rule.layout == layout {
+        let [large, small] = policy.schemes_by(Some(rule), region);
+        if *scheme == large {
             uses.push(for_rule);
-        } else if layout
-            == (Layout::Copies {
-                n: rule.layout.m() + 1,
-            })
-        {
+        } else if *scheme == small {
             uses.push(format!("the small ones of {for_rule}"));
         }
     }

@@ -30,7 +30,7 @@ use holdfast_replication::{
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::{
-    Clock, ClusterId, Drive, DriveId, DriveState, FailureDomain, FragmentStore, Layout,
+    Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FailureDomain, FragmentStore, Layout,
     ManualClock, Region, SizeRule,
 };
 use http::header::CACHE_CONTROL;
@@ -83,6 +83,7 @@ pub(super) fn drive(number: u8, state: DriveState) -> Drive {
         region: Region::parse("us-east-1").unwrap(),
         zone: "local".to_owned(),
         node: "local".to_owned(),
+        class: DriveClass::DEFAULT,
         state,
         reason: if state == DriveState::Online {
             ""

@@ -8,9 +8,12 @@ use holdfast_types::{BlobId, FailureDomain, Generation, Placement};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::occupancy::Occupancy;
+use super::tree::DriveTree;
 use super::*;
 use crate::placement::{KeptIndex, Want, place};
-use crate::testing::{drive_in, region};
+use crate::spread::Spread;
+use crate::testing::{drive_in, pool, region};
 
 const MIB: u64 = 1 << 20;
 /// The capacity of a drive, unless said otherwise.
@@ -60,7 +63,7 @@ impl Cluster {
 
     /// Writes blobs at 4+2 until drives are so full on average, or one can't be written.
     fn fill(&mut self, percent: u64, protect: FailureDomain) {
-        let here = region();
+        let here = pool();
         let kept = KeptIndex::default();
         let capacity: u64 = self.drives.iter().map(|drive| drive.capacity_bytes).sum();
         while self.held().iter().sum::<u64>() < capacity * percent / 100 {
@@ -71,7 +74,7 @@ impl Cluster {
                 let want = Want {
                     layout: "4+2".parse().unwrap(),
                     blob_len: [8, 8, 16, 32][self.rng.random_range(0..4)] * MIB,
-                    region: &here,
+                    pool: &here,
                     protect,
                     quorum: None,
                 };
@@ -82,7 +85,7 @@ impl Cluster {
                 };
                 let chosen = plan.chosen.into_iter();
                 let placement = Placement {
-                    region: here.clone(),
+                    region: region(),
                     generation: Generation(0),
                     layout: want.layout,
                     drives: chosen.map(|drive| Some(drive?.id)).collect(),

@@ -1,37 +1,38 @@
-//! The drives of a region by node, so that choosing among thousands takes a write microseconds.
+//! The drives of a pool by node, so that choosing among thousands takes a write microseconds.
 //!
-//! [`DriveIndex::draw`] follows the rules of [`place`](super::place), with the same chances, but looks at nodes
+//! [`DriveIndex::draw`] follows the rules of [`place`], with the same chances, but looks at nodes
 //! and not at drives, and asks whether a drive will do only when it is drawn. Where no whole plan comes of it
 //! soon, because drives are too few, full or in trouble, it gives none, and `place` is to decide.
+//! [`DriveIndex::of_group`] does the same for a placement group.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use holdfast_types::{Drive, DriveId, DriveState, Region};
+use holdfast_types::{Drive, DriveId, Pool};
+use rand::seq::SliceRandom as _;
 use rand::{Rng, RngExt as _};
 
-use super::{MAX_SPARES, Plan, Want, meets, room_for};
+use super::groups::{Entrant, Group};
+use super::{MAX_SPARES, Plan, TooFewDrives, Want, meets, place, place_by, room_for};
 
 /// Drives that were drawn and would not do, after which `place` is cheaper.
 const MOST_REFUSED: usize = 32;
 
-/// The index of the drives that are known now.
+/// The index of each pool that was written to since the drives last changed.
 #[derive(Debug, Default)]
-pub(crate) struct KeptIndex(Mutex<Option<Arc<DriveIndex>>>);
+pub(crate) struct KeptIndex(Mutex<Vec<Arc<DriveIndex>>>);
 
 impl KeptIndex {
-    /// That of these drives, made anew where they are not those of the last call.
-    pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, region: &Region) -> Arc<DriveIndex> {
+    /// The index of a pool, rebuilt if `drives` are not those of the last call.
+    pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, pool: &Pool) -> Arc<DriveIndex> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(index) = &*kept
-            && Arc::ptr_eq(&index.drives, drives)
-            && index.region == *region
-        {
+        kept.retain(|index| Arc::ptr_eq(&index.drives, drives));
+        if let Some(index) = kept.iter().find(|index| index.pool == *pool) {
             return Arc::clone(index);
         }
-        let index = Arc::new(DriveIndex::new(Arc::clone(drives), region));
-        *kept = Some(Arc::clone(&index));
+        let index = Arc::new(DriveIndex::new(Arc::clone(drives), pool));
+        kept.push(Arc::clone(&index));
         index
     }
 }
@@ -40,7 +41,9 @@ impl KeptIndex {
 #[derive(Debug)]
 pub(crate) struct DriveIndex {
     drives: Arc<Vec<Drive>>,
-    region: Region,
+    pool: Pool,
+    /// Drives in any state, so that an outage does not change the number of groups.
+    pool_drives: usize,
     zones: usize,
     nodes: Vec<Node>,
     /// Of the drives of each node, together.
@@ -52,35 +55,111 @@ struct Node {
     zone: usize,
     /// Where those of its drives are in the list that may take writes.
     drives: Vec<usize>,
+    /// One for each of `drives`.
+    entrants: Vec<Entrant>,
 }
 
 impl DriveIndex {
-    pub(crate) fn new(drives: Arc<Vec<Drive>>, region: &Region) -> Self {
+    pub(crate) fn new(drives: Arc<Vec<Drive>>, pool: &Pool) -> Self {
         let mut zones: HashMap<&str, usize> = HashMap::new();
         let mut numbers: HashMap<(usize, &str), usize> = HashMap::new();
         let (mut nodes, mut free_bytes) = (Vec::new(), Vec::new());
         for (at, drive) in drives.iter().enumerate() {
-            if drive.region != *region || drive.state != DriveState::Online {
+            if !pool.can_write(drive, 0) {
                 continue;
             }
             let next = zones.len();
             let zone = *zones.entry(&drive.zone).or_insert(next);
             let node = *numbers.entry((zone, &drive.node)).or_insert(nodes.len());
             if node == nodes.len() {
-                let drives = Vec::new();
-                nodes.push(Node { zone, drives });
+                nodes.push(Node {
+                    zone,
+                    drives: Vec::new(),
+                    entrants: Vec::new(),
+                });
                 free_bytes.push(0_u64);
             }
             nodes[node].drives.push(at);
+            nodes[node].entrants.push(Entrant::of(drive));
             free_bytes[node] += drive.free_bytes;
         }
         Self {
             zones: zones.len(),
-            region: region.clone(),
+            pool: pool.clone(),
+            pool_drives: drives.iter().filter(|it| pool.admits(it)).count(),
             nodes,
             free_bytes,
             drives,
         }
+    }
+
+    /// Chooses drives for one blob by the rules of [`place`].
+    pub(crate) fn plan(
+        &self,
+        want: &Want<'_>,
+        avoid: impl Fn(DriveId) -> bool,
+        rng: &mut impl Rng,
+    ) -> Result<Plan, TooFewDrives> {
+        let Some(group) = Group::draw(self.pool_drives, rng) else {
+            return match self.draw(want, &avoid, rng) {
+                Some(plan) => Ok(plan),
+                None => place(&self.drives, want, &avoid, rng),
+            };
+        };
+        let mut plan = match self.of_group(group, want, &avoid) {
+            Some(plan) => plan,
+            None => place_by(&self.drives, want, &avoid, &mut |drives, among| {
+                group.choose(drives, among)
+            })?,
+        };
+        // Reads go to the data fragments, so each drive of a group should get its share of them.
+        let placed = plan.chosen.iter().flatten().count();
+        plan.chosen[..placed].shuffle(rng);
+        Ok(plan)
+    }
+
+    /// The drives of a group, without those that `avoid` names. Cost: one hash for each drive of the pool.
+    pub(super) fn of_group(
+        &self,
+        group: Group,
+        want: &Want<'_>,
+        avoid: impl Fn(DriveId) -> bool,
+    ) -> Option<Plan> {
+        let wanted = usize::from(want.layout.width()) + MAX_SPARES;
+        let room = room_for(want.layout.fragment_len(want.blob_len));
+        let first_of = |node: &Node, seen: &[usize]| {
+            let all = node
+                .drives
+                .iter()
+                .copied()
+                .zip(node.entrants.iter().copied());
+            group.first(all.filter(|(at, _)| !seen.contains(at)))
+        };
+        let mut firsts: Vec<_> = self.nodes.iter().map(|it| first_of(it, &[])).collect();
+        let (mut of_zone, mut of_node) = (vec![0_usize; self.zones], vec![0_usize; firsts.len()]);
+        let (mut seen, mut picked) = (Vec::with_capacity(wanted), Vec::with_capacity(wanted));
+        while picked.len() < wanted {
+            let ranks = firsts.iter().enumerate().filter_map(|(node, first)| {
+                let (at, score) = (*first)?;
+                let load = (of_zone[self.nodes[node].zone], of_node[node]);
+                // The bits of positive floats are in the order of their values.
+                Some((load, score.abs().to_bits(), node, at))
+            });
+            let Some((_, _, node, at)) = ranks.min() else {
+                break;
+            };
+            seen.push(at);
+            firsts[node] = first_of(&self.nodes[node], &seen);
+            let drive = &self.drives[at];
+            if drive.free_bytes >= room && !avoid(drive.id) {
+                of_node[node] += 1;
+                of_zone[self.nodes[node].zone] += 1;
+                picked.push(drive.clone());
+            } else if seen.len() - picked.len() > MOST_REFUSED {
+                return None;
+            }
+        }
+        complete_plan(picked, want)
     }
 
     /// Chooses drives for one blob, none of which `avoid` names.
@@ -111,13 +190,19 @@ impl DriveIndex {
                 }
             }
         }
-        let spares = picked.split_off(width.min(picked.len()));
-        let plan = Plan {
-            chosen: picked.into_iter().map(Some).collect(),
-            spares,
-        };
-        (plan.chosen.len() == width && meets(&plan, want)).then_some(plan)
+        complete_plan(picked, want)
     }
+}
+
+/// The plan with the first of `picked`, if each fragment gets a drive and the write rule is met.
+fn complete_plan(mut picked: Vec<Drive>, want: &Want<'_>) -> Option<Plan> {
+    let width = usize::from(want.layout.width());
+    let spares = picked.split_off(width.min(picked.len()));
+    let plan = Plan {
+        chosen: picked.into_iter().map(Some).collect(),
+        spares,
+    };
+    (plan.chosen.len() == width && meets(&plan, want)).then_some(plan)
 }
 
 /// What is left to draw from, and how many fragments zones and nodes have.

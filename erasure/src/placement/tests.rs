@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_types::Region;
 use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::index::DriveIndex;
 use super::*;
-use crate::testing::{drive_in, region};
+use crate::testing::{drive_in, pool};
 
-fn want<'a>(layout: &str, region: &'a Region, protect: FailureDomain) -> Want<'a> {
+fn want<'a>(layout: &str, pool: &'a Pool, protect: FailureDomain) -> Want<'a> {
     Want {
         quorum: None,
         layout: layout.parse().unwrap(),
         blob_len: 1 << 20,
-        region,
+        pool,
         protect,
     }
 }
@@ -24,7 +25,7 @@ fn want<'a>(layout: &str, region: &'a Region, protect: FailureDomain) -> Want<'a
 fn place_on(drives: &[Drive], layout: &str, protect: FailureDomain) -> Result<Plan, TooFewDrives> {
     place(
         drives,
-        &want(layout, &region(), protect),
+        &want(layout, &pool(), protect),
         |_| false,
         &mut StdRng::seed_from_u64(1),
     )
@@ -54,7 +55,7 @@ proptest! {
         }
         let layout = format!("{k}+{m}/4096");
         let width = usize::from(k + m);
-        let here = region();
+        let here = pool();
         let want = want(&layout, &here, FailureDomain::Drive);
         let plan = place(&drives, &want, |_| false, &mut StdRng::seed_from_u64(seed));
         let Ok(plan) = plan else {
@@ -103,7 +104,7 @@ fn big_drives_get_more() {
         .for_each(|drive| drive.free_bytes = 1 << 27);
     let (small, big) = (drives[1].id, drives[0].id);
     let mut rng = StdRng::seed_from_u64(1);
-    let here = region();
+    let here = pool();
     let want = want("copies:1", &here, FailureDomain::Drive);
     let index = DriveIndex::new(Arc::new(drives.clone()), &here);
     let mut ways: [Box<dyn FnMut() -> Plan>; 2] = [
@@ -148,7 +149,7 @@ proptest! {
         let drives: Vec<Drive> = drives.iter().map(make).collect();
         let suspects: BTreeSet<DriveId> =
             drives.iter().filter(|it| !it.reason.is_empty()).map(|it| it.id).collect();
-        let here = region();
+        let here = pool();
         let want = want(layout, &here, protect);
         let avoid = |drive| suspects.contains(&drive);
         let index = DriveIndex::new(Arc::new(drives.clone()), &here);
@@ -181,12 +182,12 @@ proptest! {
 fn an_index_is_made_anew_when_the_drives_are_others() {
     let kept = KeptIndex::default();
     let drives = Arc::new(vec![drive_in("z", "n")]);
-    let first = kept.of(&drives, &region());
-    assert!(Arc::ptr_eq(&first, &kept.of(&drives, &region())));
-    let elsewhere = Region::parse("elsewhere").unwrap();
+    let first = kept.of(&drives, &pool());
+    assert!(Arc::ptr_eq(&first, &kept.of(&drives, &pool())));
+    let elsewhere = Pool::default_in(Region::parse("elsewhere").unwrap());
     assert!(!Arc::ptr_eq(&first, &kept.of(&drives, &elsewhere)));
     let same = Arc::new(drives.to_vec());
-    assert!(!Arc::ptr_eq(&first, &kept.of(&same, &region())));
+    assert!(!Arc::ptr_eq(&first, &kept.of(&same, &pool())));
 }
 
 #[test]
@@ -223,7 +224,7 @@ fn with_a_drive_less_parity_is_owed_and_the_layout_stays() {
 fn drives_that_just_failed_are_used_only_at_need() {
     let drives: Vec<_> = (0..7).map(|_| drive_in("z", "n")).collect();
     let bad = drives[3].id;
-    let here = region();
+    let here = pool();
     let want = want("4+2", &here, FailureDomain::Drive);
     let mut rng = StdRng::seed_from_u64(1);
     for _ in 0..50 {

@@ -46,7 +46,7 @@ impl Blobs {
         S: Stream<Item = Result<Bytes, E>> + Send,
     {
         let failed = |spec: &PutSpec, error| NotTogether {
-            region: spec.region.clone(),
+            region: spec.pool.region.clone(),
             error,
             left: Vec::new(),
         };
@@ -139,7 +139,7 @@ fn judge<E>(
     match broken.or(reason).or(mismatch) {
         None => Ok(receipts),
         Some((spec, error)) => Err(NotTogether {
-            region: spec.region.clone(),
+            region: spec.pool.region.clone(),
             error,
             left: receipts,
         }),

@@ -209,7 +209,7 @@ impl<'a> Writing<'a> {
         FragmentHeader {
             id: FragmentId {
                 blob: self.spec.blob,
-                region: self.spec.region.clone(),
+                region: self.spec.pool.region.clone(),
                 generation: self.spec.generation,
                 index: fragment_index(index),
             },

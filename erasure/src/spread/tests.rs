@@ -7,7 +7,7 @@ use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
 use crate::placement::{Want, place};
-use crate::testing::{drive_in, region};
+use crate::testing::{drive_in, pool, region};
 
 /// Drives by the zone and node of each: `a1 a1 a2 b1`.
 fn drives(names: &str) -> Vec<Drive> {
@@ -157,11 +157,11 @@ proptest! {
                 drives.extend(of_node);
             }
         }
-        let here = region();
+        let here = pool();
         let want = Want {
             layout: format!("{k}+{m}/4096").parse().unwrap(),
             blob_len: 100_000,
-            region: &here,
+            pool: &here,
             protect,
             quorum: None,
         };

@@ -10,7 +10,7 @@ use holdfast_storage_node::memory::MemoryFault as Fault;
 use holdfast_types::{BlobId, BlobLocation, DriveState, FragmentStore as _, Generation};
 
 use super::*;
-use crate::testing::{drive_in, region, store_of};
+use crate::testing::{drive_in, pool, store_of};
 use crate::{Blobs, Config, NoObserver, PutSpec};
 
 /// Drives by zone: each string is a zone, each letter a drive on the node of that letter.
@@ -26,13 +26,13 @@ fn topology(zones: &[&str]) -> Vec<Drive> {
 
 fn ask<'a>(
     drives: &'a [Drive],
-    region: &'a Region,
+    pool: &'a Pool,
     layout: &str,
     protect: FailureDomain,
 ) -> WhatIf<'a> {
     WhatIf {
         drives,
-        region,
+        pool,
         layout: layout.parse().unwrap(),
         protect,
         quorum: None,
@@ -94,10 +94,10 @@ fn worst(what: &WhatIf<'_>, gone: &BTreeSet<DriveId>) -> usize {
 
 #[test]
 fn the_worst_placement_is_the_worst_of_all_that_can_be_chosen() {
-    let region = region();
+    let pool = pool();
     for (zones, layout, protect) in CASES {
         let drives = topology(zones);
-        let what = ask(&drives, &region, layout, *protect);
+        let what = ask(&drives, &pool, layout, *protect);
         for outcome in what.failures() {
             let gone = outcome.failed.iter().flat_map(Unit::drives).copied();
             let expected = worst(&what, &gone.collect());
@@ -115,7 +115,7 @@ async fn put(blobs: &Blobs, what: &WhatIf<'_>, data: &Bytes) -> Option<(BlobLoca
         blob: BlobId::generate(),
         len: data.len() as u64,
         layout: what.layout,
-        region: what.region.clone(),
+        pool: what.pool.clone(),
         generation: Generation(0),
         protect: what.protect,
         quorum: what.quorum,
@@ -133,12 +133,12 @@ async fn put(blobs: &Blobs, what: &WhatIf<'_>, data: &Bytes) -> Option<(BlobLoca
 /// Puts blobs, takes the drives of each failure away, and sees who can be read and what a put says.
 #[tokio::test(start_paused = true)]
 async fn drives_that_are_taken_away_do_what_was_said() {
-    let region = region();
+    let pool = pool();
     let data = Bytes::from(vec![0x5A; 3000]);
     let (mut lost, mut blocked) = (0, 0);
     for (seed, (zones, layout, protect)) in (0..).zip(CASES) {
         let drives = topology(zones);
-        let what = ask(&drives, &region, layout, *protect);
+        let what = ask(&drives, &pool, layout, *protect);
         let store = store_of(drives.clone());
         let blobs = Blobs::with_seed(
             Arc::new(store.clone()),
@@ -200,7 +200,7 @@ async fn drives_that_are_taken_away_do_what_was_said() {
 /// What was written before a drive went away has one fragment less to lose.
 #[tokio::test(start_paused = true)]
 async fn drives_that_are_away_already_count() {
-    let region = region();
+    let pool = pool();
     let data = Bytes::from(vec![0x5A; 3000]);
     let mut lost = 0;
     for (drives, away, layout) in [
@@ -218,7 +218,7 @@ async fn drives_that_are_away_already_count() {
             Arc::new(NoObserver),
             3,
         );
-        let well = ask(&drives, &region, layout, FailureDomain::Drive);
+        let well = ask(&drives, &pool, layout, FailureDomain::Drive);
         let mut stored = Vec::new();
         for _ in 0..60 {
             stored.extend(put(&blobs, &well, &data).await);
@@ -228,7 +228,7 @@ async fn drives_that_are_away_already_count() {
             store.fault(drive.id, Fault::Read);
         }
         let now = store.drives();
-        let what = ask(&now, &region, layout, FailureDomain::Drive);
+        let what = ask(&now, &pool, layout, FailureDomain::Drive);
         // Any one of the others stands for all of them.
         for outcome in what.failures() {
             let gone = outcome.failed.iter().flat_map(Unit::drives);
@@ -258,9 +258,9 @@ async fn drives_that_are_away_already_count() {
 
 #[test]
 fn one_machine_at_four_and_two() {
-    let region = region();
+    let pool = pool();
     let drives = topology(&["aaaaaa"]);
-    let what = ask(&drives, &region, "4+2", FailureDomain::Drive);
+    let what = ask(&drives, &pool, "4+2", FailureDomain::Drive);
     assert_eq!(what.now().writes, Writes::Whole);
     assert_eq!(what.spares_at_acknowledgement(), 1);
     let outcomes = what.failures();

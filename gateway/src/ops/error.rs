@@ -313,6 +313,7 @@ mod tests {
     fn a_write_that_is_refused_says_what_is_missing() {
         let words = |eligible, full| {
             let few = holdfast_erasure::TooFewDrives {
+                class: holdfast_types::DriveClass::DEFAULT,
                 layout: "4+2".parse().unwrap(),
                 protect: FailureDomain::Zone,
                 needed: 5,

@@ -8,7 +8,7 @@ use futures::Stream;
 use holdfast_erasure::{NotTogether, PutError, PutSpec, Receipt};
 use holdfast_metadata::model::Bucket;
 use holdfast_metadata::regions::{BytesOf, Promise};
-use holdfast_types::Region;
+use holdfast_types::{BlobId, Region};
 use tokio::time::Instant;
 
 use super::Handler;
@@ -41,30 +41,23 @@ impl Handler {
         body: impl Stream<Item = Result<Bytes, S3Error>> + Send,
     ) -> Result<(Receipt, Vec<Receipt>), (PutFailure, S3Error)> {
         let policy = &plan.policy;
-        let own = self.put_spec(policy, len);
-        let (mut others, least) = plan.awaited(&own.region);
+        let (blob, here) = (BlobId::generate(), self.metadata.region());
+        let in_region = |region: &Region| PutSpec::new(blob, len, policy.scheme_in(region, len));
+        let own = in_region(here);
+        let (mut others, least) = plan.awaited(here);
         if least == 0 {
             return match self.blobs.put(own, body).await {
                 Ok(receipt) => Ok((receipt, Vec::new())),
                 Err(error) => Err(self.give_up(error, &[])),
             };
         }
-        let in_region = |region: &Region| {
-            let layout = policy.layout_in(region, len);
-            PutSpec {
-                region: region.clone(),
-                layout,
-                quorum: policy.quorum_for(layout),
-                ..own.clone()
-            }
-        };
         // Those first that can take it now, and of these the nearest.
         others.sort_by_cached_key(|region| {
             let is_unable = self.blobs.choose(&in_region(region)).is_err();
             (is_unable, self.blobs.round_trip(region))
         });
         let others = others.iter().take(least).map(in_region);
-        let specs = std::iter::once(own.clone()).chain(others).collect();
+        let specs = std::iter::once(own).chain(others).collect();
         match self.blobs.put_together(specs, body).await {
             Ok(mut receipts) => {
                 let others = receipts.split_off(1);
@@ -78,7 +71,7 @@ impl Handler {
                 error,
                 left,
             }) => {
-                let is_elsewhere = region != own.region && !is_of_body(&error);
+                let is_elsewhere = region != *here && !is_of_body(&error);
                 let why = error.to_string();
                 let (failure, error) = self.give_up(error, &left);
                 match is_elsewhere {

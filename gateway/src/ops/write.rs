@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_erasure::{PutSpec, QuorumLost, Receipt};
+use holdfast_erasure::{QuorumLost, Receipt};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CondemnOutcome, NewBlob, NewCopy};
-use holdfast_metadata::model::{OpId, Policy};
+use holdfast_metadata::model::OpId;
 use holdfast_sealing::{Seal, sealed_len};
-use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Generation};
+use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
 use super::Handler;
 use super::encryption::Chosen;
@@ -201,19 +201,6 @@ impl Handler {
                 self.discard(unpublished);
                 Err((PutFailure::Internal, corrupt(NoDigests)))
             }
-        }
-    }
-
-    pub(super) fn put_spec(&self, policy: &Policy, len: u64) -> PutSpec {
-        let layout = policy.layout_in(self.metadata.region(), len);
-        PutSpec {
-            blob: BlobId::generate(),
-            len,
-            layout,
-            region: self.metadata.region().clone(),
-            generation: Generation::default(),
-            protect: policy.protect,
-            quorum: policy.quorum_for(layout),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Drives in memory, by their place in a row: they can be taken away, spoilt and wiped.
 
 use holdfast_storage_node::memory::{MemoryFault, MemoryStore};
-use holdfast_types::{Drive, DriveId, DriveState, FragmentStore as _, Region};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region};
 
 /// The drives. Clones are the same drives.
 #[derive(Clone)]
@@ -14,6 +14,7 @@ impl Drives {
             region: region.clone(),
             zone: format!("zone-{n}"),
             node: format!("node-{n}"),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             path: String::new(),

@@ -43,6 +43,7 @@ async fn a_read_goes_to_the_nearest_region_in_reach_and_says_so() {
         policy.regions.push(PolicyRegion {
             region,
             layout: None,
+            class: None,
         });
     }
     policy.generation += 1;

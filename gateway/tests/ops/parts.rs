@@ -13,7 +13,7 @@ use holdfast_gateway::s3::op::{
 };
 use holdfast_metadata::command::{CompleteUpload, CreateUpload, NewBlob, PutPart};
 use holdfast_metadata::model::{Attributes, OpId, VersionSelector};
-use holdfast_types::{BlobId, FailureDomain, Generation, Layout, Region};
+use holdfast_types::{BlobId, FailureDomain, Generation, Layout, Pool, Region};
 use md5::{Digest, Md5};
 
 use crate::lab::{
@@ -491,7 +491,7 @@ async fn object_of_many_parts(lab: &Lab, key: &str, count: u32) -> Vec<u8> {
                 blob: BlobId::generate(),
                 len: 64,
                 layout: Layout::copies(3).unwrap(),
-                region: Region::parse("us-east-1").unwrap(),
+                pool: Pool::default_in(Region::parse("us-east-1").unwrap()),
                 generation: Generation::default(),
                 protect: FailureDomain::Drive,
                 quorum: None,

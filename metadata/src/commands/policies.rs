@@ -12,7 +12,7 @@ use crate::commands::locks::{self, Lock};
 use crate::commands::{Apply, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::{Policy, PolicyUse};
-use crate::schema::OLDEST_WITH_RULES;
+use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
 use crate::sql::{Statement, Tx, values};
 use crate::tables::searches;
 
@@ -115,10 +115,13 @@ impl Apply for DeletePolicy {
     }
 }
 
-/// A policy as JSON. Older releases would ignore its filters and objective, and drop them with their next change.
+/// A policy as JSON. Older releases would ignore its filters, objective and drive classes, and drop them with their next change.
 async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String, MetadataError> {
     if !policy.filters.is_empty() || policy.objective_seconds.is_some() {
         oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
+    }
+    if policy.names_a_class() {
+        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
     }
     super::json(policy)
 }

@@ -2,7 +2,7 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{AccessKey, UploadState, Usage, Versioning};
-use holdfast_types::{Drive, DriveId, DriveState};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState};
 
 use super::world::{START_MS, World, policy, region};
 
@@ -191,6 +191,7 @@ async fn drives_are_remembered(world: World) {
         region: region(),
         zone: "z".to_owned(),
         node: "n".to_owned(),
+        class: DriveClass::DEFAULT,
         state,
         reason: String::new(),
         path: "/d".to_owned(),

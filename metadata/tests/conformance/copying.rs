@@ -24,6 +24,7 @@ async fn open_west(world: &World, watch: &Arc<Watch>) -> Metadata {
     policy.regions.push(PolicyRegion {
         region: west(),
         layout: None,
+        class: None,
     });
     world.metadata.update_policy(policy).await.unwrap();
     world.bucket("b").await;

@@ -123,6 +123,7 @@ pub(crate) async fn copy_west(
     policy.regions = vec![PolicyRegion {
         region: west(),
         layout: None,
+        class: None,
     }];
     (policy.filters, policy.objective_seconds) = (filters, objective_seconds);
     world.metadata.update_policy(policy).await.unwrap();

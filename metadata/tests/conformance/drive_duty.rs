@@ -8,7 +8,9 @@ use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
     Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayVerdict,
 };
-use holdfast_types::{BlobId, Drive, DriveId, DriveState, FragmentId, FragmentIndex, Generation};
+use holdfast_types::{
+    BlobId, Drive, DriveClass, DriveId, DriveState, FragmentId, FragmentIndex, Generation,
+};
 
 use super::invariants;
 use super::world::{World, region};
@@ -28,6 +30,7 @@ fn described(id: DriveId) -> Drive {
         region: region(),
         zone: "z".to_owned(),
         node: "n".to_owned(),
+        class: DriveClass::DEFAULT,
         state: DriveState::Online,
         reason: String::new(),
         path: format!("/d/{id}"),

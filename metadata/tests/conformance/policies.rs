@@ -24,6 +24,7 @@ async fn a_policy_is_made_once_and_changed_in_order(world: World) {
         at_least_bytes: 1,
         below_bytes: None,
         layout: "8+3".parse().unwrap(),
+        class: None,
     });
     world.metadata.create_policy(video.clone()).await.unwrap();
     assert_eq!(

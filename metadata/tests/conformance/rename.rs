@@ -81,6 +81,7 @@ async fn only_a_rename_across_a_rule_queues_a_layout_check(world: World) {
         at_least_bytes: 0,
         below_bytes: None,
         layout: "5+1".parse().unwrap(),
+        class: None,
     });
     metadata.create_policy(ruled).await.unwrap();
     let bucket = metadata.create_bucket("b", "ruled", None).await.unwrap();

@@ -12,6 +12,7 @@ pub mod layout;
 pub mod location;
 pub mod mark;
 pub mod mutant;
+pub mod pool;
 pub mod shelf;
 pub mod topology;
 
@@ -26,5 +27,6 @@ pub use id::{
 };
 pub use layout::{Block, Layout, LayoutError, SizeRule};
 pub use location::BlobLocation;
+pub use pool::{DriveClass, Pool, Scheme};
 pub use shelf::{Shelf, ShelfFile, ShelfRead};
 pub use topology::{Drive, DriveState, FailureDomain, Placement, Topology, ZoneTraffic};

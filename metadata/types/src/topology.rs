@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{BlobId, DriveId, FragmentId, FragmentIndex, Generation, InvalidId, Region};
 use crate::layout::Layout;
+use crate::pool::DriveClass;
 
 /// How a drive is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -108,6 +109,9 @@ pub struct Drive {
     pub zone: String,
     /// See `region`.
     pub node: String,
+    /// Its class. The metadata decides it: a storage node reports `default` for all its drives.
+    #[serde(default, skip_serializing_if = "DriveClass::is_default")]
+    pub class: DriveClass,
     /// How it is.
     pub state: DriveState,
     /// Why it is so, in words for an operator; empty when online.

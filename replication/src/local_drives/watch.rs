@@ -194,7 +194,7 @@ const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::Region;
+    use holdfast_types::{DriveClass, Region};
 
     use super::*;
 
@@ -204,6 +204,7 @@ mod tests {
             region: Region::parse("us-east-1").unwrap(),
             zone: "local".to_owned(),
             node: "local".to_owned(),
+            class: DriveClass::DEFAULT,
             state,
             reason: "why".to_owned(),
             path: "drives/01".to_owned(),

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::reencode::{LayoutCheck, SettleLayoutChecks};
-use holdfast_types::{BlobId, BlobLocation};
+use holdfast_types::{BlobId, BlobLocation, Scheme};
 
 use super::one::{Move, Outcome};
-use super::target::{Policies, Target};
+use super::target::Policies;
 use super::{AT_ONCE, Reencoder, STEP_BLOBS, STEP_BYTES};
 use crate::worker::Progress;
 
@@ -54,7 +54,7 @@ impl Reencoder {
         &self,
         due: Vec<LayoutCheck>,
         settle: &mut SettleLayoutChecks,
-    ) -> Result<Vec<(Checked, Target)>, MetadataError> {
+    ) -> Result<Vec<(Checked, Scheme)>, MetadataError> {
         let mut blobs = BTreeMap::new();
         for mut check in due {
             match check.placed.take() {
@@ -71,9 +71,10 @@ impl Reencoder {
         let ids: Vec<BlobId> = blobs.keys().copied().collect();
         let owners = self.metadata.blob_owners(&ids).await?;
         let policies = Policies::read(&self.metadata).await?;
+        let drives = self.blobs.drives();
         let (mut moves, mut bytes) = (Vec::new(), 0);
         for (blob, owners) in blobs.into_values().zip(owners) {
-            match policies.of_owners(&blob.placed, &owners) {
+            match policies.of_owners(&blob.placed, &owners, &drives) {
                 None => settle.done.extend(blob.checks.iter().map(|it| it.number)),
                 Some(_) if moves.len() >= STEP_BLOBS || bytes >= STEP_BYTES => {}
                 Some(target) => {
@@ -87,7 +88,7 @@ impl Reencoder {
 
     async fn move_all(
         &self,
-        moves: Vec<(Checked, Target)>,
+        moves: Vec<(Checked, Scheme)>,
     ) -> Vec<(Checked, Result<Outcome, MetadataError>)> {
         let one = &Move {
             metadata: &self.metadata,

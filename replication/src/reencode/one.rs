@@ -1,4 +1,4 @@
-//! One blob's move to another layout: choose drives, record them, read, write, switch.
+//! One blob's move to another layout or drive class: choose drives, record them, read, write, switch.
 //!
 //! Nothing of the old generation is touched. The bytes are moved as they are (sealed ones stay
 //! sealed), each block verified as it is read. Killed anywhere before the switch, the blob is where
@@ -10,9 +10,9 @@ use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
 use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region};
+use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region, Scheme};
 
-use super::target::Target;
+use super::target::describe;
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,18 +43,10 @@ impl Move<'_> {
     pub(super) async fn run(
         &self,
         placed: &BlobLocation,
-        wanted: &Target,
+        wanted: &Scheme,
     ) -> Result<Outcome, MetadataError> {
         let from = placed.placement.generation;
-        let mut spec = PutSpec {
-            blob: placed.blob,
-            len: placed.len,
-            layout: wanted.layout,
-            region: self.region.clone(),
-            generation: from,
-            protect: wanted.policy.protect,
-            quorum: wanted.policy.quorum_for(wanted.layout),
-        };
+        let mut spec = PutSpec::new(placed.blob, placed.len, wanted.clone());
         let drives = match self.blobs.choose(&spec) {
             Ok(drives) => drives,
             Err(few) => return Ok(Outcome::Blocked(few.to_string())),
@@ -64,7 +56,7 @@ impl Move<'_> {
         if found < drives.len() {
             return Ok(Outcome::Blocked(format!(
                 "{} needs {} drives, but only {found} are usable",
-                wanted.layout,
+                describe(wanted.layout, &wanted.pool),
                 drives.len()
             )));
         }

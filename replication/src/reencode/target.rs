@@ -1,29 +1,34 @@
-//! Which layout a blob should have. Jobs, layout checks and region copies all decide here, so none undoes another's work.
+//! Which layout and drive class a blob should have. Jobs, layout checks and region copies all decide here, so none undoes another's work.
 //!
 //! - **No layout survives fewer losses than one of the blob's owners needs**: any client that may read an object can
 //!   become an owner by copying it.
 //! - Among the layouts that do, a hottest owner's is taken (`holdfast_metadata::storage_class`). If several are equally
 //!   hot, a job follows the one that it meets first, and a layout check accepts the layout of any of them.
 //! - If no hottest owner's layout is strong enough, a blob keeps one that is, or gets that of the owner that needs most.
+//! - The drive class is that of the owner whose layout is taken. A blob on another class moves even if its layout is right.
 
 use std::collections::BTreeMap;
 
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{BlobOwner, BlobOwners, MetBlob};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobId, BlobLocation, Layout, Region};
+use holdfast_types::{BlobId, BlobLocation, Drive, Layout, Pool, Region, Scheme};
 
-/// How a blob is to be stored.
-pub(crate) struct Target {
-    pub(crate) layout: Layout,
-    pub(crate) policy: Policy,
+/// How a policy stores a blob of this key and length in a region.
+pub(crate) fn scheme_of(policy: &Policy, key: &[u8], region: &Region, len: u64) -> Scheme {
+    policy.clone().for_key(key).scheme_in(region, len)
 }
 
-impl Target {
-    pub(crate) fn new(policy: &Policy, key: &[u8], region: &Region, len: u64) -> Self {
-        let policy = policy.clone().for_key(key);
-        let layout = policy.layout_in(region, len);
-        Self { layout, policy }
+/// Whether a blob has the layout and lies in the pool of `scheme`.
+fn is_stored_by(blob: &BlobLocation, scheme: &Scheme, drives: &[Drive]) -> bool {
+    blob.placement.layout == scheme.layout && Pool::of(&blob.placement, drives) == scheme.pool
+}
+
+/// `4+2`, or `4+2 on hdd`.
+pub(super) fn describe(layout: Layout, pool: &Pool) -> String {
+    match pool.class.is_default() {
+        true => layout.to_string(),
+        false => format!("{layout} on {}", pool.class),
     }
 }
 
@@ -63,7 +68,7 @@ impl Policies {
             let class = owner.storage_class.as_deref();
             let policy = self.storing(class, &owner.bucket_policy)?;
             Some(Wish {
-                target: Target::new(policy, &owner.key, region, len),
+                target: scheme_of(policy, &owner.key, region, len),
                 is_hottest: owners.is_hottest(class),
             })
         };
@@ -73,17 +78,23 @@ impl Policies {
     }
 
     /// How a region that does not have a blob stores it; `None` if no owner says.
-    pub(crate) fn of_new(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Target> {
+    pub(crate) fn of_new(&self, region: &Region, len: u64, owners: &BlobOwners) -> Option<Scheme> {
         self.wishes(region, len, owners)?.best()
     }
 
     /// Where a layout check moves a blob; `None` if it stays.
-    pub(super) fn of_owners(&self, blob: &BlobLocation, owners: &BlobOwners) -> Option<Target> {
+    pub(super) fn of_owners(
+        &self,
+        blob: &BlobLocation,
+        owners: &BlobOwners,
+        drives: &[Drive],
+    ) -> Option<Scheme> {
         let now = blob.placement.layout;
         let wishes = self.wishes(&blob.placement.region, blob.len, owners)?;
         let is_strong_enough = now.m() >= wishes.parity;
-        let wanted: Vec<Layout> = wishes.of_hottest().collect();
-        if is_strong_enough && (wanted.is_empty() || wanted.contains(&now)) {
+        let wanted: Vec<&Scheme> = wishes.of_hottest().collect();
+        let suits_one = wanted.iter().any(|it| is_stored_by(blob, it, drives));
+        if is_strong_enough && (wanted.is_empty() || suits_one) {
             return None;
         }
         // An unknown owner may need what the blob has now.
@@ -95,7 +106,7 @@ impl Policies {
 
 /// How one owner wants a blob stored.
 struct Wish {
-    target: Target,
+    target: Scheme,
     is_hottest: bool,
 }
 
@@ -107,16 +118,16 @@ struct Wishes {
 }
 
 impl Wishes {
-    /// The layouts of the hottest owners that are strong enough for all.
-    fn of_hottest(&self) -> impl Iterator<Item = Layout> {
+    /// The schemes of the hottest owners that are strong enough for all.
+    fn of_hottest(&self) -> impl Iterator<Item = &Scheme> {
         let hottest = self.all.iter().filter(|wish| wish.is_hottest);
         hottest
-            .map(|wish| wish.target.layout)
-            .filter(|layout| layout.m() == self.parity)
+            .map(|wish| &wish.target)
+            .filter(|target| target.layout.m() == self.parity)
     }
 
     /// The first that is strong enough for all, of a hottest owner if there is one.
-    fn best(self) -> Option<Target> {
+    fn best(self) -> Option<Scheme> {
         let Self { all, parity } = self;
         let strong = all
             .into_iter()
@@ -132,6 +143,7 @@ pub(super) struct JobTargets {
     policies: Policies,
     bucket_policy: String,
     job: u64,
+    drives: Vec<Drive>,
     /// Of the blobs that have another layout than the owner wants through which they were met.
     owners: BTreeMap<BlobId, BlobOwners>,
 }
@@ -139,6 +151,7 @@ pub(super) struct JobTargets {
 impl JobTargets {
     pub(super) async fn read(
         metadata: &Metadata,
+        drives: Vec<Drive>,
         bucket_policy: String,
         job: u64,
         page: &[MetBlob],
@@ -147,6 +160,7 @@ impl JobTargets {
             policies: Policies::read(metadata).await?,
             bucket_policy,
             job,
+            drives,
             owners: BTreeMap::new(),
         };
         let contested: Vec<BlobId> = page
@@ -159,14 +173,14 @@ impl JobTargets {
         Ok(targets)
     }
 
-    /// `None` if the blob has that layout already, this job has moved it, or it suits an owner that is hotter or needs
+    /// `None` if the blob has that layout and class already, this job has moved it, or it suits an owner that is hotter or needs
     /// more redundancy.
-    pub(super) fn of(&self, met: &MetBlob) -> Option<Target> {
+    pub(super) fn of(&self, met: &MetBlob) -> Option<Scheme> {
         let (blob, class) = (&met.blob, met.storage_class.as_deref());
         let (region, now) = (&blob.placement.region, blob.placement.layout);
         let policy = self.policies.storing(class, &self.bucket_policy)?;
-        let target = Target::new(policy, &met.key, region, blob.len);
-        if met.made_by == self.job || target.layout == now {
+        let target = scheme_of(policy, &met.key, region, blob.len);
+        if met.made_by == self.job || is_stored_by(blob, &target, &self.drives) {
             return None;
         }
         let Some(owners) = self.owners.get(&blob.blob) else {
@@ -177,5 +191,15 @@ impl JobTargets {
             return Some(target);
         }
         (now.m() < wishes.parity).then(|| wishes.best())?
+    }
+
+    /// The move of a blob as a job's plan lists it, such as `4+2 on nvme -> 8+3 on hdd`.
+    pub(super) fn change_of(&self, met: &MetBlob) -> Option<String> {
+        let (target, now) = (self.of(met)?, &met.blob.placement);
+        let from = describe(now.layout, &Pool::of(now, &self.drives));
+        Some(format!(
+            "{from} -> {}",
+            describe(target.layout, &target.pool)
+        ))
     }
 }

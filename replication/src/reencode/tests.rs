@@ -13,7 +13,7 @@ use holdfast_metadata::reencode::{BeginMove, Begun};
 use holdfast_storage_node::memory::MemoryFault;
 use holdfast_types::{
     BlobId, BlobLocation, Clock, FailureDomain, FragmentIndex, FragmentStore as _, Generation,
-    SizeRule,
+    Pool, SizeRule,
 };
 
 use super::*;
@@ -41,6 +41,7 @@ async fn keep(world: &World, layout: &str, rules: &[(&str, &str)]) {
         at_least_bytes: 0,
         below_bytes: None,
         layout: layout.parse().unwrap(),
+        class: None,
     };
     policy.rules = rules.iter().map(rule).collect();
     world.metadata.update_policy(policy).await.unwrap();
@@ -329,7 +330,7 @@ async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
         blob,
         len: before.len,
         layout: "copies:3".parse().unwrap(),
-        region: world.region.clone(),
+        pool: Pool::default_in(world.region.clone()),
         generation: Generation(1),
         protect: FailureDomain::Drive,
         quorum: None,

@@ -10,7 +10,7 @@ use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation};
+use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Scheme};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -18,7 +18,7 @@ use super::batch::Batches;
 use super::lane::{LaneId, Slot};
 use super::source::{Source, out_of_reach};
 use super::throttle::Throttles;
-use crate::reencode::target::{Policies, Target};
+use crate::reencode::target::{Policies, scheme_of};
 
 /// A reservation lasts an hour at least.
 const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
@@ -100,18 +100,10 @@ impl Copying {
         policy: &Policy,
     ) -> Result<(PutSpec, Vec<Option<DriveId>>), String> {
         let region = self.metadata.region();
-        let of_debt = || Target::new(policy, &owed.key, region, owed.len);
+        let of_debt = || scheme_of(policy, &owed.key, region, owed.len);
         let of_owners = |owners: &BlobOwners| self.policies.of_new(region, owed.len, owners);
-        let place = |Target { layout, policy }: Target| {
-            let spec = PutSpec {
-                blob: owed.blob,
-                len: owed.len,
-                layout,
-                region: region.clone(),
-                generation: Generation::default(),
-                protect: policy.protect,
-                quorum: policy.quorum_for(layout),
-            };
+        let place = |scheme: Scheme| {
+            let spec = PutSpec::new(owed.blob, owed.len, scheme);
             let drives = self.blobs.choose(&spec).map_err(|few| few.to_string());
             drives.map(|drives| (spec, drives))
         };

@@ -42,6 +42,7 @@ async fn copy_to(world: &World, names: &[&str], layout: Option<&str>) {
     let named = names.iter().map(|name| PolicyRegion {
         region: Region::parse(name).unwrap(),
         layout: layout.map(|layout| layout.parse().unwrap()),
+        class: None,
     });
     policy.regions = named.collect();
     world.metadata.update_policy(policy).await.unwrap();

@@ -9,7 +9,7 @@ use holdfast_erasure::PutSpec;
 use holdfast_metadata::command::{CompleteUpload, CreateUpload, NewBlob, PutObject, PutPart};
 use holdfast_metadata::command::{DeleteObject, WriteCondition};
 use holdfast_metadata::model::{Encryption, OpId, Origin, StoredChecksum, Versioning};
-use holdfast_types::{DriveState, FailureDomain, FragmentId, FragmentIndex, Generation};
+use holdfast_types::{DriveState, FailureDomain, FragmentId, FragmentIndex, Generation, Pool};
 use sqlx::Connection as _;
 
 use super::*;
@@ -56,7 +56,7 @@ async fn write(world: &World, bytes: &[u8]) -> NewBlob {
         blob: BlobId::generate(),
         len: bytes.len() as u64,
         layout: layout(),
-        region: world.region.clone(),
+        pool: Pool::default_in(world.region.clone()),
         generation: Generation(0),
         protect: FailureDomain::Drive,
         quorum: None,

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_erasure::room::{NodeRoom, room};
 use holdfast_erasure::what_if::{Unit, WhatIf, Writes};
-use holdfast_types::{Drive, DriveId, DriveState, FailureDomain, Layout, Region, SizeRule};
+use holdfast_types::{
+    Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Pool, Region, SizeRule,
+};
 
 use super::machine::Machine;
 use crate::config::DEFAULT_REGION;
@@ -43,7 +45,7 @@ pub(super) struct Effect {
 
 pub(super) struct Topology<'a> {
     machines: &'a [Machine],
-    region: Region,
+    pool: Pool,
     drives: Vec<Drive>,
 }
 
@@ -55,6 +57,7 @@ impl<'a> Topology<'a> {
             region: region.clone(),
             zone: machine.zone.clone(),
             node: machine.name.clone(),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             path: path.clone(),
@@ -67,7 +70,7 @@ impl<'a> Topology<'a> {
         }
         Self {
             machines,
-            region,
+            pool: Pool::default_in(region),
             drives,
         }
     }
@@ -144,7 +147,7 @@ impl<'a> Topology<'a> {
     fn cases(&self, layout: Layout) -> [WhatIf<'_>; 2] {
         [layout, SizeRule::new(layout).layout_for(1)].map(|layout| WhatIf {
             drives: &self.drives,
-            region: &self.region,
+            pool: &self.pool,
             layout,
             protect: FailureDomain::Node,
             quorum: None,

@@ -123,7 +123,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{DriveState, Region};
+    use holdfast_types::{DriveClass, DriveState, Region};
 
     use super::*;
 
@@ -133,6 +133,7 @@ mod tests {
             region: Region::parse("us-east-1").unwrap(),
             zone: "local".to_owned(),
             node: "local".to_owned(),
+            class: DriveClass::DEFAULT,
             state,
             reason: String::new(),
             path: String::new(),

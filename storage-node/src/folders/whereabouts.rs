@@ -83,7 +83,7 @@ fn is_numbered(path: &Path) -> bool {
 mod tests {
     use std::fs;
 
-    use holdfast_types::{DriveState, Region};
+    use holdfast_types::{DriveClass, DriveState, Region};
 
     use super::*;
     use crate::format_drive;
@@ -94,6 +94,7 @@ mod tests {
             region: Region::parse("here").unwrap(),
             zone: String::new(),
             node: String::new(),
+            class: DriveClass::DEFAULT,
             state,
             reason: String::new(),
             path: path.display().to_string(),

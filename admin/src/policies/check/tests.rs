@@ -1,7 +1,7 @@
 //! The words of a check.
 
 use holdfast_metadata::model::PolicyRule;
-use holdfast_types::{DriveId, Region, SizeRule};
+use holdfast_types::{DriveId, Pool, Region, SizeRule};
 
 use super::*;
 
@@ -11,6 +11,7 @@ fn drive(zone: &str, node: &str, path: &str) -> Drive {
         region: Region::parse("here").unwrap(),
         zone: zone.to_owned(),
         node: node.to_owned(),
+        class: DriveClass::DEFAULT,
         state: DriveState::Online,
         reason: String::new(),
         path: path.to_owned(),
@@ -20,10 +21,10 @@ fn drive(zone: &str, node: &str, path: &str) -> Drive {
 }
 
 fn lines(drives: &[Drive], layout: &str, protect: FailureDomain) -> Vec<String> {
-    let region = Region::parse("here").unwrap();
+    let pool = Pool::default_in(Region::parse("here").unwrap());
     let what_if = WhatIf {
         drives,
-        region: &region,
+        pool: &pool,
         layout: layout.parse().unwrap(),
         protect,
         quorum: None,
@@ -126,11 +127,12 @@ fn each_layout_says_which_objects_it_is_for() {
         at_least_bytes: 0,
         below_bytes: Some(1 << 30),
         layout: "8+3".parse().unwrap(),
+        class: None,
     }];
     let uses: Vec<_> = policy
-        .layouts()
+        .schemes_in(&Region::parse("here").unwrap())
         .into_iter()
-        .map(|layout| format!("{layout}: {}", used_for(&policy, layout)))
+        .map(|scheme| format!("{}: {}", scheme.layout, used_for(&policy, &scheme)))
         .collect();
     assert_eq!(
         uses,

@@ -2,7 +2,9 @@ use std::sync::Arc;
 
 use holdfast_codec::Reference;
 use holdfast_storage_node::memory::{MemoryFault, MemoryStore};
-use holdfast_types::{BlobId, BlobLocation, Drive, FailureDomain, FragmentStore as _, Generation};
+use holdfast_types::{
+    BlobId, BlobLocation, Drive, FailureDomain, FragmentStore as _, Generation, Pool,
+};
 
 use super::*;
 use crate::{Config, NoObserver};
@@ -36,7 +38,7 @@ fn specs() -> Vec<PutSpec> {
         blob,
         len: LEN as u64,
         layout: layout.parse().unwrap(),
-        region: region(name),
+        pool: Pool::default_in(region(name)),
         generation: Generation(0),
         protect: FailureDomain::Drive,
         quorum: None,

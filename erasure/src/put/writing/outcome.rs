@@ -78,7 +78,7 @@ impl Writing<'_> {
             .add(usize::try_from(spec.len).unwrap_or(usize::MAX));
         shared.counting.fragments_owed.add(debts.len());
         let placement = Placement {
-            region: spec.region,
+            region: spec.pool.region,
             generation: spec.generation,
             layout: spec.layout,
             drives,

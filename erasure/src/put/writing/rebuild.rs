@@ -22,7 +22,6 @@ use crate::put::{Others, STALL};
 use crate::quorum::FragmentSet;
 use crate::reading::{Reading, Unavailable, Wanted};
 use crate::run::{Begun, Run};
-use crate::spread::can_take;
 use crate::writer::Message;
 
 impl Writing<'_> {
@@ -51,7 +50,7 @@ impl Writing<'_> {
         };
         let taken: Vec<&Drive> = drives.iter().filter(keeps).collect();
         let is_free = |drive: &&Drive| {
-            can_take(drive, &self.spec.region, room)
+            self.spec.pool.can_write(drive, room)
                 && !keeps(drive)
                 && !self.may_have_some(drive.id)
                 && !shared.health.suspect(drive.id, Use::Write)
@@ -148,7 +147,7 @@ impl Writing<'_> {
             blob: self.spec.blob,
             len: self.spec.len,
             placement: Placement {
-                region: self.spec.region.clone(),
+                region: self.spec.pool.region.clone(),
                 generation: self.spec.generation,
                 layout: self.spec.layout,
                 drives: drives.collect(),

@@ -10,7 +10,7 @@ use holdfast_metadata::command::{NewBlob, NewCopy, PutObject};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Attributes, StoredChecksum};
 use holdfast_metadata::reencode::{JobKind, JobState};
-use holdfast_types::{DriveId, FailureDomain};
+use holdfast_types::{DriveId, FailureDomain, Pool};
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
@@ -76,7 +76,7 @@ async fn put_damaged(world: &World, regions: &[&str], uploaded: &[u8], stored: &
             blob,
             len,
             layout: format!("4+2/{BLOCK}").parse().unwrap(),
-            region: region(name),
+            pool: Pool::default_in(region(name)),
             generation: Generation(0),
             protect: FailureDomain::Drive,
             quorum: None,

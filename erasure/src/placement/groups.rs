@@ -1,0 +1,113 @@
+//! Placement groups: in a large pool, writes choose among a bounded number of sets of drives.
+//!
+//! The metadata indexes placements by their set of drives, and the census reads every set. With a free choice nearly
+//! every blob of a large pool would have a set of its own. So a write draws one of 16 to 32 groups per drive, and the
+//! group ranks the drives by weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash
+//! tables", 2005). Among the drives that the rules of [`place`](super::place) allow, the first in rank is taken.
+//!
+//! Every process computes the same ranks, and a drive that comes, goes or fills changes only the groups that it is in.
+//! Groups are not stored and reads never use them, so this function may change between releases.
+
+use holdfast_types::{Drive, DriveId};
+use rand::{Rng, RngExt as _};
+
+/// Pools of up to so many drives have few sets of drives anyway, and too few groups to fill evenly.
+const MOST_DRIVES_WITHOUT_GROUPS: usize = 16;
+/// At 4+2 a drive is in about a hundred groups or more, which gives it its share of writes within about a tenth.
+const GROUPS_PER_DRIVE: usize = 16;
+
+/// A ranking of all drives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Group(u64);
+
+impl Group {
+    /// How many groups a pool of so many drives has; `None` if writes choose freely.
+    pub(crate) const fn count(pool_drives: usize) -> Option<usize> {
+        match pool_drives > MOST_DRIVES_WITHOUT_GROUPS {
+            true => Some(GROUPS_PER_DRIVE * pool_drives.next_power_of_two()),
+            false => None,
+        }
+    }
+
+    pub(crate) const fn numbered(number: usize) -> Self {
+        Self(mix(number as u64))
+    }
+
+    /// The group of a new write.
+    pub(crate) fn draw(pool_drives: usize, rng: &mut impl Rng) -> Option<Self> {
+        Self::count(pool_drives).map(|count| Self::numbered(rng.random_range(0..count)))
+    }
+
+    /// The group for moving fragments of blobs that lie on `drives`, in any order. All those blobs get the same new
+    /// drives, so a repair or a drain does not split their set.
+    pub(crate) fn of_set(
+        pool_drives: usize,
+        drives: impl Iterator<Item = DriveId>,
+    ) -> Option<Self> {
+        Self::count(pool_drives)?;
+        Some(Self(mix(drives.map(hash).fold(0, u64::wrapping_add))))
+    }
+
+    /// For other random choices that must be the same throughout the group.
+    pub(crate) const fn seed(self) -> u64 {
+        self.0
+    }
+
+    /// Of the positions `among`, the one whose drive ranks first.
+    pub(crate) fn choose(self, drives: &[&Drive], among: &[usize]) -> usize {
+        let entrants = among.iter().map(|&at| (at, Entrant::of(drives[at])));
+        self.first(entrants).map_or(among[0], |(at, _)| at)
+    }
+
+    /// The first in rank, and its score. Scores are exponentially distributed with the weight as their rate, so each
+    /// entrant has the lowest in proportion to its weight.
+    pub(super) fn first(
+        self,
+        entrants: impl Iterator<Item = (usize, Entrant)>,
+    ) -> Option<(usize, f64)> {
+        let mut best: Option<(usize, f64)> = None;
+        for (at, entrant) in entrants {
+            let uniform = (mix(self.0 ^ entrant.hash) >> 11) as f64 / (1_u64 << 53) as f64;
+            // -ln(1 - x) is at least x, so most entrants are ruled out without a logarithm.
+            if best.is_some_and(|(_, least)| uniform * entrant.inverse_weight >= least) {
+                continue;
+            }
+            let score = -(1.0 - uniform).ln() * entrant.inverse_weight;
+            if best.is_none_or(|(_, least)| score < least) {
+                best = Some((at, score));
+            }
+        }
+        best
+    }
+}
+
+/// What a drive's rank depends on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Entrant {
+    hash: u64,
+    inverse_weight: f64,
+}
+
+impl Entrant {
+    /// The weight is the free space, rounded down to a power of √2: groups change only when a drive crosses a step.
+    pub(super) fn of(drive: &Drive) -> Self {
+        let half_octaves = u128::from(drive.free_bytes.max(1)).pow(2).ilog2();
+        Self {
+            hash: hash(drive.id),
+            inverse_weight: (-f64::from(half_octaves) / 2.0).exp2(),
+        }
+    }
+}
+
+fn hash(drive: DriveId) -> u64 {
+    let id = u128::from_be_bytes(*drive.as_bytes());
+    mix(mix((id >> 64) as u64) ^ id as u64)
+}
+
+/// One step of SplitMix64.
+const fn mix(value: u64) -> u64 {
+    let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    value ^ (value >> 31)
+}

@@ -1,0 +1,58 @@
+//! One value for each drive class of a region, found by the drives that a blob lies on.
+
+use std::collections::{BTreeMap, HashMap};
+
+use holdfast_types::{Drive, DriveClass, DriveId, Placement};
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Pools<T> {
+    classes: HashMap<DriveId, DriveClass>,
+    each: BTreeMap<DriveClass, T>,
+}
+
+impl<T> Pools<T> {
+    /// Calls `make` with the drives of each class.
+    pub(crate) fn new(drives: &[Drive], make: impl Fn(&[Drive]) -> T) -> Self {
+        let mut by_class: BTreeMap<DriveClass, Vec<Drive>> = BTreeMap::new();
+        for drive in drives {
+            let members = by_class.entry(drive.class.clone()).or_default();
+            members.push(drive.clone());
+        }
+        let each = by_class.into_iter();
+        Self {
+            classes: drives.iter().map(|it| (it.id, it.class.clone())).collect(),
+            each: each.map(|(class, drives)| (class, make(&drives))).collect(),
+        }
+    }
+
+    pub(crate) fn map<U>(self, change: impl Fn(T) -> U) -> Pools<U> {
+        let each = self.each.into_iter();
+        Pools {
+            classes: self.classes,
+            each: each.map(|(class, value)| (class, change(value))).collect(),
+        }
+    }
+
+    pub(crate) fn of(&self, placement: &Placement) -> Option<&T> {
+        self.each.get(&self.class_of(placement))
+    }
+
+    pub(crate) fn of_mut(&mut self, placement: &Placement) -> Option<&mut T> {
+        let class = self.class_of(placement);
+        self.each.get_mut(&class)
+    }
+
+    pub(crate) fn of_drive_mut(&mut self, drive: DriveId) -> Option<&mut T> {
+        self.each.get_mut(self.classes.get(&drive)?)
+    }
+
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = &T> {
+        self.each.values()
+    }
+
+    fn class_of(&self, placement: &Placement) -> DriveClass {
+        let drives = placement.drives.iter().flatten();
+        DriveClass::of_blob(drives.filter_map(|drive| self.classes.get(drive)))
+    }
+}
