@@ -68,8 +68,9 @@ impl Admin {
         let mut page = Page(requests);
         // These query the database. Each has a deadline, so that an outage does not fail the scrape that reports it.
         let mut rollbacks = Page(String::new());
-        let (facts, (), ()) = tokio::join!(
+        let (facts, on_demand, (), ()) = tokio::join!(
             self.gather_facts(),
+            regions::demand_usage(self),
             buckets::show(self, &mut page),
             metadata::show_rollbacks(self, &mut rollbacks),
         );
@@ -80,6 +81,7 @@ impl Admin {
         repair::show(self, &mut page);
         let lags = facts.background.map(|background| background.lags);
         regions::show(lags.unwrap_or_default(), &mut page);
+        regions::show_demand(on_demand, &mut page);
         checks::show(self, &mut page);
         metadata::show(self, &mut page);
         lifecycle::show(self, &mut page);

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::placement::{can_write, shortfall};
+use crate::regions::demand::DemandRuleView;
 use crate::route::{Call, DeletedView, Reply, deleted};
 use crate::units::count;
 use crate::{Admin, Catalog, DEFAULT_POLICY, api};
@@ -89,6 +90,9 @@ pub struct PolicyView {
     /// How soon after its write an object should be in the regions.
     #[serde(default)]
     pub objective_seconds: Option<u64>,
+    /// The regions that get copies of the objects that are often read there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_demand: Vec<DemandRuleView>,
 }
 
 fn none_of_them() -> String {
@@ -131,6 +135,7 @@ impl From<Policy> for PolicyView {
             commit: policy.commit.to_string(),
             filters: policy.filters,
             objective_seconds: policy.objective_seconds,
+            on_demand: policy.on_demand.iter().map(DemandRuleView::from).collect(),
         }
     }
 }
@@ -165,6 +170,9 @@ pub struct PolicyChange {
     /// How soon after its write an object should be in the regions; 0: no objective.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objective_seconds: Option<u64>,
+    /// All regions that get copies on demand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_demand: Option<Vec<DemandRuleView>>,
     /// Accept the policy even if there are too few drives for it.
     pub force: bool,
 }
@@ -324,9 +332,14 @@ impl Admin {
     /// Whether the drives in use, all being well, can hold what the policy says, in this region and in
     /// those that it names.
     async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {
+        if self.nodes.is_none() && !policy.on_demand.is_empty() {
+            return Err(AdminError::invalid(
+                "copies on demand need a cluster with regions, but this store runs as one `holdfast serve` \
+                 process: leave them out, or give --no-copies-on-demand",
+            ));
+        }
         let known = self.regions().await?;
-        let mut named = policy.regions.iter().map(|it| &it.region);
-        if let Some(unknown) = named.find(|it| !known.contains(it)) {
+        if let Some(unknown) = policy.copy_regions().find(|it| !known.contains(it)) {
             let known: Vec<&str> = known.iter().map(Region::as_str).collect();
             return Err(AdminError::invalid(format!(
                 "there is no region {unknown}, only {}",
@@ -345,8 +358,7 @@ impl Admin {
         let elsewhere = records.into_iter().filter_map(|record| record.drive);
         drives.extend(elsewhere.filter(|drive| drive.region != *here));
         let drives: Vec<Drive> = drives.iter().map(as_if_well).collect();
-        let named = policy.regions.iter().map(|it| &it.region);
-        for region in std::iter::once(here).chain(named) {
+        for region in std::iter::once(here).chain(policy.copy_regions()) {
             if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
                 let there = drives.iter().filter(|it| it.region == *region);
                 let place = match region == here {
@@ -409,6 +421,12 @@ fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), AdminError> {
     }
     if let Some(seconds) = change.objective_seconds {
         policy.objective_seconds = (seconds > 0).then_some(seconds);
+    }
+    if let Some(rules) = &change.on_demand {
+        policy.on_demand = rules
+            .iter()
+            .map(DemandRuleView::parse)
+            .collect::<Result<_, _>>()?;
     }
     Ok(policy.check()?)
 }

@@ -1,5 +1,6 @@
 //! Regions, and what each is still to get of the others' bytes.
 
+pub mod demand;
 pub mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use holdfast_types::{BlobId, FragmentStore as _, Region};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::demand::DemandUsageView;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::findings::RegionState;
@@ -147,6 +149,9 @@ pub struct ReplicationView {
     /// Object versions that were lost with regions that were given up. No region is waiting for them.
     #[serde(default)]
     pub lost_versions: u64,
+    /// The budgets for copies on demand and their use. These copies are not part of the backlog.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_demand: Vec<DemandUsageView>,
 }
 
 /// The backlog of one bucket in one region.
@@ -410,7 +415,9 @@ async fn replication(admin: &Admin, _: &Call<api::GetReplication>) -> Reply<Repl
                 .push(bucket.name.clone());
         }
     }
+    let on_demand = admin.metadata.demand_usage().await?.into_iter();
     Ok(ReplicationView {
+        on_demand: on_demand.map(DemandUsageView::from).collect(),
         missed: lags.missed,
         lost_versions: lags.lost_versions,
         going_on_without,
@@ -598,6 +605,13 @@ async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError>
         return Err(AdminError::exists(format!(
             "policy {0} copies objects to {region}: first run `holdfast admin policy update {0} --region-copy \
              ...` with the remaining regions",
+            policy.name
+        )));
+    }
+    if let Some(policy) = policies.iter().find(|it| it.demand_in(region).is_some()) {
+        return Err(AdminError::exists(format!(
+            "policy {0} makes copies on demand in {region}: first run `holdfast admin policy update {0} \
+             --no-copies-on-demand`, or give --copy-on-demand for the remaining regions",
             policy.name
         )));
     }

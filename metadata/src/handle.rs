@@ -286,6 +286,7 @@ mod clock;
 mod cluster;
 mod copying;
 mod dead_letters;
+mod demand;
 mod duty;
 mod find_many;
 mod groups;

@@ -18,6 +18,7 @@ mod commands;
 mod config;
 mod context_cache;
 pub mod copying;
+pub mod demand;
 pub mod destinations;
 mod drive_numbers;
 pub mod drives;

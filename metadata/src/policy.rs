@@ -11,6 +11,7 @@ use std::str::FromStr;
 use holdfast_types::{DriveClass, FailureDomain, Layout, Pool, Region, Scheme, SizeRule};
 use serde::{Deserialize, Serialize};
 
+use crate::demand::DemandRule;
 use crate::destinations::ObjectFilter;
 
 /// How new objects are kept.
@@ -46,6 +47,9 @@ pub struct Policy {
     /// The recovery point objective: how soon after its write an object should be in the regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objective_seconds: Option<u64>,
+    /// Regions that get copies of the objects that are often read there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_demand: Vec<DemandRule>,
 }
 
 /// How many other regions must have the bytes before a write is acknowledged: the weakest first.
@@ -193,6 +197,12 @@ pub enum PolicyError {
     /// Filters or an objective for copies that are not made.
     #[error("replication filters and an objective need regions to copy to (--region-copy)")]
     NoRegions,
+    /// A rule for copies on demand that could never make a copy.
+    #[error(
+        "copies on demand need 1 to {} reads and a budget of more than 0 bytes",
+        DemandRule::MAX_READS
+    )]
+    OnDemand,
     /// A region that is named twice.
     #[error("region {0} is named twice")]
     RegionTwice(Region),
@@ -229,6 +239,7 @@ impl Policy {
             commit: CommitMode::Async,
             filters: Vec::new(),
             objective_seconds: None,
+            on_demand: Vec::new(),
         }
     }
 
@@ -266,6 +277,17 @@ impl Policy {
                 .any(|it| it.region == named.region)
             {
                 return Err(PolicyError::RegionTwice(named.region.clone()));
+            }
+        }
+        for (at, rule) in self.on_demand.iter().enumerate() {
+            if !(1..=DemandRule::MAX_READS).contains(&rule.reads) || rule.budget_bytes == 0 {
+                return Err(PolicyError::OnDemand);
+            }
+            if self.on_demand[..at]
+                .iter()
+                .any(|it| it.region == rule.region)
+            {
+                return Err(PolicyError::RegionTwice(rule.region.clone()));
             }
         }
         match self.commit {
@@ -309,6 +331,18 @@ impl Policy {
     #[must_use]
     pub fn names(&self, region: &Region) -> bool {
         self.regions.iter().any(|named| named.region == *region)
+    }
+
+    /// The regions that get full copies, then those that get copies on demand. One may be in both.
+    pub fn copy_regions(&self) -> impl Iterator<Item = &Region> {
+        let full = self.regions.iter().map(|named| &named.region);
+        full.chain(self.on_demand.iter().map(|rule| &rule.region))
+    }
+
+    /// Its rule for copies on demand in a region.
+    #[must_use]
+    pub fn demand_in(&self, region: &Region) -> Option<&DemandRule> {
+        self.on_demand.iter().find(|rule| rule.region == *region)
     }
 
     /// Whether it names a drive class anywhere.

@@ -8,6 +8,7 @@
 
 mod backoff;
 mod batch;
+mod demand;
 mod lane;
 mod one;
 mod queue;
@@ -23,6 +24,7 @@ use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
 
+use self::demand::Demand;
 use self::search::Search;
 use self::transfers::Transfers;
 use crate::worker::{Progress, WorkError, Worker};
@@ -44,6 +46,7 @@ pub struct Copier {
     metadata: Metadata,
     blobs: Blobs,
     search: Search,
+    demand: Demand,
     transfers: Transfers,
     done: Done,
 }
@@ -56,6 +59,7 @@ impl Copier {
             metadata,
             blobs: blobs.for_region_copies(),
             search: Search::default(),
+            demand: Demand::default(),
             transfers: Transfers::default(),
             done: Done::default(),
         }
@@ -82,20 +86,29 @@ impl Worker for Copier {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let was_idle = self.transfers.under_way() == 0;
-        let search = self.search.step(&self.metadata);
+        let queue = async {
+            let searched = self.search.step(&self.metadata).await;
+            (
+                searched,
+                self.demand.step(&self.metadata, &self.blobs).await,
+            )
+        };
         let copy = self
             .transfers
             .step(&self.metadata, &self.blobs, &mut self.done);
-        let (searched, copied) = match was_idle {
-            true => (search.await, copy.await),
-            false => tokio::join!(search, copy),
+        let ((searched, demanded), copied) = match was_idle {
+            true => (queue.await, copy.await),
+            false => tokio::join!(queue, copy),
         };
         if let Err(error) = searched {
             // What is owed already need not wait for that.
             self.done.last_failure = Some(format!("backfill of older objects failed: {error}"));
         }
+        if let Err(error) = demanded {
+            self.done.last_failure = Some(format!("can't update the copies on demand: {error}"));
+        }
         Ok(match copied? {
-            Progress::Idle if !self.search.goes_on() => Progress::Idle,
+            Progress::Idle if !self.search.goes_on() && !self.demand.has_more() => Progress::Idle,
             _ => Progress::Busy,
         })
     }

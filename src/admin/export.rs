@@ -15,6 +15,7 @@ use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::nodes::NodeView;
 use holdfast_admin::policies::{PolicyView, RuleView};
 use holdfast_admin::regions::RegionsView;
+use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_identity::FIRST_NAME;
 use holdfast_metadata::ReadMode;
 use holdfast_metadata::bandwidth::DailyWindow;
@@ -186,6 +187,10 @@ fn policy(policy: &PolicyView) -> anyhow::Result<Entry> {
             Some(policy.commit.as_str()).filter(|_| !policy.regions.is_empty()),
         )
         .with("copy_filters", list(policy.filters.iter().map(filter)))
+        .with(
+            "copies_on_demand",
+            list(policy.on_demand.iter().map(demand_rule)),
+        )
         .with("objective", policy.objective_seconds.map(duration)))
 }
 
@@ -201,6 +206,14 @@ fn rule(rule: &RuleView) -> Value {
         ),
         ("below", rule.below_bytes.map(size)),
         ("layout", Some(rule.layout.as_str().into())),
+    ])
+}
+
+fn demand_rule(rule: &DemandRuleView) -> Value {
+    table([
+        ("region", Some(rule.region.as_str().into())),
+        ("reads", Some(rule.reads.into())),
+        ("budget", Some(size(rule.budget_bytes))),
     ])
 }
 

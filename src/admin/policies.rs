@@ -2,6 +2,7 @@
 //! giving it another, and bringing its old objects over.
 
 pub(super) mod copies;
+pub(super) mod on_demand;
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use holdfast_admin::policies::{
     PoliciesView, PolicyChange, PolicyCheckView, PolicyRegionView, PolicyView, RuleView,
 };
 use holdfast_admin::reencodes::{ReencodeView, ReencodesView, StartReencode};
+use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_admin::route::DeletedView;
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::reencode::{JobState, Stage};
@@ -79,6 +81,9 @@ pub(crate) struct PolicyUpdateArgs {
     /// Remove all copy filters, so that every object is copied.
     #[arg(long, conflicts_with = "copy_filter")]
     no_copy_filters: bool,
+    /// Stop making copies on demand, and drop the existing ones.
+    #[arg(long, conflicts_with = "copy_on_demand")]
+    no_copies_on_demand: bool,
 }
 
 /// What a policy says.
@@ -125,6 +130,10 @@ struct PolicySettings {
     /// `30s` or `15m`. `none` removes it.
     #[arg(long, value_name = "TIME", value_parser = copies::objective)]
     objective: Option<u64>,
+    /// Give a region its own copy of each object that is often read there, within a budget:
+    /// `region=west,reads=3,budget=500GiB`. Repeat it for each region.
+    #[arg(long, value_name = "RULE", value_parser = on_demand::rule)]
+    copy_on_demand: Vec<DemandRuleView>,
     /// Accept the policy even if there are too few drives for it.
     #[arg(long)]
     force: bool,
@@ -291,6 +300,7 @@ impl PolicySettings {
             commit: self.commit,
             filters: (!self.copy_filter.is_empty()).then_some(self.copy_filter),
             objective_seconds: self.objective,
+            on_demand: (!self.copy_on_demand.is_empty()).then_some(self.copy_on_demand),
             force: self.force,
         }
     }
@@ -322,6 +332,9 @@ impl Admin {
                 let mut change = args.settings.change();
                 if args.no_rules {
                     change.rules = Some(Vec::new());
+                }
+                if args.no_copies_on_demand {
+                    change.on_demand = Some(Vec::new());
                 }
                 if args.no_copy_filters {
                     change.filters = Some(Vec::new());

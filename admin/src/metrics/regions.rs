@@ -1,8 +1,12 @@
-//! What regions do not have yet.
+//! What regions do not have yet, and their copies on demand.
 
+use std::time::Duration;
+
+use holdfast_metadata::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 
 use super::{Page, Row, counter, gauge, label, seconds_since};
+use crate::Admin;
 
 /// Read from what a region lacks of a bucket, and the time of the count.
 const LAG: [Row<(Lag, u64)>; 4] = [
@@ -39,6 +43,57 @@ const MISSED: [Row<u64>; 1] = [counter(
     "Minutes in which the bucket missed its recovery point objective. Every worker reports the same total.",
     |minutes| *minutes,
 )];
+
+const ON_DEMAND: [Row<DemandUsage>; 5] = [
+    gauge(
+        "holdfast_on_demand_budget_bytes",
+        "The budget for copies on demand, by region and policy.",
+        DemandUsage::budget_bytes,
+    ),
+    gauge(
+        "holdfast_on_demand_used_bytes",
+        "Bytes of copies on demand, including the pending ones.",
+        |usage| usage.bytes,
+    ),
+    gauge(
+        "holdfast_on_demand_blobs",
+        "Objects or parts with a copy on demand, including the pending ones.",
+        |usage| usage.blobs,
+    ),
+    gauge(
+        "holdfast_on_demand_pending_blobs",
+        "Copies on demand that are queued or being transferred.",
+        |usage| usage.pending,
+    ),
+    counter(
+        "holdfast_on_demand_dropped_blobs_total",
+        "Copies on demand that were dropped to keep the budget. Every worker reports the same total.",
+        |usage| usage.dropped,
+    ),
+];
+
+/// A scrape must not wait for a database that is down.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Empty outside a cluster, and while the database does not respond.
+pub(super) async fn demand_usage(admin: &Admin) -> Vec<DemandUsage> {
+    if admin.nodes.is_none() {
+        return Vec::new();
+    }
+    let usage = tokio::time::timeout(QUERY_TIMEOUT, admin.metadata.demand_usage()).await;
+    usage.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+pub(super) fn show_demand(usage: Vec<DemandUsage>, page: &mut Page) {
+    let labelled = usage.into_iter().map(|usage| {
+        let labels = [
+            label("region", &usage.region),
+            label("policy", &usage.policy),
+        ];
+        (labels.join(","), usage)
+    });
+    page.show_each(&ON_DEMAND, labelled);
+}
 
 pub(super) fn show(lags: Lags, page: &mut Page) {
     let as_of_ms = lags.as_of_ms;

@@ -18,6 +18,7 @@ mod copy_part;
 mod cors;
 mod debts;
 mod delete;
+mod demand;
 mod encryption;
 mod error;
 mod get_objects;
@@ -86,6 +87,7 @@ pub struct Gateway {
     keyring: Keyring,
     tasks: TaskTracker,
     batch_memory: Arc<get_objects::BatchMemory>,
+    read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
 }
 
@@ -113,6 +115,7 @@ impl Gateway {
     #[must_use]
     pub fn new(parts: GatewayParts) -> Self {
         Self {
+            read_counter: demand::ReadCounter::new(parts.metadata.clone()),
             metadata: parts.metadata,
             blobs: parts.blobs,
             region: parts.region,

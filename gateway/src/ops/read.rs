@@ -22,6 +22,7 @@ use holdfast_types::mutant::{self, Mutant};
 use tokio::time::timeout;
 
 use super::Handler;
+use super::demand::CountedDownload;
 use super::encryption::Unopened;
 use super::error::{Target, corrupt, get_error};
 use super::version::{LOOKUPS, View, kept_changing};
@@ -46,6 +47,8 @@ impl Handler {
             let (mut found, view) = self.look(input, first_byte(input.select)).await?;
             self.check_region(&found.bucket)?;
             start.first = found.first.take();
+            let bucket = self.request.bucket_named(&input.bucket);
+            start.counted = bucket.and_then(|it| self.read_counter.for_bucket(it));
             let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
             let key = input.customer_key.as_ref();
             let opened = self
@@ -73,6 +76,7 @@ impl Handler {
         Start {
             reader: self.blobs.readers().begin(),
             first: None,
+            counted: None,
         }
     }
 
@@ -93,7 +97,11 @@ impl Handler {
     #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
     async fn open_located(
         &self,
-        Start { reader, first }: Start,
+        Start {
+            reader,
+            first,
+            counted,
+        }: Start,
         version: &Version,
         range: Range<u64>,
         key: Option<&CustomerKey>,
@@ -117,6 +125,7 @@ impl Handler {
             return Ok(None);
         };
         let mut reading = Reading::new(self, version, range.clone(), slices, key);
+        reading.counted = counted;
         let rest = async {
             if mapped >= range.end {
                 return Ok(Vec::new());
@@ -192,6 +201,8 @@ pub(super) struct Start {
     reader: Reader,
     /// Where its first byte is, if that is known.
     first: Option<LocatedSlice>,
+    /// If it counts towards a copy on demand.
+    counted: Option<CountedDownload>,
 }
 
 /// A read under way: the map of what is to come, and the blob that is being read.
@@ -201,6 +212,7 @@ struct Reading {
     customer_key: Option<CustomerKey>,
     slices: VecDeque<LocatedSlice>,
     current: Option<Current>,
+    counted: Option<CountedDownload>,
     /// Where the read began.
     start: u64,
     /// The next byte of the object.
@@ -256,6 +268,7 @@ impl Reading {
             customer_key: key.cloned(),
             slices: slices.into(),
             current: None,
+            counted: None,
             start: range.start,
             at: range.start,
             end: range.end,
@@ -270,6 +283,10 @@ impl Reading {
                     .slices
                     .pop_front()
                     .ok_or(Failure::Hole { at: self.at })?;
+                if let Some(counted) = &self.counted {
+                    let end = self.end.min(slice.start + slice.len);
+                    counted.count(&slice, end.saturating_sub(self.at));
+                }
                 let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
                     Err(Failure::Key(Unopened::MasterKey(_))) => self.begin_rewrapped().await?,

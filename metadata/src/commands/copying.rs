@@ -19,7 +19,7 @@ use crate::regions::{BeginCopy, SettleCopy};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 use crate::tables::placements::numbers;
 use crate::tables::strays::Reservation;
-use crate::tables::{blobs, copies, debts, objectives, placements, strays};
+use crate::tables::{blobs, copies, debts, demand, objectives, placements, strays};
 
 /// How long an attempt's fragments are left alone, unless it is renewed or says that it is over: this, and as long as
 /// the blob takes at 100 kB/s.
@@ -49,7 +49,7 @@ impl Apply for BeginCopies {
             } = &self.0[found.at];
             if !found.is_missing {
                 writes.extend(found.record_missed(tx, blob));
-                writes.push(copies::settle(blob, region));
+                writes.extend(copies::settle(blob, region));
                 continue;
             }
             let (Some(_), Some(drives)) = (found.last_generation, &targets[found.at]) else {
@@ -190,10 +190,10 @@ impl<'c> SettledRows<'c> {
         let mut writes = vec![
             reservation.take(tx.dialect(), &self.drive_list),
             placements::insert_copied(blob, to, &self.layout, &self.packed, last_generation),
-            copies::settle(blob, &to.region),
             // The region that it came from may have been given up meanwhile.
             Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
         ];
+        writes.extend(copies::settle(blob, &to.region));
         for (fragment, drive) in &self.debts {
             writes.push(debts::insertion(
                 fragment,
@@ -214,6 +214,8 @@ struct Locked {
     is_missing: bool,
     /// `None` if it is not owed.
     last_generation: Option<u32>,
+    /// The highest generation of any copy on demand that the region has dropped.
+    dropped_generation: u32,
     due_ms: Option<u64>,
     strays: Vec<NotedStray>,
 }
@@ -222,7 +224,9 @@ impl Locked {
     /// The highest that any attempt was given. An earlier attempt may settle after a later one has begun.
     fn highest_generation(&self) -> u32 {
         let noted = self.strays.iter().map(|stray| stray.generation.0);
-        noted.chain(self.last_generation).max().unwrap_or(0)
+        noted
+            .chain(self.last_generation)
+            .fold(self.dropped_generation, u32::max)
     }
 
     /// What goes before the end of the debt, if that is overdue.
@@ -263,8 +267,9 @@ async fn lock(
         let placed = reads.add(placements::any_in(blob, region));
         let owed = reads.add(copies::last_generation(blob, region));
         let strays = reads.add(strays::of_blob(blob, region));
-        entries.push((*at, state, placed, owed, strays));
+        entries.push((*at, *region, state, placed, owed, strays));
     }
+    let dropped = reads.add(demand::dropped_generations());
     // Last, because `duty.rs` needs the transaction to have an id by then. Locking a row gives it one.
     let removed = reads.add(Statement::new(
         "SELECT drive_number FROM drives WHERE duty = 'removed'",
@@ -274,7 +279,11 @@ async fn lock(
     let removed = rows.take(removed);
     let removed = removed.iter().map(|row| row.small(0));
     let mut locked = Vec::with_capacity(ordered.len());
-    for (at, state, placed, owed, strays) in entries {
+    let mut dropped_in = BTreeMap::new();
+    for row in rows.take(dropped) {
+        dropped_in.insert(row.text(0)?, row.small::<u32>(1)?);
+    }
+    for (at, region, state, placed, owed, strays) in entries {
         let (state, placed) = (rows.take(state), rows.take(placed));
         let (owed, strays) = (rows.take(owed), rows.take(strays));
         let state = state.first().map(|row| row.text(0)).transpose()?;
@@ -282,6 +291,7 @@ async fn lock(
             at,
             is_missing: state.as_deref() == Some("live") && placed.is_empty(),
             last_generation: owed.first().map(|row| row.small(0)).transpose()?,
+            dropped_generation: dropped_in.get(region.as_str()).copied().unwrap_or(0),
             due_ms: owed
                 .first()
                 .map_or(Ok(None), |row| row.optional_number(1))?,

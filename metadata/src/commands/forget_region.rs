@@ -3,6 +3,7 @@
 //! A blob is *lost* when its last intact placement goes. It stays a live blob, and a row says so: versions
 //! that have it are listed and answer with an error of their own until they are deleted, and no other version can
 //! take it over. A damaged placement in another region is kept, because repair may still find its fragments.
+//! Copies on demand of a blob that would be lost become full copies.
 
 use async_trait::async_trait;
 use holdfast_types::{BlobId, Region};
@@ -11,6 +12,7 @@ use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::regions::Forgotten;
 use crate::sql::{Dialect, Tx, values};
+use crate::tables::demand;
 use crate::tables::intact::is_held;
 
 /// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
@@ -67,6 +69,16 @@ impl Apply for ForgetRegion {
             values![region, after, &end],
         )
         .await?;
+        tx.execute(
+            concat!(
+                "UPDATE demand_copies SET is_ended = 1 WHERE blob_id > $2 AND blob_id <= $3 \
+                 AND EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = demand_copies.blob_id \
+                 AND placements.region = $1) AND NOT ",
+                is_held!("demand_copies.blob_id", "<> $1")
+            ),
+            values![region, after, &end],
+        )
+        .await?;
         let now_ms = tx.now_ms();
         let lost = tx
             .execute(
@@ -85,6 +97,7 @@ impl Apply for ForgetRegion {
         for sql in [
             "DELETE FROM placements WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
             "DELETE FROM debts WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
+            "DELETE FROM demand_copies WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
             "DELETE FROM strays WHERE region = $1 AND blob_id > $2 AND blob_id <= $3",
             "DELETE FROM owed_copies WHERE blob_id > $2 AND blob_id <= $3 AND (region = $1 \
              OR blob_id IN (SELECT blob_id FROM lost_blobs))",
@@ -98,7 +111,10 @@ impl Apply for ForgetRegion {
                 "DELETE FROM missed_objectives WHERE region = $1",
                 "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
                 "DELETE FROM regions WHERE name = $1",
-            ] {
+            ]
+            .into_iter()
+            .chain(demand::FORGET_REGION)
+            {
                 tx.execute(sql, values![region]).await?;
             }
         }

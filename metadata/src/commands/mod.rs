@@ -19,6 +19,7 @@ pub(crate) mod copying;
 pub(crate) mod dead_letters;
 pub(crate) mod debts;
 pub(crate) mod delete;
+pub(crate) mod demand;
 pub(crate) mod drives;
 pub(crate) mod drop_bytes;
 pub(crate) mod duty;

@@ -120,7 +120,7 @@ async fn stored(tx: &mut Tx<'_>, policy: &Policy) -> Result<String, MetadataErro
     if !policy.filters.is_empty() || policy.objective_seconds.is_some() {
         oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
     }
-    if policy.names_a_class() {
+    if policy.names_a_class() || !policy.on_demand.is_empty() {
         oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
     }
     super::json(policy)

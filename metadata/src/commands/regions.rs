@@ -11,7 +11,7 @@ use crate::regions::{BytesOf, Turn};
 use crate::schema::{OLDEST_WITH_REGIONS, at_least};
 use crate::sql::{Tx, values};
 use crate::tables::copies::{self, Owed};
-use crate::tables::{blobs, searches};
+use crate::tables::{blobs, demand, searches};
 
 /// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
 pub(crate) struct AddRegion(pub(crate) Region);
@@ -49,7 +49,10 @@ impl Apply for RemoveRegion {
             "DELETE FROM region_searches WHERE region = $1",
             "DELETE FROM missed_objectives WHERE region = $1",
             "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
-        ] {
+        ]
+        .into_iter()
+        .chain(demand::FORGET_REGION)
+        {
             tx.execute(sql, values![name]).await?;
         }
         let removed = tx
@@ -71,7 +74,8 @@ impl Apply for OweEarly {
     }
 }
 
-/// Forgets that a region is owed a blob, if it is not to get it after all.
+/// Forgets that a region is owed a blob, if it is not to get it after all. A stored copy on demand is promoted if a
+/// bucket needs it, and a pending one is cancelled.
 pub(crate) struct ForgetOwed {
     pub(crate) blob: BlobId,
     pub(crate) region: Region,
@@ -82,12 +86,12 @@ impl Apply for ForgetOwed {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let (lock, state) = (
-            locks::blob_alone(&self.blob),
-            blobs::locked_state(&self.blob),
-        );
-        locks::fetch_under(tx, lock, state).await?;
-        copies::forget_needless(tx, &self.blob, &self.region).await
+        let (blob, region) = (&self.blob, &self.region);
+        let mut statements = vec![locks::blob_alone(blob), blobs::locked_state(blob)];
+        statements.push(demand::promote(blob, region));
+        statements.extend(demand::cancel(blob, region));
+        tx.fetch_in_turn(&statements).await?;
+        copies::forget_needless(tx, blob, region).await
     }
 }
 

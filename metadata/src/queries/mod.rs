@@ -8,6 +8,7 @@ pub(crate) mod buckets;
 pub(crate) mod cluster;
 pub(crate) mod copying;
 pub(crate) mod dead_letters;
+pub(crate) mod demand;
 pub(crate) mod duty;
 pub(crate) mod folders;
 pub(crate) mod found;

@@ -10,7 +10,7 @@ use crate::regions::{
 use crate::sql::{Reads, Row, Statement, Tx, values};
 use crate::tables::copies;
 use crate::tables::fallbacks::can_replace_lost;
-use crate::tables::intact::{is_damaged_copy, is_held, is_intact};
+use crate::tables::intact::{is_damaged_copy, is_held, is_readable, protects};
 use crate::tables::placements::{self, PackedBlob};
 
 pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
@@ -93,7 +93,7 @@ fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
                 $owners,
                 " AND (SELECT COUNT(DISTINCT placements.region) FROM placements \
                  WHERE placements.blob_id = slices.blob_id AND ",
-                is_intact!("placements"),
+                protects!("placements"),
                 " AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1"
             )
         };
@@ -246,7 +246,7 @@ pub(crate) async fn only_in(
                  CAST(CASE WHEN NOT EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_held!("slices.blob_id", "<> $1 AND holder.region NOT IN (SELECT name FROM regions_down)"),
                 ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
-                is_held!("slices.blob_id", "IS NOT NULL"),
+                is_readable!("slices.blob_id"),
                 ") THEN 2 ELSE 1 END AS BIGINT) FROM versions \
                  WHERE bucket_id = $2 AND key >= $3 AND (key > $3 OR sequence < $4) \
                  ORDER BY key, sequence DESC LIMIT $5"

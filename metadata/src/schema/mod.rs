@@ -108,7 +108,10 @@ const STEPS: &[Step] = &[
         version: 14,
         oldest_binary: "0.2.0",
         only_adds: true,
-        sql: concat!(include_str!("0014_placement_sets.sql")),
+        sql: concat!(
+            include_str!("0014_placement_sets.sql"),
+            include_str!("0014_demand.sql")
+        ),
     },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]

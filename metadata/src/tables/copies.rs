@@ -4,6 +4,8 @@
 //!   has read of the policy before does not count. What was there before a policy named a region is owed by
 //!   a search of the bucket (`searches.rs`).
 //! - **Settled by the transaction that makes the placement** in the region, for all buckets at once.
+//! - A copy on demand is queued under a bucket id of its own, and does not settle what a bucket is owed until it is
+//!   promoted (`demand.rs`).
 //! - A blob that dies or is lost is owed to nobody. One that was overwritten stays owed as long as its fallback is
 //!   pending (`fallbacks.rs`), so neither the copier nor the sweeper can move the watermark by forgetting it.
 
@@ -18,6 +20,7 @@ use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Statement, Tx, Value, Writes, values};
+use crate::tables::demand::{self, has_full_copy, is_on_demand};
 use crate::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
 use crate::tables::intact::is_intact;
 use crate::tables::{objectives, searches};
@@ -135,8 +138,9 @@ macro_rules! owe_slices {
              WHERE slices.owner ",
             $owners,
             " AND NOT EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = slices.blob_id) \
-             AND NOT EXISTS (SELECT 1 FROM placements \
-             WHERE placements.blob_id = slices.blob_id AND placements.region = $1) ORDER BY 7"
+             AND NOT ",
+            has_full_copy!("slices.blob_id", "$1"),
+            " ORDER BY 7"
         ))
     };
 }
@@ -288,19 +292,26 @@ pub(crate) fn set_last_generation<'v>(
     )
 }
 
-/// A region has a blob, or is not to get it: it is owed to none of its buckets any more.
-pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
-    Statement::new(
-        "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2",
+/// A region has a blob, or is not to get it: it is owed to none of its buckets any more. The statements must run in
+/// turn. A bucket's row that is committed between them stays, so that a copy on demand is promoted later.
+pub(crate) fn settle<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
+    let delete = Statement::new(
+        concat!(
+            "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (bucket_id = 0 OR NOT ",
+            is_on_demand!("$1", "$2"),
+            ")"
+        ),
         values![blob, region.as_str()],
-    )
+    );
+    [demand::promote(blob, region), delete]
 }
 
 /// Forgets the pending copies of a dead blob. The caller has recorded the objectives that they missed.
-pub(crate) fn forget_dead(blob: &BlobId) -> [Statement<'_>; 2] {
+pub(crate) fn forget_dead(blob: &BlobId) -> [Statement<'_>; 3] {
     [
         Statement::new("DELETE FROM owed_copies WHERE blob_id = $1", values![blob]),
         Statement::new("DELETE FROM lost_blobs WHERE blob_id = $1", values![blob]),
+        demand::end_dead(blob),
     ]
 }
 
@@ -373,9 +384,9 @@ pub(crate) async fn forget_needless(
 ) -> Result<(), MetadataError> {
     let needless = Statement::new(
         concat!(
-            "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (EXISTS (SELECT 1 \
-             FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) \
-             OR EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = $1) OR NOT (",
+            "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND (",
+            has_full_copy!("$1", "$2"),
+            " OR EXISTS (SELECT 1 FROM lost_blobs WHERE lost_blobs.blob_id = $1) OR NOT (",
             is_in_use!("$1"),
             " OR ",
             is_of_fallback!("$1", is_pending!("$2")),
@@ -427,7 +438,7 @@ async fn forget_unwanted_between(
         .fetch(
             "SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication, of_bucket.detail \
              FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
-             WHERE region = $1 AND blob_id BETWEEN $2 AND $3) AS owed \
+             WHERE region = $1 AND blob_id BETWEEN $2 AND $3 AND bucket_id <> 0) AS owed \
              LEFT JOIN policies ON policies.name = owed.policy \
              LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id \
              LEFT JOIN policies AS of_bucket ON of_bucket.name = buckets.policy",

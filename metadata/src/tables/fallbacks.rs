@@ -181,10 +181,10 @@ pub(crate) async fn need(tx: &mut Tx<'_>, uid: &Uuid) -> Result<Option<Need>, Me
                  WHERE slices.owner = kept.uid AND owed_copies.bucket_id = kept.bucket_id) AS lacking \
                  WHERE ",
                 is_next_to_copy!("lacking.region"),
-                // A region that is owed the successor.
+                // A region that is owed the successor, other than on demand.
                 ") OR EXISTS (SELECT 1 FROM (SELECT DISTINCT owed_copies.region FROM slices \
                  JOIN owed_copies ON owed_copies.blob_id = slices.blob_id \
-                 WHERE slices.owner = successor.uid) AS lacking WHERE ",
+                 WHERE slices.owner = successor.uid AND owed_copies.bucket_id <> 0) AS lacking WHERE ",
                 is_latest_in!("lacking.region"),
                 // A region that would be left if the only one with some bytes of the successor were lost.
                 ") THEN 1 WHEN (kept.unowed_ms IS NULL OR kept.unowed_ms > $2) \

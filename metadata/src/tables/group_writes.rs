@@ -10,7 +10,7 @@ use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
 use crate::model::BucketId;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 use crate::tables::copies;
-use crate::tables::intact::is_intact;
+use crate::tables::intact::protects;
 
 /// Reads how a group of a bucket stands, for [`read_state`].
 pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {
@@ -122,7 +122,7 @@ pub(crate) async fn group(
          JOIN slices ON slices.owner = group_writes.uid WHERE group_writes.group_id = $1) \
          SELECT placements.region FROM own JOIN placements ON placements.blob_id = own.blob_id \
          WHERE ",
-            is_intact!("placements"),
+            protects!("placements"),
             " GROUP BY placements.region HAVING COUNT(DISTINCT own.blob_id) = (SELECT COUNT(*) FROM own) \
          ORDER BY placements.region"
         ),

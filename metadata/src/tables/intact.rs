@@ -2,6 +2,8 @@
 //!
 //! Every report, promise and decision about copies in regions builds its SQL from these conditions. A placement
 //! alone only says that the region needs no *new* copy: repair rebuilds a damaged one from another region.
+//!
+//! A copy on demand (`demand.rs`) may be dropped at any time. It can be read and copied, but protects nothing.
 
 use crate::drive_numbers::NUMBER_LEN;
 
@@ -29,6 +31,33 @@ macro_rules! is_intact {
 }
 const _: () = assert!(NUMBER_LEN == 4 && holdfast_types::Layout::MAX_K < 100);
 
+/// Whether the row of `placements` with the alias `$placed` is intact and not a copy on demand.
+macro_rules! protects {
+    ($placed:literal) => {
+        concat!(
+            $crate::tables::intact::is_intact!($placed),
+            " AND NOT ",
+            $crate::tables::demand::is_on_demand!(
+                concat!($placed, ".blob_id"),
+                concat!($placed, ".region")
+            )
+        )
+    };
+}
+
+/// Whether the blob `$blob` can be read from some region, if only from a copy on demand.
+macro_rules! is_readable {
+    ($blob:literal) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM placements AS holder WHERE holder.blob_id = ",
+            $blob,
+            " AND ",
+            $crate::tables::intact::is_intact!("holder"),
+            ")"
+        )
+    };
+}
+
 /// Whether a region has the blob `$blob`. `$which` selects the regions, as in `"= $1"` or `"<> $1"`.
 macro_rules! is_held {
     ($blob:literal, $which:expr) => {
@@ -38,7 +67,7 @@ macro_rules! is_held {
             " AND holder.region ",
             $which,
             " AND ",
-            $crate::tables::intact::is_intact!("holder"),
+            $crate::tables::intact::protects!("holder"),
             ")"
         )
     };
@@ -64,13 +93,13 @@ macro_rules! has_source {
             "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
             $owner,
             " AND NOT ",
-            $crate::tables::intact::is_held!("own.blob_id", "IS NOT NULL"),
+            $crate::tables::intact::is_readable!("own.blob_id"),
             ")"
         )
     };
 }
 
-/// Whether a region's copy of a blob is damaged beyond its parity, so that it depends on another region.
+/// Whether a region's full copy of a blob is damaged beyond its parity, so that it depends on another region.
 macro_rules! is_damaged_copy {
     ($blob:literal, $region:literal) => {
         concat!(
@@ -80,9 +109,13 @@ macro_rules! is_damaged_copy {
             $region,
             " AND NOT (",
             $crate::tables::intact::is_intact!("copied"),
-            ") AND EXISTS (SELECT 1 FROM placements AS another \
+            ") AND NOT ",
+            $crate::tables::demand::is_on_demand!("copied.blob_id", "copied.region"),
+            " AND EXISTS (SELECT 1 FROM placements AS another \
              WHERE another.blob_id = copied.blob_id AND another.region <> copied.region))"
         )
     };
 }
-pub(crate) use {has_source, is_complete, is_damaged_copy, is_held, is_intact};
+pub(crate) use {
+    has_source, is_complete, is_damaged_copy, is_held, is_intact, is_readable, protects,
+};

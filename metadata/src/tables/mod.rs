@@ -10,6 +10,7 @@
 pub(crate) mod blobs;
 pub(crate) mod copies;
 pub(crate) mod debts;
+pub(crate) mod demand;
 pub(crate) mod fallbacks;
 pub(crate) mod group_writes;
 pub(crate) mod intact;

@@ -13,6 +13,7 @@ use crate::model::{Attributes, Bucket, BucketId};
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
 use crate::tables::copies::{self, Policies};
+use crate::tables::demand::has_full_copy;
 
 /// Has all buckets searched anew.
 pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<(), MetadataError> {
@@ -151,12 +152,14 @@ async fn next_versions(
 ) -> Result<Vec<Row>, MetadataError> {
     let (key, sequence) = &search.after;
     tx.fetch(
-        "SELECT key, sequence, uid, size, last_modified_ms, attributes, \
+        concat!(
+            "SELECT key, sequence, uid, size, last_modified_ms, attributes, \
          (SELECT CAST(COALESCE(SUM(slices.len), 0) AS BIGINT) FROM slices \
-         WHERE slices.owner = versions.uid AND NOT EXISTS (SELECT 1 FROM placements \
-         WHERE placements.blob_id = slices.blob_id AND placements.region = $5)) \
-         FROM versions WHERE bucket_id = $1 AND key >= $2 AND (key > $2 OR sequence < $3) \
-         ORDER BY key, sequence DESC LIMIT $4",
+         WHERE slices.owner = versions.uid AND NOT ",
+            has_full_copy!("slices.blob_id", "$5"),
+            ") FROM versions WHERE bucket_id = $1 AND key >= $2 AND (key > $2 OR sequence < $3) \
+         ORDER BY key, sequence DESC LIMIT $4"
+        ),
         values![search.bucket.0, key, *sequence, limit, region.as_str()],
     )
     .await

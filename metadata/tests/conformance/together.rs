@@ -71,6 +71,7 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     fallbacks, regions_down, missed_objectives, group_writes; \
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
     DROP TABLE bandwidth_limits, reencode_regions; \
+    DROP TABLE demand_copies, demand_totals, read_reports; \
     ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
     DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     DROP TABLE layout_checks; ALTER TABLE changes DROP COLUMN storage_class; \

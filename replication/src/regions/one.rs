@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
 use holdfast_metadata::copying::OwedCopy;
+use holdfast_metadata::demand::DEMAND_QUEUE;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
@@ -60,7 +61,10 @@ impl Copying {
         }
         let region = self.metadata.region();
         let policy = self.policies.named(&owed.policy);
-        let names_region = |policy: &&Policy| policy.names(region) || owed.is_named_by_bucket;
+        let names_region = |policy: &&Policy| match owed.bucket {
+            DEMAND_QUEUE => policy.demand_in(region).is_some(),
+            _ => policy.names(region) || owed.is_named_by_bucket,
+        };
         let Some(policy) = policy.filter(names_region) else {
             return self.forget(owed).await;
         };

@@ -1,5 +1,6 @@
 //! Copies between two regions over real metadata and drives in memory.
 
+mod demand;
 mod transfers;
 
 use std::sync::Arc;

@@ -10,6 +10,7 @@ use std::path::Path;
 use holdfast_admin::policies::{PolicyChange, PolicyRegionView, RuleView};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
+use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::ReadMode;
 use holdfast_metadata::destinations::ObjectFilter;
@@ -81,6 +82,8 @@ pub(super) struct PolicyEntry {
     /// In seconds; 0 removes it.
     #[serde(default, deserialize_with = "values::objective")]
     pub(super) objective: Option<u64>,
+    #[serde(default, deserialize_with = "values::copies_on_demand")]
+    pub(super) copies_on_demand: Option<Vec<DemandRuleView>>,
 }
 
 /// `[[worker]]`.
@@ -146,6 +149,7 @@ impl PolicyEntry {
             commit: self.commit.clone(),
             filters: self.copy_filters.clone(),
             objective_seconds: self.objective,
+            on_demand: self.copies_on_demand.clone(),
             force: false,
         }
     }

@@ -247,6 +247,7 @@ fn policy(name: &str, layout: &str) -> PolicyView {
         commit: "async".to_owned(),
         filters: Vec::new(),
         objective_seconds: None,
+        on_demand: Vec::new(),
     }
 }
 

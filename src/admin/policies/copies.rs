@@ -96,6 +96,7 @@ pub(super) fn describe(policy: &PolicyView) -> String {
     if let Some(seconds) = policy.objective_seconds {
         let _ = writeln!(text, "  recovery point objective: {}", duration(seconds));
     }
+    text.extend(policy.on_demand.iter().map(super::on_demand::describe));
     text
 }
 

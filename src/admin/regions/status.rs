@@ -1,6 +1,7 @@
 //! `holdfast admin replication status`, for people.
 
 use comfy_table::Cell;
+use holdfast_admin::regions::demand::DemandUsageView;
 use holdfast_admin::regions::{LagView, ReplicationView};
 
 use crate::admin::show::{bytes, duration, headed, number};
@@ -38,7 +39,31 @@ pub(super) fn describe(view: &ReplicationView) -> String {
             buckets.join(", ")
         )
     }));
+    if !view.on_demand.is_empty() {
+        lines.push(format!(
+            "\ncopies on demand:\n{}",
+            on_demand(&view.on_demand)
+        ));
+    }
     lines.join("\n") + "\n"
+}
+
+fn on_demand(budgets: &[DemandUsageView]) -> String {
+    let mut table = headed(&[
+        "REGION", "POLICY", "COPIES", "PENDING", "USED", "BUDGET", "DROPPED",
+    ]);
+    for usage in budgets {
+        table.add_row([
+            Cell::new(&usage.region),
+            Cell::new(&usage.policy),
+            number(usage.blobs.to_string()),
+            number(usage.pending.to_string()),
+            number(bytes(usage.bytes)),
+            number(bytes(usage.budget_bytes)),
+            number(usage.dropped.to_string()),
+        ]);
+    }
+    table.to_string()
 }
 
 fn table(view: &ReplicationView) -> String {

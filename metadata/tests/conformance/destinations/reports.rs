@@ -23,7 +23,7 @@ async fn copied_bucket(world: &World) -> West {
 }
 
 impl West {
-    async fn lag(&self) -> Option<Lag> {
+    pub(super) async fn lag(&self) -> Option<Lag> {
         self.0.lags().await.unwrap().owed.pop()
     }
 
@@ -39,14 +39,14 @@ impl West {
         owed
     }
 
-    async fn place_of(&self, key: &str) -> BlobLocation {
+    pub(super) async fn place_of(&self, key: &str) -> BlobLocation {
         let found = self
             .0
             .find("b", key.as_bytes(), &VersionSelector::Current, Some(0));
         found.await.unwrap().first.unwrap().blob
     }
 
-    async fn lose_fragments(&self, key: &str, count: usize) {
+    pub(super) async fn lose_fragments(&self, key: &str, count: usize) {
         let place = self.place_of(key).await;
         let debts = place.fragments().take(count).map(|(drive, fragment)| Debt {
             fragment,
@@ -57,7 +57,7 @@ impl West {
         self.0.report_debts(ReportDebts { debts }).await.unwrap();
     }
 
-    async fn durable_in(&self, key: &str) -> Vec<Region> {
+    pub(super) async fn durable_in(&self, key: &str) -> Vec<Region> {
         let current = VersionSelector::Current;
         let found = self
             .0
@@ -66,7 +66,7 @@ impl West {
     }
 
     /// The keys that `region plan` lists, and whether each is lost already.
-    async fn plan(&self, without: &Region) -> Vec<(String, bool)> {
+    pub(super) async fn plan(&self, without: &Region) -> Vec<(String, bool)> {
         let bucket = self.0.bucket("b").await.unwrap().id;
         let found = self.0.only_in(without, bucket, None).await.unwrap();
         let versions = found.versions.into_iter();

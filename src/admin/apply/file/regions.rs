@@ -54,6 +54,7 @@ impl ClusterFile {
         !self.region.is_empty()
             || self.node.iter().any(|it| it.region.is_some())
             || self.policy.iter().any(|it| it.region_copies.is_some())
+            || self.policy.iter().any(|it| it.copies_on_demand.is_some())
     }
 
     /// Whether the file is about bandwidth limits, so that `--prune` removes those that it omits.

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use holdfast_admin::policies::{PolicyRegionView, RuleView};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
+use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_types::Layout;
 use serde::de::{Error as _, Visitor};
@@ -169,6 +170,29 @@ pub(super) fn region_copies<'de, D: Deserializer<'de>>(
     let texts = Vec::<String>::deserialize(deserializer)?;
     let regions: Result<_, _> = texts.iter().map(|it| copies::region_copy(it)).collect();
     regions.map(Some).map_err(D::Error::custom)
+}
+
+pub(super) fn copies_on_demand<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<DemandRuleView>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(
+        deny_unknown_fields,
+        expecting = "{ region = \"west\", reads = 3, budget = \"500GiB\" }"
+    )]
+    struct Rule {
+        region: String,
+        reads: u32,
+        #[serde(deserialize_with = "size")]
+        budget: Option<u64>,
+    }
+    let rules = Vec::<Rule>::deserialize(deserializer)?.into_iter();
+    let rules = rules.map(|rule| DemandRuleView {
+        region: rule.region,
+        reads: rule.reads,
+        budget_bytes: rule.budget.unwrap_or(0),
+    });
+    Ok(Some(rules.collect()))
 }
 
 pub(super) fn copy_filters<'de, D: Deserializer<'de>>(

@@ -11,6 +11,7 @@ use holdfast_types::{FailureDomain, Layout, SizeRule};
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
 use crate::admin::apply::file::{ClusterFile, PolicyEntry};
 use crate::admin::policies::copies::region_copy_text;
+use crate::admin::policies::on_demand::rules_text;
 
 pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
     for entry in &file.policy {
@@ -93,7 +94,7 @@ fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
     layout.chain(copy_settings(entry, policy)).collect()
 }
 
-fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 4] {
+fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
     let setting = |name: &str, now, wanted, untouched| Setting {
         note: format!("{}/{name}", note_of(&policy.name)),
         now,
@@ -129,6 +130,12 @@ fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 4] {
             objective(policy.objective_seconds.unwrap_or(0)),
             entry.objective.map(objective),
             objective(0),
+        ),
+        setting(
+            "copies_on_demand",
+            rules_text(&policy.on_demand),
+            entry.copies_on_demand.as_deref().map(rules_text),
+            rules_text(&[]),
         ),
     ]
 }
@@ -216,6 +223,7 @@ fn update(
         commit: all.commit.filter(|_| has("commit")),
         filters: all.filters.filter(|_| has("copy_filters")),
         objective_seconds: all.objective_seconds.filter(|_| has("objective")),
+        on_demand: all.on_demand.filter(|_| has("copies_on_demand")),
         force: allowed.force,
         name: None,
     };

@@ -92,23 +92,29 @@ pub(super) fn obstacle(
     entry: &PolicyEntry,
     cluster: &Cluster,
 ) -> Option<String> {
-    entry.region_copies.iter().flatten().find_map(|copy| {
-        let region = copy.region.as_str();
-        let is_pending = |node: &NodeEntry| {
-            let has_no_drives = cluster.region(region).is_none_or(|it| it.drives == 0);
-            let has_joined = cluster.nodes.iter().any(|it| it.name == node.name());
-            let was_removed = cluster.was_applied(&super::nodes::note_of(node.name()));
-            remote_region(node, cluster) == Some(region)
-                && (has_no_drives || !(has_joined || was_removed))
-        };
-        unknown(file, region, cluster).or_else(|| {
-            let reason = format!(
-                "it needs the drives of region {region}: {}",
-                apply_in(region)
-            );
-            file.node.iter().any(is_pending).then_some(reason)
+    let full = entry
+        .region_copies
+        .iter()
+        .flatten()
+        .map(|it| it.region.as_str());
+    let on_demand = entry.copies_on_demand.iter().flatten();
+    full.chain(on_demand.map(|it| it.region.as_str()))
+        .find_map(|region| {
+            let is_pending = |node: &NodeEntry| {
+                let has_no_drives = cluster.region(region).is_none_or(|it| it.drives == 0);
+                let has_joined = cluster.nodes.iter().any(|it| it.name == node.name());
+                let was_removed = cluster.was_applied(&super::nodes::note_of(node.name()));
+                remote_region(node, cluster) == Some(region)
+                    && (has_no_drives || !(has_joined || was_removed))
+            };
+            unknown(file, region, cluster).or_else(|| {
+                let reason = format!(
+                    "it needs the drives of region {region}: {}",
+                    apply_in(region)
+                );
+                file.node.iter().any(is_pending).then_some(reason)
+            })
         })
-    })
 }
 
 fn unknown(file: &ClusterFile, region: &str, cluster: &Cluster) -> Option<String> {

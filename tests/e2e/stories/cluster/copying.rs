@@ -1,4 +1,5 @@
-//! What an operator does about copies between regions: limits their bandwidth, re-encodes them, confines a bucket.
+//! What an operator does about copies between regions: limits their bandwidth, re-encodes them, confines a bucket,
+//! lets a region copy what it reads.
 
 use serde_json::{Value, json};
 
@@ -62,6 +63,7 @@ fn copies_are_limited_and_re_encoded_while_the_store_runs() {
     assert_eq!(served_from(), WEST);
     checks_limits(&mut server);
     confines_by_file(&mut server);
+    copies_on_demand(&mut server);
 }
 
 fn re_encodes(server: &mut Server) {
@@ -107,6 +109,51 @@ fn checks_limits(server: &mut Server) {
     }
     let left = run(server, &format!("{LIMIT} --none --during 22:00-06:00"));
     assert_eq!(left["limits"], json!([]));
+}
+
+fn copies_on_demand(server: &mut Server) {
+    let file = server.data().with_file_name("popular.toml");
+    let rule = "copies_on_demand = [{ budget = \"1MiB\", reads = 2, region = \"west\" }]";
+    let text = format!(
+        "[[policy]]\nname = \"popular\"\nlayout = \"2+1\"\n{rule}\n\
+         [[bucket]]\nname = \"clips\"\npolicy = \"popular\"\n"
+    );
+    std::fs::write(&file, text).unwrap();
+    server.admin_does(&["apply", file.to_str().unwrap()]);
+    let front = server.cluster().process("g1").admin;
+    let printed = |command: &[&str]| String::from_utf8(admin::run(front, command).stdout).unwrap();
+    let exported = printed(&["export"]);
+    assert!(exported.contains(rule), "{exported}");
+
+    let (east, west) = (server.client_of("g1"), server.client_of("g2"));
+    let body = Random::new(2).bytes(100_000);
+    let served_from = |key: &str| {
+        let got = west.get("clips", key);
+        assert!(got.body == body, "{}", got.status);
+        assert_eq!(got.header("x-holdfast-durable-in"), Some("us-east-1"));
+        got.header("x-holdfast-served-from").unwrap().to_owned()
+    };
+    east.put("clips", "once", &body);
+    east.put("clips", "twice", &body);
+    for key in ["once", "twice", "twice"] {
+        assert_eq!(served_from(key), "us-east-1");
+    }
+    let usage = |server: &Server| run(server, "replication status")["on_demand"][0].clone();
+    let copied = json!({
+        "region": WEST, "policy": "popular", "budget_bytes": 1 << 20,
+        "blobs": 1, "bytes": 100_000, "pending": 0, "dropped": 0,
+    });
+    server.wait_until("it is copied", DEADLINE, |server| usage(server) == copied);
+    assert_eq!(
+        [served_from("twice"), served_from("once")],
+        [WEST, "us-east-1"]
+    );
+    let status = printed(&["replication", "status"]);
+    assert!(status.contains("copies on demand:"), "{status}");
+
+    run(server, "policy update popular --no-copies-on-demand");
+    server.wait_until("it is dropped", DEADLINE, |server| usage(server).is_null());
+    assert_eq!(served_from("twice"), "us-east-1");
 }
 
 fn confines_by_file(server: &mut Server) {

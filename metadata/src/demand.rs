@@ -1,0 +1,129 @@
+//! Copies on demand: a region gets its own copy of a blob that is often read there, within a byte budget.
+//!
+//! Gateways count reads in memory and send a [`ReadReport`] every [`REPORT_INTERVAL`]. The region's copy worker adds
+//! the reports up, drops the coldest copies, and queues new ones like any other copy. See ADR 21.
+
+use std::time::Duration;
+
+use holdfast_types::{BlobId, BlobLocation, Region};
+use serde::{Deserialize, Serialize};
+
+use crate::model::BucketId;
+
+/// How often a gateway reports its reads.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pending copies on demand are queued under this id, which no bucket has. So no bucket's backlog includes them.
+pub const DEMAND_QUEUE: BucketId = BucketId(0);
+
+/// When a region gets copies of a policy's objects, and how many.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DemandRule {
+    /// The region.
+    pub region: Region,
+    /// How many reads in the region cause a copy.
+    pub reads: u32,
+    /// The most bytes of such copies, without parity.
+    pub budget_bytes: u64,
+}
+
+impl DemandRule {
+    /// The highest value of `reads`.
+    pub const MAX_READS: u32 = 1000;
+}
+
+/// A number of reads in millionths: a range counts as its share of the blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct ReadCount(pub(crate) u32);
+
+const ONE_READ: u32 = 1_000_000;
+const _: () = assert!(DemandRule::MAX_READS < u32::MAX / ONE_READ);
+
+impl ReadCount {
+    /// So many complete reads.
+    #[must_use]
+    pub const fn whole(reads: u32) -> Self {
+        Self(reads.saturating_mul(ONE_READ))
+    }
+
+    /// A read of `bytes` out of `len`. Rounded up, so that the ranges of a download add up to one read at least.
+    #[must_use]
+    pub fn of_range(bytes: u64, len: u64) -> Self {
+        let share = (u128::from(bytes) * u128::from(ONE_READ)).div_ceil(len.max(1).into());
+        Self(share.min(ONE_READ.into()) as u32)
+    }
+
+    /// The sum, which saturates above [`DemandRule::MAX_READS`].
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self(self.0.saturating_add(other.0))
+    }
+}
+
+/// The blobs that one gateway has read in one interval, in the buckets of one policy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadReport {
+    /// The policy's name.
+    pub policy: String,
+    /// When the interval ended.
+    pub made_ms: u64,
+    /// Each blob with its reads from other regions: zero if the gateway's own region has it.
+    pub reads: Vec<(BlobId, ReadCount)>,
+}
+
+/// The copies on demand of one policy in one region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DemandUsage {
+    /// The region.
+    pub region: Region,
+    /// The policy's name. It may have been deleted.
+    pub policy: String,
+    /// `None` if the policy has no rule for the region any more: the remaining copies are to be dropped.
+    pub rule: Option<DemandRule>,
+    /// Copies, including the pending ones.
+    pub blobs: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Copies that are queued or being transferred.
+    pub pending: u64,
+    /// Copies that were dropped so far.
+    pub dropped: u64,
+    /// Whether the policy also names the region for full copies, and the backfill may still promote some of these.
+    pub awaits_backfill: bool,
+}
+
+impl DemandUsage {
+    /// The budget; 0 without a rule.
+    #[must_use]
+    pub fn budget_bytes(&self) -> u64 {
+        self.rule.as_ref().map_or(0, |rule| rule.budget_bytes)
+    }
+}
+
+/// A copy on demand, as a candidate for being dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColdCopy {
+    /// The blob.
+    pub blob: BlobId,
+    /// Its length.
+    pub len: u64,
+    /// The last read that is recorded in the metadata.
+    pub read_ms: u64,
+    /// Its undamaged full copies in regions that are not declared down. Empty while it is pending or being promoted.
+    pub full_copies: Vec<BlobLocation>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ranges_of_a_download_count_as_one_read() {
+        let len = 1_000_003;
+        let ranges = (0..len).step_by(7001).map(|at| (len - at).min(7001));
+        let counts = ranges.map(|bytes| ReadCount::of_range(bytes, len));
+        let sum = counts.fold(ReadCount::default(), ReadCount::plus);
+        assert!((ReadCount::whole(1)..ReadCount::whole(2)).contains(&sum));
+        assert_eq!(ReadCount::of_range(u64::MAX, u64::MAX), ReadCount::whole(1));
+    }
+}

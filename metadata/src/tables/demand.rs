@@ -1,0 +1,194 @@
+//! Which placements are copies on demand, their totals, and the reports of reads.
+//!
+//! - **A copy on demand is an ordinary placement with a row in `demand_copies`**, so reads, repair, drain and the
+//!   sweeper need not know of it. `intact.rs` leaves it out wherever a copy counts as protection.
+//! - **The row is inserted before the placement exists**, under the blob's lock, together with a pending copy in
+//!   [`DEMAND_QUEUE`]. So a full copy never becomes a copy on demand.
+//! - **A copy on demand does not satisfy a bucket.** A version that needs the blob in the region records a pending
+//!   copy as if there were none. The copy worker then *promotes* the placement by ending the row.
+//! - **Only the region's copy worker writes `demand_totals`.** Other transactions set `is_ended`, and share no row.
+//! - **No generation is given twice.** A dropped placement takes its `last_generation` with it, so the totals keep the
+//!   highest one, and every later copy to the region begins above it.
+
+use holdfast_types::{BlobId, Region};
+
+use crate::demand::{DEMAND_QUEUE, ReadCount};
+use crate::sql::{Statement, values};
+
+// Statements name the queue by its number.
+const _: () = assert!(DEMAND_QUEUE.0 == 0);
+
+/// Whether the copy of the blob `$blob` in the region `$region` is one on demand.
+macro_rules! is_on_demand {
+    ($blob:expr, $region:expr) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM demand_copies AS demanded WHERE demanded.blob_id = ",
+            $blob,
+            " AND demanded.region = ",
+            $region,
+            " AND demanded.is_ended = 0)"
+        )
+    };
+}
+
+/// Whether a region has a placement of a blob, damaged or not, that is not a copy on demand.
+macro_rules! has_full_copy {
+    ($blob:literal, $region:literal) => {
+        concat!(
+            "EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = ",
+            $blob,
+            " AND placements.region = ",
+            $region,
+            " AND NOT ",
+            $crate::tables::demand::is_on_demand!("placements.blob_id", "placements.region"),
+            ")"
+        )
+    };
+}
+pub(crate) use {has_full_copy, is_on_demand};
+
+/// Marks a blob as a copy on demand and queues it. The caller has locked its row, and seen that the region lacks it.
+pub(crate) fn queue<'v>(
+    blob: &'v BlobId,
+    region: &'v Region,
+    policy: &'v str,
+    len: u64,
+    now_ms: u64,
+) -> [Statement<'v>; 2] {
+    [
+        "INSERT INTO demand_copies (blob_id, region, policy, len, read_ms, is_ended) \
+         VALUES ($1, $2, $3, $4, $5, 0)",
+        "INSERT INTO owed_copies (blob_id, region, policy, len, since_ms, bucket_id, turn) \
+         VALUES ($1, $2, $3, $4, $5, 0, 2)",
+    ]
+    .map(|sql| Statement::new(sql, values![blob, region.as_str(), policy, len, now_ms]))
+}
+
+/// Makes a stored copy on demand a full copy, if a bucket needs one. The caller has locked the blob's row.
+pub(crate) fn promote<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v> {
+    Statement::new(
+        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id = $1 AND region = $2 AND is_ended = 0 \
+         AND EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = $1 AND placements.region = $2) \
+         AND EXISTS (SELECT 1 FROM owed_copies WHERE owed_copies.blob_id = $1 \
+         AND owed_copies.region = $2 AND owed_copies.bucket_id <> 0)",
+        values![blob, region.as_str()],
+    )
+}
+
+/// Cancels a pending copy on demand; a stored one stays. The caller has locked the blob's row.
+pub(crate) fn cancel<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
+    [
+        "DELETE FROM owed_copies WHERE blob_id = $1 AND region = $2 AND bucket_id = 0",
+        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id = $1 AND region = $2 AND is_ended = 0 \
+         AND NOT EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = $1 AND placements.region = $2)",
+    ]
+    .map(|sql| Statement::new(sql, values![blob, region.as_str()]))
+}
+
+/// Frees the budget of a dead blob in all regions. Their sweepers delete the fragments.
+pub(crate) fn end_dead(blob: &BlobId) -> Statement<'_> {
+    Statement::new(
+        "UPDATE demand_copies SET is_ended = 1 WHERE blob_id = $1 AND is_ended = 0",
+        values![blob],
+    )
+}
+
+/// Deletes a copy's placement and its row. The caller records the fragments as strays.
+pub(crate) fn remove<'v>(blob: &'v BlobId, region: &'v Region) -> [Statement<'v>; 2] {
+    [
+        "DELETE FROM placements WHERE blob_id = $1 AND region = $2",
+        "DELETE FROM demand_copies WHERE blob_id = $1 AND region = $2",
+    ]
+    .map(|sql| Statement::new(sql, values![blob, region.as_str()]))
+}
+
+pub(crate) fn record_read<'v>(blob: &'v BlobId, region: &'v Region, read_ms: u64) -> Statement<'v> {
+    Statement::new(
+        "UPDATE demand_copies SET read_ms = $3 WHERE blob_id = $1 AND region = $2 AND read_ms < $3",
+        values![blob, region.as_str(), read_ms],
+    )
+}
+
+/// Deletes up to `limit` ended rows, and gives the policy and length of each.
+pub(crate) fn delete_ended(region: &Region, limit: usize) -> Statement<'_> {
+    Statement::new(
+        "DELETE FROM demand_copies WHERE (blob_id, region) IN (SELECT blob_id, region FROM demand_copies \
+         WHERE region = $1 AND is_ended = 1 LIMIT $2) RETURNING policy, len",
+        values![region.as_str(), limit],
+    )
+}
+
+/// A change to one row of `demand_totals`.
+#[derive(Debug, Default)]
+pub(crate) struct TotalsChange {
+    pub(crate) blobs: i64,
+    pub(crate) bytes: i64,
+    pub(crate) dropped: u64,
+    pub(crate) last_generation: u32,
+}
+
+impl TotalsChange {
+    pub(crate) const fn add(&mut self, len: u64) {
+        self.blobs += 1;
+        self.bytes += len.cast_signed();
+    }
+
+    pub(crate) const fn subtract(&mut self, len: u64) {
+        self.blobs -= 1;
+        self.bytes -= len.cast_signed();
+    }
+
+    pub(crate) fn write<'v>(&self, region: &'v Region, policy: &'v str) -> Statement<'v> {
+        Statement::new(
+            "INSERT INTO demand_totals (region, policy, blobs, bytes, dropped, last_generation) \
+             VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (region, policy) DO UPDATE SET \
+             blobs = demand_totals.blobs + excluded.blobs, bytes = demand_totals.bytes + excluded.bytes, \
+             dropped = demand_totals.dropped + excluded.dropped, \
+             last_generation = CASE WHEN excluded.last_generation > demand_totals.last_generation \
+             THEN excluded.last_generation ELSE demand_totals.last_generation END",
+            values![
+                region.as_str(),
+                policy,
+                self.blobs,
+                self.bytes,
+                self.dropped,
+                self.last_generation
+            ],
+        )
+    }
+}
+
+/// Gives each region that has dropped copies, with the highest generation among them.
+pub(crate) fn dropped_generations() -> Statement<'static> {
+    Statement::new(
+        "SELECT region, MAX(last_generation) FROM demand_totals GROUP BY region",
+        values![],
+    )
+}
+
+/// The statements that remove all rows of the region `$1`.
+pub(crate) const FORGET_REGION: [&str; 3] = [
+    "DELETE FROM demand_copies WHERE region = $1",
+    "DELETE FROM demand_totals WHERE region = $1",
+    "DELETE FROM read_reports WHERE region = $1",
+];
+
+const PACKED_READ_LEN: usize = 20;
+
+/// The column `read_reports.reads`.
+pub(crate) fn pack_reads(reads: &[(BlobId, ReadCount)]) -> Vec<u8> {
+    let mut packed = Vec::with_capacity(reads.len() * PACKED_READ_LEN);
+    for (blob, count) in reads {
+        packed.extend(blob.as_bytes());
+        packed.extend(count.0.to_be_bytes());
+    }
+    packed
+}
+
+pub(crate) fn unpack_reads(packed: &[u8]) -> Vec<(BlobId, ReadCount)> {
+    let unpack = |&[blob @ .., a, b, c, d]: &[u8; PACKED_READ_LEN]| {
+        let count = ReadCount(u32::from_be_bytes([a, b, c, d]));
+        (BlobId::from_bytes(blob), count)
+    };
+    packed.as_chunks().0.iter().map(unpack).collect()
+}

@@ -1,0 +1,203 @@
+//! Decides which copies on demand this region has: see [`holdfast_metadata::demand`].
+//!
+//! It adds up the gateways' reports, drops the coldest copies to make space, and queues the blobs that were read often
+//! enough. The transfers then copy them like any other blob. A restart loses only the read counts.
+
+mod heat;
+mod plan;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use holdfast_erasure::Blobs;
+use holdfast_metadata::demand::{DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::BlobId;
+use tokio::time::Instant;
+
+use self::heat::Heat;
+use self::plan::{Evictable, Plan, Space, Victim, Wanted};
+
+/// Copies that one transaction queues or drops.
+const BATCH_LEN: usize = 256;
+/// Reports of one transaction, each of 320 KiB at most.
+const REPORTS_AT_ONCE: usize = 64;
+const ENDED_AT_ONCE: usize = 1000;
+/// Of one policy: the blobs that wait in memory to be queued, and the queued ones.
+const MAX_WAITING: usize = 65_536;
+const MAX_PENDING: u64 = 10_000;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    ran_at: Option<Instant>,
+    has_more: bool,
+    heat: Heat,
+    /// By policy, the blobs that were read often enough, each with the time of its first counted read.
+    waiting: BTreeMap<String, VecDeque<(BlobId, u64)>>,
+}
+
+impl Demand {
+    /// Whether the next step has work.
+    pub(super) const fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    #[cfg(test)]
+    pub(super) const fn run_now(&mut self) {
+        self.ran_at = None;
+    }
+
+    /// Handles a batch for each policy. Without rules or copies it costs one round trip in each interval.
+    pub(super) async fn step(
+        &mut self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+    ) -> Result<(), MetadataError> {
+        let is_due = self.ran_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
+        if !std::mem::take(&mut self.has_more) && !is_due {
+            return Ok(());
+        }
+        self.ran_at = Some(Instant::now());
+        let mut budgets = own_budgets(metadata).await?;
+        if budgets.is_empty() {
+            (self.heat, self.waiting) = Default::default();
+            return Ok(());
+        }
+        let ended = metadata.release_ended_copies(ENDED_AT_ONCE).await?;
+        if ended > 0 {
+            budgets = own_budgets(metadata).await?;
+        }
+        let reports = metadata.take_read_reports(REPORTS_AT_ONCE).await?;
+        let mut has_more = ended == ENDED_AT_ONCE || reports.len() == REPORTS_AT_ONCE;
+        for report in reports {
+            self.count(report, &budgets);
+        }
+        self.waiting
+            .retain(|policy, _| budgets.iter().any(|it| it.policy == *policy));
+        for usage in &budgets {
+            has_more |= self.enforce(metadata, blobs, usage).await?;
+        }
+        self.has_more = has_more;
+        Ok(())
+    }
+
+    fn count(&mut self, report: ReadReport, budgets: &[DemandUsage]) {
+        let usage = budgets.iter().find(|it| it.policy == report.policy);
+        let Some(rule) = usage.and_then(|it| it.rule.as_ref()) else {
+            return;
+        };
+        let waiting = self.waiting.entry(report.policy).or_default();
+        for (blob, count) in report.reads {
+            let reads = self.heat.record(blob, count, report.made_ms);
+            if reads.count >= ReadCount::whole(rule.reads) && waiting.len() < MAX_WAITING {
+                waiting.push_back((blob, reads.first_ms));
+                reads.count = ReadCount::default();
+            }
+        }
+    }
+
+    /// Drops and queues a batch of one policy's copies; whether another batch should follow at once.
+    async fn enforce(
+        &mut self,
+        metadata: &Metadata,
+        blobs: &Blobs,
+        usage: &DemandUsage,
+    ) -> Result<bool, MetadataError> {
+        let (policy, budget_bytes) = (&usage.policy, usage.budget_bytes());
+        let waiting = self.waiting.entry(policy.clone()).or_default();
+        let batch_len = match usage.pending < MAX_PENDING {
+            true => waiting.len().min(BATCH_LEN),
+            false => 0,
+        };
+        let wanted = absent(metadata, waiting.drain(..batch_len).collect()).await?;
+        let space = Space {
+            used_bytes: usage.bytes,
+            budget_bytes,
+        };
+        let evictable = match space.holds_all(&wanted) || usage.awaits_backfill {
+            true => Evictable::default(),
+            false => evictable(metadata, blobs, &self.heat, policy).await?,
+        };
+        let plan = Plan::new(space, &wanted, evictable);
+        let holders = plan.drop.into_iter().map(|it| (it.blob, it.holder));
+        let dropped = metadata.drop_demand_copies(policy, holders.collect());
+        let has_dropped = dropped.await? > 0;
+        metadata
+            .queue_demand_copies(policy, budget_bytes, plan.queue)
+            .await?;
+        if has_dropped {
+            waiting.extend(plan.retry.iter().map(|it| (it.blob, it.first_ms)));
+        }
+        Ok(has_dropped || batch_len > 0 && !waiting.is_empty())
+    }
+}
+
+async fn own_budgets(metadata: &Metadata) -> Result<Vec<DemandUsage>, MetadataError> {
+    let mut budgets = metadata.demand_usage().await?;
+    budgets.retain(|usage| usage.region == *metadata.region());
+    Ok(budgets)
+}
+
+/// The blobs of a batch that still need a copy. Reads continue to be counted while a copy is pending.
+async fn absent(
+    metadata: &Metadata,
+    batch: BTreeMap<BlobId, u64>,
+) -> Result<Vec<Wanted>, MetadataError> {
+    if batch.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ids: Vec<BlobId> = batch.keys().copied().collect();
+    let lens = metadata.absent_blobs(&ids).await?;
+    let wanted = batch.into_iter().zip(lens);
+    Ok(wanted
+        .filter_map(|((blob, first_ms), len)| {
+            Some(Wanted {
+                blob,
+                len: len?,
+                first_ms,
+            })
+        })
+        .collect())
+}
+
+/// The coldest copies that have a full copy in reach. A region may be destroyed long before its loss is recorded.
+///
+/// The time of a copy's last read is written only here, when the copy comes up for eviction.
+async fn evictable(
+    metadata: &Metadata,
+    blobs: &Blobs,
+    heat: &Heat,
+    policy: &str,
+) -> Result<Evictable, MetadataError> {
+    let page = metadata.coldest_copies(policy, BATCH_LEN).await?;
+    // Copies beyond a full page may have been read last at this time.
+    let page_end_ms = page.get(BATCH_LEN - 1).map(|last| last.read_ms);
+    let (mut victims, mut later_reads) = (Vec::new(), BTreeMap::new());
+    for copy in page {
+        let holder = copy.full_copies.iter().find(|it| blobs.is_in_reach(it));
+        let read_ms = match holder {
+            // Copies that must stay would otherwise fill every page.
+            None if page_end_ms.is_some() => metadata.now_ms(),
+            _ => copy.read_ms.max(heat.last_read_ms(copy.blob)),
+        };
+        if read_ms > copy.read_ms {
+            later_reads.insert(copy.blob, read_ms);
+        }
+        if let Some(holder) = holder
+            && page_end_ms.is_none_or(|end_ms| read_ms <= end_ms)
+        {
+            victims.push(Victim {
+                blob: copy.blob,
+                len: copy.len,
+                read_ms,
+                holder: holder.placement.region.clone(),
+            });
+        }
+    }
+    metadata.record_copy_reads(later_reads).await?;
+    victims.sort_by_key(|victim| victim.read_ms);
+    Ok(Evictable {
+        victims,
+        is_partial: page_end_ms.is_some(),
+    })
+}

@@ -1,0 +1,76 @@
+//! The reads of recently read blobs, in bounded memory.
+//!
+//! Two tables take turns. A read moves its blob into the newer one. When that is full or a day old, the older one is
+//! discarded, with the blobs that were not read meanwhile.
+
+use std::collections::HashMap;
+
+use holdfast_metadata::demand::ReadCount;
+use holdfast_types::BlobId;
+
+/// Of each table, at 40 bytes an entry.
+const MAX_BLOBS: usize = 200_000;
+const MAX_AGE_MS: u64 = 24 * 3_600_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Heat {
+    newer: HashMap<BlobId, Reads>,
+    older: HashMap<BlobId, Reads>,
+    newer_since_ms: u64,
+}
+
+/// The reads of one blob.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// Reads from other regions since `first_ms`.
+    pub(super) count: ReadCount,
+    pub(super) first_ms: u64,
+    last_ms: u64,
+}
+
+impl Heat {
+    /// Adds reads. A `count` of zero is a read of the region's own copy, which resets the count.
+    pub(super) fn record(&mut self, blob: BlobId, count: ReadCount, read_ms: u64) -> &mut Reads {
+        let age_ms = read_ms.saturating_sub(self.newer_since_ms);
+        if self.newer.len() >= MAX_BLOBS || age_ms >= MAX_AGE_MS {
+            self.older = std::mem::take(&mut self.newer);
+            self.newer_since_ms = read_ms;
+        }
+        let earlier = || self.older.remove(&blob).unwrap_or_default();
+        let reads = self.newer.entry(blob).or_insert_with(earlier);
+        let none = ReadCount::default();
+        if reads.count == none || count == none {
+            (reads.count, reads.first_ms) = (none, read_ms);
+        }
+        reads.count = reads.count.plus(count);
+        reads.last_ms = reads.last_ms.max(read_ms);
+        reads
+    }
+
+    /// 0 if no read is remembered.
+    pub(super) fn last_read_ms(&self, blob: BlobId) -> u64 {
+        let reads = self.newer.get(&blob).or_else(|| self.older.get(&blob));
+        reads.map_or(0, |reads| reads.last_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_fills_no_more_than_two_tables_and_a_hot_blob_outlives_it() {
+        let blob = |number: usize| BlobId::from_bytes((number as u128).to_be_bytes());
+        let (mut heat, one) = (Heat::default(), ReadCount::whole(1));
+        for number in 1..=2 * MAX_BLOBS + 10 {
+            heat.record(blob(number), one, 5);
+            if number % (MAX_BLOBS / 2) == 1 {
+                heat.record(blob(0), one, 5);
+            }
+        }
+        assert!(heat.newer.len().max(heat.older.len()) <= MAX_BLOBS);
+        assert_eq!(heat.last_read_ms(blob(1)), 0);
+        let hot = heat.record(blob(0), one, 9);
+        assert_eq!((hot.count, hot.first_ms), (ReadCount::whole(6), 5));
+    }
+}

@@ -1,0 +1,147 @@
+//! Which copies make way for which blobs. No I/O.
+//!
+//! A blob displaces only copies that were not read at all while it collected its reads. Plain LRU would replace every
+//! copy just before its next read when clients read more data than the budget in a cycle.
+
+use std::collections::BTreeSet;
+
+use holdfast_metadata::demand::REPORT_INTERVAL;
+use holdfast_types::{BlobId, Region};
+
+/// Gateways report at different moments, so a read may be dated this much later than a simultaneous one.
+const SKEW_MS: u64 = REPORT_INTERVAL.as_millis() as u64;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Space {
+    pub(super) used_bytes: u64,
+    pub(super) budget_bytes: u64,
+}
+
+impl Space {
+    /// Whether nothing needs to be dropped. Blobs larger than the whole budget are never copied.
+    pub(super) fn holds_all(self, wanted: &[Wanted]) -> bool {
+        let lens = wanted.iter().map(|it| it.len);
+        self.holds(lens.filter(|len| *len <= self.budget_bytes).sum())
+    }
+
+    const fn holds(self, len: u64) -> bool {
+        self.used_bytes.saturating_add(len) <= self.budget_bytes
+    }
+
+    /// Frees the first victims until `len` more bytes fit, or one was read at `before_ms` or later; how many.
+    fn free(&mut self, len: u64, victims: &[Victim], before_ms: u64) -> usize {
+        let mut count = 0;
+        for victim in victims {
+            if self.holds(len) || victim.read_ms >= before_ms {
+                break;
+            }
+            self.used_bytes = self.used_bytes.saturating_sub(victim.len);
+            count += 1;
+        }
+        count
+    }
+}
+
+/// A blob that was read often enough.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    pub(super) blob: BlobId,
+    pub(super) len: u64,
+    /// The first of those reads.
+    pub(super) first_ms: u64,
+}
+
+/// A copy that may be dropped.
+#[derive(Debug)]
+pub(super) struct Victim {
+    pub(super) blob: BlobId,
+    pub(super) len: u64,
+    pub(super) read_ms: u64,
+    /// A region that has a full copy.
+    pub(super) holder: Region,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Evictable {
+    /// The coldest first.
+    pub(super) victims: Vec<Victim>,
+    /// Whether there are more copies than were read.
+    pub(super) is_partial: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) drop: Vec<Victim>,
+    pub(super) queue: BTreeSet<BlobId>,
+    /// Blobs that need more space than this page of victims frees.
+    pub(super) retry: Vec<Wanted>,
+}
+
+impl Plan {
+    pub(super) fn new(mut space: Space, wanted: &[Wanted], evictable: Evictable) -> Self {
+        let (mut plan, mut victims) = (Self::default(), evictable.victims);
+        // The budget may have been lowered.
+        let mut dropped = space.free(0, &victims, u64::MAX);
+        for wanted in wanted {
+            if wanted.len > space.budget_bytes {
+                continue;
+            }
+            let (mut freed, before_ms) = (space, wanted.first_ms.saturating_sub(SKEW_MS));
+            let count = freed.free(wanted.len, &victims[dropped..], before_ms);
+            if freed.holds(wanted.len) {
+                freed.used_bytes += wanted.len;
+                plan.queue.insert(wanted.blob);
+            } else if evictable.is_partial && dropped + count == victims.len() {
+                plan.retry.push(*wanted);
+            } else {
+                continue;
+            }
+            (space, dropped) = (freed, dropped + count);
+        }
+        victims.truncate(dropped);
+        plan.drop = victims;
+        plan
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many copies are dropped, queued and retried for one blob of `len` bytes, first read at second 25. Four
+    /// copies of 10 bytes were last read at seconds 10, 20, 30 and 40; the first `known` of them are on the page.
+    fn outcome(budget_bytes: u64, len: u64, known: u64) -> [usize; 3] {
+        let victim = |number: u64| Victim {
+            blob: BlobId::generate(),
+            len: 10,
+            read_ms: number * 10_000,
+            holder: Region::parse("east").unwrap(),
+        };
+        let evictable = Evictable {
+            victims: (1..=known).map(victim).collect(),
+            is_partial: known < 4,
+        };
+        let wanted = Wanted {
+            blob: BlobId::generate(),
+            len,
+            first_ms: 25_000,
+        };
+        let space = Space {
+            used_bytes: 40,
+            budget_bytes,
+        };
+        let plan = Plan::new(space, &[wanted], evictable);
+        [plan.drop.len(), plan.queue.len(), plan.retry.len()]
+    }
+
+    #[test]
+    fn only_colder_copies_make_way_and_only_if_that_is_enough() {
+        assert_eq!(outcome(50, 10, 4), [0, 1, 0]);
+        assert_eq!(outcome(40, 10, 4), [1, 1, 0]);
+        assert_eq!(outcome(40, 20, 4), [2, 1, 0]);
+        assert_eq!(outcome(40, 21, 4), [0, 0, 0], "the third was read since");
+        assert_eq!(outcome(40, 20, 1), [1, 0, 1], "the next page has the rest");
+        assert_eq!(outcome(40, 41, 1), [0, 0, 0], "larger than the budget");
+        assert_eq!(outcome(15, 10, 4), [3, 0, 0], "a lowered budget");
+    }
+}
