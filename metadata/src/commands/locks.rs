@@ -187,14 +187,18 @@ pub(crate) fn share_blobs_of(owner: &Uuid) -> Statement<'_> {
     )
 }
 
-/// Takes the locks of blobs exclusively: sixteen at most, always in the same order.
+/// Takes the lock of a blob, and of those that share it, alone.
+pub(crate) fn blob_alone(blob: &BlobId) -> Statement<'_> {
+    Statement::lock(
+        alone!("'blobs ' || substr(encode($1, 'hex'), 32)"),
+        values![blob],
+    )
+}
+
+/// The same for many blobs: sixteen locks at most, always in the same order.
 pub(crate) fn blobs_alone(blobs: &BTreeSet<BlobId>) -> Vec<Statement<'_>> {
     let by_digit = BTreeMap::from_iter(blobs.iter().map(|blob| (blob.as_bytes()[15] & 15, blob)));
-    let sql = alone!("'blobs ' || substr(encode($1, 'hex'), 32)");
-    let blobs = by_digit.into_values();
-    blobs
-        .map(|blob| Statement::lock(sql, values![blob]))
-        .collect()
+    by_digit.into_values().map(blob_alone).collect()
 }
 
 /// The row that `read` gives when the lock is held.
