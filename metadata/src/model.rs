@@ -512,6 +512,15 @@ pub struct Usage {
     pub bytes: u64,
 }
 
+/// The result of one step of reclaiming the rows that deleted keys leave behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Reclaimed {
+    /// Keys that were examined. While this is not 0 there may be more.
+    pub examined: u64,
+    /// Rows that were deleted.
+    pub heads: u64,
+}
+
 /// Counts for operators.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Totals {

@@ -25,6 +25,7 @@ pub struct Chore {
     metadata: Metadata,
     kind: Kind,
     done: u64,
+    reclaimed_keys: u64,
 }
 
 impl Chore {
@@ -35,7 +36,7 @@ impl Chore {
         Self::new(metadata, Kind::ExpireUploads)
     }
 
-    /// Forgets the outcomes of operations whose COMMIT can't be under way any more.
+    /// Forgets the outcomes of operations whose COMMIT can't be under way any more, and the rows of deleted keys.
     #[must_use]
     pub fn expire_outcomes(metadata: Metadata) -> Self {
         Self::new(metadata, Kind::ExpireOutcomes)
@@ -58,6 +59,7 @@ impl Chore {
             metadata,
             kind,
             done: 0,
+            reclaimed_keys: 0,
         }
     }
 }
@@ -85,7 +87,13 @@ impl Worker for Chore {
             Kind::ReviewFallbacks => self.metadata.review_fallbacks(STEP).await?,
         };
         self.done += done;
-        Ok(if done == 0 {
+        let mut examined_keys = 0;
+        if self.kind == Kind::ExpireOutcomes {
+            let reclaimed = self.metadata.reclaim_heads(STEP).await?;
+            self.reclaimed_keys += reclaimed.heads;
+            examined_keys = reclaimed.examined;
+        }
+        Ok(if done + examined_keys == 0 {
             Progress::Idle
         } else {
             Progress::Busy
@@ -106,7 +114,10 @@ impl Worker for Chore {
     fn doing(&self) -> String {
         match self.kind {
             Kind::ExpireUploads => format!("{} uploads cleaned up", self.done),
-            Kind::ExpireOutcomes => format!("{} write outcomes expired", self.done),
+            Kind::ExpireOutcomes => format!(
+                "{} write outcomes expired, {} deleted keys reclaimed",
+                self.done, self.reclaimed_keys
+            ),
             Kind::FoldUsage => format!("{} usage changes applied", self.done),
             Kind::ReviewFallbacks => format!("{} replaced versions checked", self.done),
         }

@@ -26,6 +26,7 @@ use crate::regions::{BytesOf, Turn};
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::copies::{Owed, Policies};
 use crate::tables::group_writes;
+use crate::tables::heads;
 
 /// Keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;
@@ -129,7 +130,13 @@ impl<'c> Commit<'c> {
             let (mut changes, mut statements) = (Vec::new(), Vec::new());
             for (key, part_number) in keys.iter().zip(&mut part_numbers) {
                 let change = self.change(tx, key, part_number);
-                changes.extend(change.map_err(|cause| refused(key.writing.key, cause))?);
+                match change.map_err(|cause| refused(key.writing.key, cause))? {
+                    Some(change) => changes.push(change),
+                    // Locking the unknown key gave it a head.
+                    None => {
+                        statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
+                    }
+                }
                 statements.extend(key.owed.stored(&key.bytes, Turn::Written, tx.now_ms()));
             }
             for change in &changes {

@@ -12,7 +12,7 @@ use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
 use crate::sql::{Counts, Statement, Tx, Writes, values};
-use crate::tables::{copies, fallbacks};
+use crate::tables::{copies, fallbacks, heads};
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
@@ -130,6 +130,10 @@ impl<'c> KeyChange<'c> {
         let mut updates = Vec::new();
         if removed.version_id.is_null() && tx.has_regions() {
             updates.push(fallbacks::end(bucket.id, key));
+        }
+        // A key's last version is its current one.
+        if removed.is_current {
+            updates.push(heads::queue(bucket.id, key, tx.now_ms()));
         }
         // Where there never was versioning a key has one version.
         if removed.is_current && bucket.versioning != Versioning::Unversioned {

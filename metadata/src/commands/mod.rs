@@ -45,6 +45,7 @@ pub(crate) mod policies;
 pub(crate) mod publish;
 pub(crate) mod quota;
 pub(crate) mod rate_limits;
+pub(crate) mod reclaim_heads;
 pub(crate) mod reencode;
 pub(crate) mod reencode_jobs;
 pub(crate) mod regions;

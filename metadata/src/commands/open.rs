@@ -11,6 +11,7 @@ use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
 use crate::tables::copies::Policies;
+use crate::tables::heads::first_sequence;
 
 /// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
@@ -30,9 +31,9 @@ pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {
 pub(crate) enum Keys {
     /// All.
     All,
-    /// Those that were ever written.
+    /// Those that have a head, as every key with a version does.
     Known,
-    /// Those that were ever written, and all of a bucket that has or had versions.
+    /// Those that have a head, and all of a bucket that has or had versions.
     KnownOrVersioned,
 }
 
@@ -165,7 +166,9 @@ impl<'o> Open<'o> {
         macro_rules! of_bucket {
             ($transaction:expr, $which:literal) => {
                 locked_head!(concat!(
-                    "SELECT bucket_id, $2, 1, $3, ",
+                    "SELECT bucket_id, $2, ",
+                    first_sequence!(),
+                    ", $3, ",
                     $transaction,
                     " FROM buckets WHERE name = $1",
                     $which

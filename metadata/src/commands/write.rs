@@ -19,6 +19,7 @@ use crate::model::{
 };
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
+use crate::tables::heads::first_sequence;
 
 /// What a key's lock gives to the write that holds it.
 #[derive(Debug, Clone, Copy)]
@@ -86,8 +87,14 @@ pub(crate) async fn lock_key(
 ) -> Result<Head, MetadataError> {
     let now_ms = tx.now_ms();
     let sql = tx.dialect().pick(
-        locked_head!("VALUES ($1, $2, 1, $3, 0)"),
-        locked_head!(concat!("VALUES ($1, $2, 1, $3, ", transaction_id!(), ")")),
+        locked_head!(concat!("VALUES ($1, $2, ", first_sequence!(), ", $3, 0)")),
+        locked_head!(concat!(
+            "VALUES ($1, $2, ",
+            first_sequence!(),
+            ", $3, ",
+            transaction_id!(),
+            ")"
+        )),
     );
     let row = tx.fetch_one(sql, values![bucket.0, key, now_ms]).await?;
     let headless = || MetadataError::Corrupt("a key without a head".to_owned());
@@ -103,7 +110,7 @@ pub(crate) fn read_head(row: &Row) -> Result<Head, MetadataError> {
     })
 }
 
-/// When a key was last written or deleted, if it ever was. Takes its lock where there is one.
+/// When a key was last written or deleted, if it has a head. Takes its lock where there is one.
 pub(crate) fn last_change<'k>(bucket: &'k str, key: &'k [u8]) -> Statement<'k> {
     Statement::new(
         "SELECT last_modified_ms FROM heads WHERE key = $2 \

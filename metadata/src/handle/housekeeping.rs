@@ -11,9 +11,10 @@ use crate::command::{CondemnOutcome, ReportDebts, Resolved, SweepOutcome};
 use crate::commands::expiry::{ExpireOutcomes, ExpireUploads};
 use crate::commands::fold::FoldUsage;
 use crate::commands::outcomes::{Condemn, Resolve};
+use crate::commands::reclaim_heads::ReclaimHeads;
 use crate::commands::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
 use crate::drive_numbers::DriveNumbers;
-use crate::model::{BucketId, Change, ChangeCursor, Debt, Garbage, OpId, Totals, Usage};
+use crate::model::{BucketId, Change, ChangeCursor, Debt, Garbage, OpId, Reclaimed, Totals, Usage};
 use crate::queries::housekeeping;
 use crate::tables::debts;
 
@@ -185,6 +186,15 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     pub async fn expire_outcomes(&self, limit: usize) -> Result<u64> {
         self.run(ExpireOutcomes { limit }).await
+    }
+
+    /// Takes one step towards deleting the rows that deleted keys leave behind.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn reclaim_heads(&self, limit: usize) -> Result<Reclaimed> {
+        let limit = limit.clamp(1, MAX_ROWS);
+        self.run(ReclaimHeads { limit }).await
     }
 
     /// Folds appended deltas into the totals; how many.

@@ -109,6 +109,7 @@ const STEPS: &[Step] = &[
         oldest_binary: "0.2.0",
         only_adds: true,
         sql: concat!(
+            include_str!("0014_deleted_keys.sql"),
             include_str!("0014_placement_sets.sql"),
             include_str!("0014_demand.sql")
         ),

@@ -13,6 +13,7 @@ pub(crate) mod debts;
 pub(crate) mod demand;
 pub(crate) mod fallbacks;
 pub(crate) mod group_writes;
+pub(crate) mod heads;
 pub(crate) mod intact;
 pub(crate) mod layout_checks;
 pub(crate) mod objectives;

@@ -1,0 +1,105 @@
+//! Reclaims the heads of deleted keys, in rounds: raise the floor, wait, then work off the keys that were queued before.
+//!
+//! A writer reads the floor in the statement that creates the head, before it waits for the row. The wait between
+//! raising the floor and deleting outlasts every such statement, so no writer begins below a deleted head.
+//! See `tables/heads.rs` and ADR 22.
+
+use async_trait::async_trait;
+
+use crate::commands::{Apply, oldest_binary};
+use crate::error::MetadataError;
+use crate::model::Reclaimed;
+use crate::queries::cluster;
+use crate::schema::at_least;
+use crate::sql::{Reads, Tx, values};
+use crate::tables::heads::{self, Floor};
+
+/// Far longer than a statement may run (30 s), and than a clock is expected to go back.
+const WAIT_MS: u64 = 3_600_000;
+
+/// How much a round raises the floor. A key with more changes needs more rounds. At one round an hour, a sequence of
+/// 63 bits lasts for millions of years.
+const FLOOR_STEP: u64 = 1 << 24;
+
+/// Older releases queue no keys, and begin a new head at 1.
+const OLDEST_WITH_FLOOR: &str = "0.7.0";
+
+/// How long a store with webhooks keeps its heads so that an operator can go back to an older release.
+const ROLLBACK_MS: u64 = 7 * 24 * 3_600_000;
+
+/// One step, on up to `limit` keys of the queue and as many of the backfill.
+pub(crate) struct ReclaimHeads {
+    pub(crate) limit: usize,
+}
+
+#[async_trait]
+impl Apply for ReclaimHeads {
+    type Outcome = Reclaimed;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reclaimed, MetadataError> {
+        let mut processes = cluster::processes(tx).await?.into_iter();
+        if processes.any(|it| it.may_serve() && !at_least(&it.process.version, OLDEST_WITH_FLOOR)) {
+            heads::restart_backfill(tx).await?;
+            return Ok(Reclaimed::default());
+        }
+        let backfilled = heads::backfill(tx, self.limit).await?;
+        let mut reclaimed = self.work_off_queue(tx).await?;
+        reclaimed.examined += backfilled;
+        Ok(reclaimed)
+    }
+}
+
+impl ReclaimHeads {
+    async fn work_off_queue(&self, tx: &mut Tx<'_>) -> Result<Reclaimed, MetadataError> {
+        let Some(oldest_ms) = heads::oldest_queued_ms(tx).await? else {
+            return Ok(Reclaimed::default());
+        };
+        let (floor, now_ms) = (heads::floor(tx).await?, tx.now_ms());
+        let is_round_over = floor.raised_ms < oldest_ms && oldest_ms <= now_ms;
+        let was_clock_ahead = floor.raised_ms > now_ms + WAIT_MS;
+        if is_round_over || was_clock_ahead {
+            heads::raise_floor(tx, FLOOR_STEP).await?;
+        } else if floor.raised_ms + WAIT_MS <= tx.trusted_ms().min(now_ms)
+            && protect_sequencers(tx, oldest_ms).await?
+        {
+            return self.delete(tx, floor).await;
+        }
+        Ok(Reclaimed::default())
+    }
+
+    async fn delete(&self, tx: &mut Tx<'_>, floor: Floor) -> Result<Reclaimed, MetadataError> {
+        let keys = heads::queued(tx, floor.raised_ms, self.limit).await?;
+        if keys.is_empty() {
+            return Ok(Reclaimed::default());
+        }
+        let (mut batch, mut deletes) = (Reads::new(), Vec::new());
+        for key in &keys {
+            if let Some(sequence) = key.unused_at.filter(|it| *it <= floor.sequence) {
+                deletes.push(batch.add(key.delete_head(tx.dialect(), sequence)));
+            }
+            batch.extend([key.dequeue(), key.requeue(tx.now_ms())]);
+        }
+        let mut rows = tx.fetch_batch(&batch).await?;
+        Ok(Reclaimed {
+            examined: keys.len() as u64,
+            heads: deletes.into_iter().filter_map(|it| rows.row(it)).count() as u64,
+        })
+    }
+}
+
+/// Returns whether heads may be deleted. Only a webhook's `sequencer` shows that an older release began a reclaimed key
+/// at 1 again, so only a store with webhooks has to lock those releases out.
+async fn protect_sequencers(tx: &mut Tx<'_>, oldest_ms: u64) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 FROM webhooks LIMIT 1";
+    if tx.fetch_one(sql, values![]).await?.is_none()
+        || at_least(&oldest_binary::current(tx).await?, OLDEST_WITH_FLOOR)
+    {
+        return Ok(true);
+    }
+    if tx.trusted_ms() < oldest_ms + ROLLBACK_MS {
+        return Ok(false);
+    }
+    oldest_binary::require(tx, OLDEST_WITH_FLOOR).await?;
+    Ok(true)
+}
