@@ -138,6 +138,10 @@ fn show_progress(watch: Watch, json: bool) -> Progress {
     Progress::poll(json, move || {
         let now = watch.read();
         let found = (now.broken, now.degraded);
-        position(now.phase.words(), (now.done, now.total), found)
+        position(
+            now.phase.words(),
+            (now.done, now.total, now.is_total_estimated),
+            found,
+        )
     })
 }

@@ -137,7 +137,7 @@ pub struct ReplicationView {
     pub as_of_ms: u64,
     /// The backlog by region and bucket.
     pub owed: Vec<LagView>,
-    /// Buckets that a backfill is still scanning.
+    /// Buckets of which it is not known yet what a region lacks, usually because a backfill is still scanning them.
     pub unsearched: Vec<UnsearchedView>,
     /// Where a recovery point objective was ever missed.
     #[serde(default)]
@@ -146,7 +146,8 @@ pub struct ReplicationView {
     /// By region that is down: the buckets whose writes continue without it.
     #[serde(default)]
     pub going_on_without: BTreeMap<String, Vec<String>>,
-    /// Object versions that were lost with regions that were given up. No region is waiting for them.
+    /// Object versions that were lost with regions that were given up. No region is waiting for them. The count stops
+    /// at 10,000.
     #[serde(default)]
     pub lost_versions: u64,
     /// The budgets for copies on demand and their use. These copies are not part of the backlog.
@@ -176,6 +177,9 @@ pub struct LagView {
     #[serde(default)]
     #[schemars(with = "Option<api::JsonObject>")]
     pub backfill: Option<Backfill>,
+    /// Whether the backlog is too long to count, so that its blobs and bytes are estimates.
+    #[serde(default)]
+    pub is_estimate: bool,
 }
 
 impl From<Lag> for LagView {
@@ -189,6 +193,7 @@ impl From<Lag> for LagView {
             complete_until_ms: lag.oldest_ms.filter(|_| lag.older == 0),
             overdue_since_ms: lag.overdue_since_ms,
             backfill: lag.backfill,
+            is_estimate: lag.is_estimate,
         }
     }
 }
@@ -202,6 +207,9 @@ pub struct UnsearchedView {
     pub bucket: String,
     /// The number of versions scanned.
     pub versions: u64,
+    /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
+    #[serde(default)]
+    pub is_damaged: bool,
 }
 
 /// `GET /admin/v1/replication/pending`.
@@ -428,6 +436,7 @@ async fn replication(admin: &Admin, _: &Call<api::GetReplication>) -> Reply<Repl
                 region: search.region.to_string(),
                 bucket: search.bucket,
                 versions: search.versions,
+                is_damaged: search.is_damaged,
             })
             .collect(),
     })

@@ -5,7 +5,8 @@ mod cluster;
 use std::collections::BTreeMap;
 
 use holdfast_metadata::journal::{JournalState, JournalStatus};
-use holdfast_metadata::model::Usage;
+use holdfast_metadata::model::{Accuracy, Totals, Usage};
+use holdfast_metadata::regions::MOST_LOST_COUNTED;
 use holdfast_replication::Risk;
 use holdfast_storage_node::disk::Space;
 use schemars::JsonSchema;
@@ -110,6 +111,19 @@ pub struct StatusView {
     /// When the last complete metadata backup began, in milliseconds since 1970.
     #[serde(default)]
     pub last_backup_ms: Option<u64>,
+    /// The fields whose numbers are too large to count exactly. All others are exact.
+    #[serde(default)]
+    pub inexact: BTreeMap<String, Inexact>,
+}
+
+/// How a number that is not exact relates to the true one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Inexact {
+    /// It is an estimate.
+    About,
+    /// It is a lower bound.
+    AtLeast,
 }
 
 /// Space on the drives' file systems, before redundancy. A shared file system counts once.
@@ -239,7 +253,13 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
     let findings = evaluate(&facts);
     let lags = facts.background.iter().flat_map(|it| &it.lags.owed);
     let last_backup = facts.records.iter().flat_map(|it| &it.last_backup).next();
+    let lost_versions = admin.metadata.count_lost_versions().await?;
     Ok(StatusView {
+        inexact: inexact(
+            &totals,
+            lost_versions,
+            lags.clone().any(|lag| lag.is_estimate),
+        ),
         verdict: Some(Verdict::of(&findings)),
         findings,
         regions: facts.region_statuses(),
@@ -269,7 +289,7 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
         objects: totals.usage.into(),
         open_uploads: totals.open_uploads,
         at_risk: admin.current_risk().as_ref().map(RiskView::from),
-        lost_versions: admin.metadata.count_lost_versions().await?,
+        lost_versions,
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: totals.garbage.into(),
@@ -280,6 +300,36 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
         clock: Some(admin.metadata.clock_status().into()),
         workers: admin.upkeep.workers(),
     })
+}
+
+fn inexact(
+    totals: &Totals,
+    lost_versions: u64,
+    is_backlog_estimated: bool,
+) -> BTreeMap<String, Inexact> {
+    let of = |accuracy| match accuracy {
+        Accuracy::Exact => None,
+        Accuracy::Estimate => Some(Inexact::About),
+        Accuracy::AtLeast => Some(Inexact::AtLeast),
+    };
+    let fields = [
+        ("open_uploads", of(totals.uploads_accuracy)),
+        ("blobs_with_debts", of(totals.debts_accuracy)),
+        ("debts", of(totals.debts_accuracy)),
+        ("garbage", of(totals.garbage_accuracy)),
+        (
+            "lost_versions",
+            (lost_versions >= MOST_LOST_COUNTED).then_some(Inexact::AtLeast),
+        ),
+        (
+            "replication_backlog",
+            is_backlog_estimated.then_some(Inexact::About),
+        ),
+    ];
+    let fields = fields.into_iter();
+    fields
+        .filter_map(|(field, how)| Some((field.to_owned(), how?)))
+        .collect()
 }
 
 impl Admin {

@@ -213,6 +213,19 @@ pub struct UsageAudit {
     pub told: Totals,
     /// By its rows.
     pub counted: Totals,
+    /// Whether it has too many versions for one statement. Then `counted` has only the bytes of parts.
+    pub is_large: bool,
+}
+
+/// The versions of some keys of a bucket, without markers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsagePage {
+    /// How many.
+    pub versions: i64,
+    /// Their bytes.
+    pub bytes: i64,
+    /// The last key, if more may follow.
+    pub next: Option<Vec<u8>>,
 }
 
 /// A row of the change log that other rows contradict.
@@ -288,4 +301,6 @@ pub struct AuditSize {
     pub blobs: u64,
     /// Bytes of live blobs.
     pub bytes: u64,
+    /// Whether there are too many rows to count, so that the numbers are from the counters of the buckets.
+    pub is_estimate: bool,
 }

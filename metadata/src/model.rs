@@ -521,6 +521,21 @@ pub struct Reclaimed {
     pub heads: u64,
 }
 
+/// How many entries of a queue are counted for a report.
+pub const MOST_COUNTED: u64 = 100_000;
+
+/// How a reported number relates to the true one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Accuracy {
+    /// Every row was counted.
+    #[default]
+    Exact,
+    /// It is from a counter that lags, or from a sample.
+    Estimate,
+    /// Counting stopped there.
+    AtLeast,
+}
+
 /// Counts for operators.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Totals {
@@ -536,4 +551,10 @@ pub struct Totals {
     pub garbage: Usage,
     /// Open uploads.
     pub open_uploads: u64,
+    /// Of `blobs_at_risk` and `debts`.
+    pub debts_accuracy: Accuracy,
+    /// Of `garbage`.
+    pub garbage_accuracy: Accuracy,
+    /// Of `open_uploads`.
+    pub uploads_accuracy: Accuracy,
 }

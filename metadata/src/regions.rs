@@ -131,6 +131,8 @@ pub struct Lag {
     pub overdue_since_ms: Option<u64>,
     /// How far the copying of the `older` ones is.
     pub backfill: Option<Backfill>,
+    /// Whether the numbers of blobs and bytes are estimates. `oldest_ms` never is.
+    pub is_estimate: bool,
 }
 
 /// The progress of copying what was stored before a policy or rule named the region.
@@ -172,6 +174,9 @@ pub enum Outage {
     Continue,
 }
 
+/// Where the count of lost versions stops. Every scrape of the metrics counts them.
+pub const MOST_LOST_COUNTED: u64 = 10_000;
+
 /// What all regions are owed, at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lags {
@@ -183,7 +188,7 @@ pub struct Lags {
     pub unsearched: Vec<Unsearched>,
     /// Where an objective was ever missed.
     pub missed: Vec<MissedObjective>,
-    /// How many versions were lost with regions that were given up.
+    /// How many versions were lost with regions that were given up, up to [`MOST_LOST_COUNTED`].
     pub lost_versions: u64,
 }
 
@@ -253,4 +258,6 @@ pub struct Unsearched {
     pub bucket: String,
     /// Versions that were looked at.
     pub versions: u64,
+    /// Whether the cause is not a backfill, but that the region has too much damage to find every unreadable copy.
+    pub is_damaged: bool,
 }

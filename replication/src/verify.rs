@@ -106,6 +106,7 @@ impl Verifier {
             worked_since: Instant::now(),
         };
         let size = self.metadata.audit_size().await?;
+        watch.change(|progress| progress.is_total_estimated = size.is_estimate);
         run.drives();
         run.database().await?;
         run.journal().await?;

@@ -47,7 +47,7 @@ impl Admin {
         };
         let progress = Progress::start(self.json, "verifying");
         while view.state == VerifyState::Running {
-            let done = (view.done, view.total);
+            let done = (view.done, view.total, view.is_total_estimated);
             let found = (view.broken, view.degraded);
             progress.set(position(&view.phase, done, found));
             view = self.look_again().await?;

@@ -9,15 +9,17 @@ use crate::progress::Position;
 /// The progress of a verification, with its findings so far.
 pub(crate) fn position(
     phase: &str,
-    (done, total): (u64, u64),
+    (done, total, is_total_estimated): (u64, u64, bool),
     (broken, degraded): (u64, u64),
 ) -> Position {
     let is_preparing = phase == Phase::Waiting.words();
     let step = if is_preparing { "preparing" } else { phase };
     let mut position = Position::new(step, done, total);
-    if broken + degraded > 0 {
-        position.note = format!("{broken} broken, {degraded} degraded");
-    }
+    let notes = [
+        (is_total_estimated && total > 0).then(|| "estimated total".to_owned()),
+        (broken + degraded > 0).then(|| format!("{broken} broken, {degraded} degraded")),
+    ];
+    position.note = Vec::from_iter(notes.into_iter().flatten()).join(", ");
     position
 }
 
@@ -138,8 +140,12 @@ mod tests {
 
     #[test]
     fn progress_mentions_findings_only_if_there_are_some() {
-        assert_eq!(position("versions", (50, 200), (0, 0)).note, "");
-        let found = position("versions", (50, 200), (1, 2));
+        assert_eq!(position("versions", (50, 200, false), (0, 0)).note, "");
+        assert_eq!(
+            position("versions", (50, 200, true), (0, 0)).note,
+            "estimated total"
+        );
+        let found = position("versions", (50, 200, false), (1, 2));
         assert_eq!(found.note, "1 broken, 2 degraded");
     }
 }

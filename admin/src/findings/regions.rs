@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use holdfast_metadata::regions::Lag;
+use holdfast_metadata::regions::{Lag, MOST_LOST_COUNTED};
 use holdfast_types::{Drive, Region};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -181,7 +181,8 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
             Info,
             Code::ReplicationBackfill,
             format!(
-                "existing objects are being copied to region {region}: {} left",
+                "existing objects are being copied to region {region}: {}{} left",
+                about(&lags),
                 count(older, "blob")
             ),
             risk,
@@ -193,11 +194,16 @@ fn backlog(facts: &Facts, region: &Region) -> Option<Finding> {
 
 fn lost_versions(facts: &Facts) -> Option<Finding> {
     let lost = facts.records.as_ref().ok()?.lost_versions;
+    let at_least = if lost < MOST_LOST_COUNTED {
+        ""
+    } else {
+        "at least "
+    };
     (lost > 0).then(|| {
         Finding::new(
             Warning,
             Code::VersionsLost,
-            format!("{lost} object versions were lost with a region"),
+            format!("{at_least}{lost} object versions were lost with a region"),
             "These versions can't be read.",
             "`holdfast admin replication lost` lists them. Upload them again, or bring back earlier \
              versions with `holdfast admin replication restore`.",
@@ -211,10 +217,18 @@ fn lags<'a>(facts: &'a Facts, region: &Region) -> Vec<&'a Lag> {
         .collect()
 }
 
+fn about(lags: &[&Lag]) -> &'static str {
+    match lags.iter().any(|lag| lag.is_estimate) {
+        true => "about ",
+        false => "",
+    }
+}
+
 fn amount(lags: &[&Lag]) -> String {
     let blobs = count(lags.iter().map(|lag| lag.blobs).sum(), "blob");
     format!(
-        "{blobs} ({})",
+        "{}{blobs} ({})",
+        about(lags),
         bytes(lags.iter().map(|lag| lag.bytes).sum())
     )
 }

@@ -225,6 +225,7 @@ impl Facts {
             oldest_ms: Some(NOW_MS - waited_seconds * 1000),
             overdue_since_ms: None,
             backfill: None,
+            is_estimate: false,
         });
     }
 

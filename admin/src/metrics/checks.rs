@@ -61,7 +61,7 @@ const SAMPLES: [Row<SampleReport>; 5] = [
     ),
     gauge(
         "holdfast_sample_pending",
-        "Sampled writes that wait to be read back; most are not due yet.",
+        "Sampled writes that wait to be read back, up to 100,000; most are not due yet.",
         |s| s.pending,
     ),
 ];

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use std::collections::BTreeSet;
+
 use holdfast_metadata::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 
@@ -9,7 +11,7 @@ use super::{Page, Row, counter, gauge, label, seconds_since};
 use crate::Admin;
 
 /// Read from what a region lacks of a bucket, and the time of the count.
-const LAG: [Row<(Lag, u64)>; 4] = [
+const LAG: [Row<(Lag, u64)>; 5] = [
     gauge(
         "holdfast_replication_missing_blobs",
         "Objects or parts that wait to be copied, by region and bucket.",
@@ -19,6 +21,11 @@ const LAG: [Row<(Lag, u64)>; 4] = [
         "holdfast_replication_missing_bytes",
         "Bytes that wait to be copied, by region and bucket.",
         |(lag, _)| lag.bytes,
+    ),
+    gauge(
+        "holdfast_replication_missing_estimated",
+        "1 if the backlog is too long to count, so that its blobs and bytes are estimates.",
+        |(lag, _)| u64::from(lag.is_estimate),
     ),
     gauge(
         "holdfast_replication_lag_seconds",
@@ -37,6 +44,12 @@ const LAG: [Row<(Lag, u64)>; 4] = [
         },
     ),
 ];
+
+const DAMAGED: [Row<()>; 1] = [gauge(
+    "holdfast_replication_damage_uncounted",
+    "1 for a region with too much damage to find every unreadable copy; its backlog and lag may be greater than shown.",
+    |()| 1,
+)];
 
 const MISSED: [Row<u64>; 1] = [counter(
     "holdfast_replication_missed_minutes_total",
@@ -102,6 +115,9 @@ pub(super) fn show(lags: Lags, page: &mut Page) {
         (labels.join(","), (lag, as_of_ms))
     });
     page.show_each(&LAG, labelled);
+    let damaged = lags.unsearched.iter().filter(|it| it.is_damaged);
+    let damaged = BTreeSet::from_iter(damaged.map(|it| label("region", &it.region)));
+    page.show_each(&DAMAGED, damaged.into_iter().map(|labels| (labels, ())));
     let missed = lags.missed.into_iter().map(|missed| {
         let labels = [
             label("region", &missed.region),

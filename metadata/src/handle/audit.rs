@@ -6,9 +6,9 @@ use uuid::Uuid;
 use super::{MAX_ROWS, Metadata, Result};
 use crate::audit::{
     AuditSize, BlobAudit, BlobPage, ChangePage, DebtAudit, FoundAudit, LimitAudit, NamedDrive,
-    OwnerName, PartAudit, PlacementAudit, UsageAudit, VersionAudit, VersionCursor,
+    OwnerName, PartAudit, PlacementAudit, UsageAudit, UsagePage, VersionAudit, VersionCursor,
 };
-use crate::model::BucketId;
+use crate::model::{BucketId, MOST_COUNTED};
 use crate::notification::LogBounds;
 use crate::queries::{audit, audit_rows};
 
@@ -20,7 +20,15 @@ impl Metadata {
     /// # Errors
     /// See above.
     pub async fn audit_size(&self) -> Result<AuditSize> {
-        query!(self.reader, audit::size())
+        self.audit_size_up_to(MOST_COUNTED).await
+    }
+
+    /// The same, counting no more than about `most` versions and blobs.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn audit_size_up_to(&self, most: u64) -> Result<AuditSize> {
+        query!(self.reader, audit::size(most))
     }
 
     /// What the database finds wrong with its own file, if it can say.
@@ -225,6 +233,22 @@ impl Metadata {
     /// See above.
     pub async fn audit_usage(&self, after: BucketId, limit: usize) -> Result<Vec<UsageAudit>> {
         query!(self.reader, audit_rows::usage(after, limit.min(MAX_ROWS)))
+    }
+
+    /// What about `limit` versions of a bucket add up to, from the key after `after`.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn audit_usage_page(
+        &self,
+        bucket: BucketId,
+        after: &[u8],
+        limit: usize,
+    ) -> Result<UsagePage> {
+        query!(
+            self.reader,
+            audit_rows::usage_page(bucket, after, limit.min(MAX_ROWS))
+        )
     }
 
     /// Rows of the change log after a number, and those of them that other rows contradict, or that

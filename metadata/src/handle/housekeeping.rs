@@ -14,8 +14,10 @@ use crate::commands::outcomes::{Condemn, Resolve};
 use crate::commands::reclaim_heads::ReclaimHeads;
 use crate::commands::sweep::{BeginSweeps, BegunSweep, FinishSweeps};
 use crate::drive_numbers::DriveNumbers;
-use crate::model::{BucketId, Change, ChangeCursor, Debt, Garbage, OpId, Reclaimed, Totals, Usage};
-use crate::queries::housekeeping;
+use crate::model::{
+    BucketId, Change, ChangeCursor, Debt, Garbage, MOST_COUNTED, OpId, Reclaimed, Totals, Usage,
+};
+use crate::queries::{housekeeping, totals};
 use crate::tables::debts;
 
 /// Keeping house.
@@ -205,12 +207,20 @@ impl Metadata {
         self.run(FoldUsage { limit }).await
     }
 
-    /// Everything counted.
+    /// The totals, with each queue counted up to [`MOST_COUNTED`].
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn totals(&self) -> Result<Totals> {
-        query!(self.reader, housekeeping::totals())
+        self.totals_up_to(MOST_COUNTED).await
+    }
+
+    /// The same with another limit.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn totals_up_to(&self, most: u64) -> Result<Totals> {
+        query!(self.reader, totals::totals(most))
     }
 
     /// What a bucket has.

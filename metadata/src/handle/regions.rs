@@ -10,7 +10,7 @@ use crate::commands::forget_region::{AwaitPublishers, ForgetRegion};
 use crate::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
-use crate::model::BucketId;
+use crate::model::{BucketId, MOST_COUNTED};
 use crate::queries::{lag, regions};
 use crate::regions::{
     Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion, Promise,
@@ -114,12 +114,22 @@ impl Metadata {
         }
     }
 
-    /// What all regions are owed. It reads all that is owed: for operators and meters, not for requests.
+    /// What all regions are owed. It reads about [`MOST_COUNTED`] rows at most: for operators and meters, not for requests.
     ///
     /// # Errors
     /// See above; `Corrupt`.
     pub async fn lags(&self) -> Result<Lags> {
-        query!(self.reader, lag::lags())
+        self.lags_up_to(MOST_COUNTED).await
+    }
+
+    /// The same with another limit.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
+        // The time is read before the snapshot begins: what was acknowledged by then is in it.
+        let as_of_ms = query!(self.reader, lag::as_of_ms())?;
+        query!(self.snapshot, lag::lags(as_of_ms, most))
     }
 
     /// Versions of which a region does not have all bytes, each once, behind one of these.

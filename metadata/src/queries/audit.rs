@@ -25,20 +25,30 @@ pub(super) fn span(row: &Row, column: usize) -> Result<Span, MetadataError> {
     })
 }
 
-/// How much there is.
-pub(crate) async fn size(tx: &mut Tx<'_>) -> Result<AuditSize, MetadataError> {
+/// How much there is. Of more than `most` versions or blobs, it is estimated from the counters.
+pub(crate) async fn size(tx: &mut Tx<'_>, most: u64) -> Result<AuditSize, MetadataError> {
     let row = tx
         .fetch_one(
-            "SELECT (SELECT COUNT(*) FROM versions), (SELECT COUNT(*) FROM blobs), \
-             (SELECT CAST(COALESCE(SUM(len), 0) AS BIGINT) FROM blobs WHERE state = 'live')",
-            values![],
+            "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM versions ORDER BY uid LIMIT $1) AS front), COUNT(*), \
+             CAST(COALESCE(SUM(CASE WHEN state = 'live' THEN len END), 0) AS BIGINT), \
+             (SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT) FROM usage), \
+             (SELECT CAST(COALESCE(SUM(bytes), 0) AS BIGINT) FROM usage) \
+             FROM (SELECT state, len FROM blobs ORDER BY blob_id LIMIT $1) AS front",
+            values![most + 1],
         )
         .await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no sizes".to_owned()))?;
+    let (versions, blobs, bytes) = (row.number(0)?, row.number(1)?, row.number(2)?);
+    // Counters can be wrong, even negative, in a store that needs an audit.
+    let raised = |counted: u64, is_cut: bool, column| match is_cut {
+        true => Ok::<_, MetadataError>(counted.max(row.signed(column)?.try_into().unwrap_or(0))),
+        false => Ok(counted),
+    };
     Ok(AuditSize {
-        versions: row.number(0)?,
-        blobs: row.number(1)?,
-        bytes: row.number(2)?,
+        versions: raised(versions, versions > most, 3)?,
+        blobs: raised(blobs, blobs > most, 3)?,
+        bytes: raised(bytes, blobs > most, 4)?,
+        is_estimate: versions.max(blobs) > most,
     })
 }
 

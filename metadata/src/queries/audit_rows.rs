@@ -3,13 +3,14 @@
 //!
 //! All but the totals come in pages, each one statement and so one state of the database; and what a
 //! page is compared with is found through an index. The totals of a bucket are one statement, because
-//! only of one state are they exact: readers hold up nobody's writes.
+//! only of one state are they exact: readers hold up nobody's writes. Only a very large bucket is counted in pages.
 
 use holdfast_types::BlobId;
 use uuid::Uuid;
 
 use super::audit::span;
-use crate::audit::{ChangeAudit, ChangePage, LimitAudit, PartAudit, Totals, UsageAudit};
+use super::reencode::end_of;
+use crate::audit::{ChangeAudit, ChangePage, LimitAudit, PartAudit, Totals, UsageAudit, UsagePage};
 use crate::error::MetadataError;
 use crate::model::{BucketId, RemovedLock};
 use crate::notification::{LogBounds, MAX_DEAD_LETTERS};
@@ -131,6 +132,9 @@ pub(crate) async fn bad_parts(
     Ok((found, next(&rows, limit)?))
 }
 
+/// The most versions that one statement adds up.
+const LARGE_BUCKET: i64 = 5_000_000;
+
 /// Totals of buckets after one, told and counted, in one state.
 pub(crate) async fn usage(
     tx: &mut Tx<'_>,
@@ -152,15 +156,16 @@ pub(crate) async fn usage(
              WHERE t.bucket_id = b.bucket_id) + \
              (SELECT COALESCE(SUM(d.part_bytes), 0) FROM usage_deltas d \
              WHERE d.bucket_id = b.bucket_id) AS BIGINT), \
-             (SELECT COUNT(*) FROM versions v WHERE v.bucket_id = b.bucket_id \
-             AND v.is_marker = 0), \
-             (SELECT CAST(COALESCE(SUM(v.size), 0) AS BIGINT) FROM versions v \
-             WHERE v.bucket_id = b.bucket_id AND v.is_marker = 0), \
+             CASE WHEN large.bucket_id IS NULL THEN (SELECT COUNT(*) FROM versions v \
+             WHERE v.bucket_id = b.bucket_id AND v.is_marker = 0) ELSE 0 END, \
+             CASE WHEN large.bucket_id IS NULL THEN (SELECT CAST(COALESCE(SUM(v.size), 0) AS BIGINT) \
+             FROM versions v WHERE v.bucket_id = b.bucket_id AND v.is_marker = 0) ELSE 0 END, \
              (SELECT CAST(COALESCE(SUM(p.size), 0) AS BIGINT) FROM uploads u \
              JOIN parts p ON p.upload_id = u.upload_id \
-             WHERE u.bucket_id = b.bucket_id AND u.state = 'open') \
-             FROM buckets b WHERE b.bucket_id > $1 ORDER BY b.bucket_id LIMIT $2",
-            values![after.0, limit],
+             WHERE u.bucket_id = b.bucket_id AND u.state = 'open'), large.bucket_id \
+             FROM buckets b LEFT JOIN usage AS large ON large.bucket_id = b.bucket_id AND large.versions > $3 \
+             WHERE b.bucket_id > $1 ORDER BY b.bucket_id LIMIT $2",
+            values![after.0, limit, LARGE_BUCKET],
         )
         .await?;
     rows.iter()
@@ -170,9 +175,33 @@ pub(crate) async fn usage(
                 name: row.text(1)?,
                 told: totals(row, 2)?,
                 counted: totals(row, 5)?,
+                is_large: row.optional_signed(8)?.is_some(),
             })
         })
         .collect()
+}
+
+/// Adds up the keys after `after`: about `limit` versions, and all of the last key.
+pub(crate) async fn usage_page(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    after: &[u8],
+    limit: usize,
+) -> Result<UsagePage, MetadataError> {
+    let sql =
+        "SELECT key FROM versions WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT 1 OFFSET $3";
+    let last = tx.fetch_one(sql, values![bucket.0, after, limit]).await?;
+    let next = last.map(|row| row.bytes(0)).transpose()?;
+    let end = next.clone().unwrap_or_else(|| end_of(&[]));
+    let sql = "SELECT COUNT(*), CAST(COALESCE(SUM(size), 0) AS BIGINT) FROM versions \
+               WHERE bucket_id = $1 AND key > $2 AND key <= $3 AND is_marker = 0";
+    let row = tx.fetch_one(sql, values![bucket.0, after, &end]).await?;
+    let row = row.ok_or_else(|| MetadataError::Corrupt("no usage".to_owned()))?;
+    Ok(UsagePage {
+        versions: row.signed(0)?,
+        bytes: row.signed(1)?,
+        next,
+    })
 }
 
 fn totals(row: &Row, first: usize) -> Result<Totals, MetadataError> {

@@ -1,4 +1,4 @@
-//! Garbage, totals and the change log.
+//! Garbage, the usage of buckets, and the change log.
 
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, DriveId, Region};
@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::horizon;
 use crate::error::MetadataError;
 use crate::model::{
-    BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Totals, Usage, VersionId,
+    BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Usage, VersionId,
 };
 use crate::repair::Stray;
 use crate::sql::{Row, Tx, oldest_running, values};
@@ -88,42 +88,6 @@ pub(crate) async fn due_strays(
         horizon::NOTHING => Ok(Vec::new()),
         due_ms => strays::due_page(tx, drive, number, after, due_ms, limit).await,
     }
-}
-
-/// Everything counted, in one statement and so in one state. It reads all debts, all garbage and
-/// the index of open uploads: for operators and meters, not for requests.
-pub(crate) async fn totals(tx: &mut Tx<'_>) -> Result<Totals, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT (SELECT COUNT(*) FROM buckets), \
-             (SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT) FROM \
-             (SELECT versions FROM usage UNION ALL SELECT versions FROM usage_deltas) AS all_v), \
-             (SELECT CAST(COALESCE(SUM(bytes), 0) AS BIGINT) FROM \
-             (SELECT bytes FROM usage UNION ALL SELECT bytes FROM usage_deltas) AS all_b), \
-             (SELECT COUNT(DISTINCT blob_id) FROM debts), \
-             (SELECT COUNT(*) FROM debts), \
-             (SELECT COUNT(*) FROM (SELECT DISTINCT blob_id FROM garbage) AS waiting), \
-             (SELECT CAST(COALESCE(SUM(len), 0) AS BIGINT) FROM blobs WHERE blob_id IN \
-             (SELECT blob_id FROM garbage)), \
-             (SELECT COUNT(*) FROM uploads WHERE state = 'open')",
-            values![],
-        )
-        .await?;
-    let row = row.ok_or_else(|| MetadataError::Corrupt("no totals".to_owned()))?;
-    Ok(Totals {
-        buckets: row.number(0)?,
-        usage: Usage {
-            versions: row.number(1)?,
-            bytes: row.number(2)?,
-        },
-        blobs_at_risk: row.number(3)?,
-        debts: row.number(4)?,
-        garbage: Usage {
-            versions: row.number(5)?,
-            bytes: row.number(6)?,
-        },
-        open_uploads: row.number(7)?,
-    })
 }
 
 /// What a bucket has.

@@ -1,25 +1,39 @@
-//! How far regions are behind, computed from the copies that they are owed.
+//! How far regions are behind, computed from their pending copies and their damaged ones.
+
+mod damaged;
+mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_types::Region;
+
+use self::damaged::Damage;
+use self::pending::{Pending, earlier};
 use crate::error::MetadataError;
 use crate::queries::buckets;
 use crate::queries::regions::region;
-use crate::regions::{Backfill, Lag, Lags, MissedObjective, Unsearched};
+use crate::regions::{Backfill, Lag, Lags, MOST_LOST_COUNTED, MissedObjective, Unsearched};
 use crate::sql::{Row, Tx, values};
 use crate::tables::copies::Policies;
-use crate::tables::intact::is_damaged_copy;
 use crate::tables::objectives;
 
-/// What all regions are owed. It reads all that is owed: for operators and meters, not for requests.
-pub(crate) async fn lags(tx: &mut Tx<'_>) -> Result<Lags, MetadataError> {
-    // Asked before the rows are: what was acknowledged by then is among them. Two processes may date the same
-    // moment a little apart.
+/// Examining a damaged blob costs about as much as counting this many pending copies.
+const DAMAGE_COST: u64 = 10;
+
+/// A time that has passed for every process. Two processes may date the same moment a little apart.
+pub(crate) async fn as_of_ms(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
     let now_ms = tx.database_now_ms().await?;
-    let as_of_ms = now_ms.saturating_sub(tx.dates_apart_ms());
-    // Before the debts: a search that ends between the two must show in one of them.
-    let unsearched = unsearched(tx).await?;
-    let owed = owed(tx, as_of_ms).await?;
+    Ok(now_ms.saturating_sub(tx.dates_apart_ms()))
+}
+
+/// What all regions lack, from about `most` rows. To be called on a snapshot that began after `as_of_ms`.
+pub(crate) async fn lags(tx: &mut Tx<'_>, as_of_ms: u64, most: u64) -> Result<Lags, MetadataError> {
+    let mut unsearched = unsearched(tx).await?;
+    let damage = damaged::all(tx, most / DAMAGE_COST).await?;
+    let owed = backlog(pending::all(tx, most).await?, &damage, as_of_ms)?;
+    if !damage.incomplete.is_empty() {
+        unsearched.extend(every_bucket(tx, &damage.incomplete).await?);
+    }
     Ok(Lags {
         as_of_ms,
         missed: missed(tx, &owed, as_of_ms).await?,
@@ -29,63 +43,88 @@ pub(crate) async fn lags(tx: &mut Tx<'_>) -> Result<Lags, MetadataError> {
     })
 }
 
+/// Counts each version at its first lost slice, so that the count can stop at its limit.
 pub(crate) async fn lost_versions(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
-    let sql = "SELECT COUNT(DISTINCT versions.uid) FROM lost_blobs \
-               JOIN slices ON slices.blob_id = lost_blobs.blob_id \
-               JOIN versions ON versions.uid = slices.owner";
-    let row = tx.fetch_one(sql, values![]).await?;
+    let sql = "SELECT COUNT(*) FROM (SELECT 1 FROM lost_blobs JOIN slices ON slices.blob_id = lost_blobs.blob_id \
+               WHERE (SELECT 1 FROM versions WHERE versions.uid = slices.owner) IS NOT NULL \
+               AND (SELECT 1 FROM slices AS earlier JOIN lost_blobs AS also ON also.blob_id = earlier.blob_id \
+               WHERE earlier.owner = slices.owner AND earlier.start < slices.start \
+               ORDER BY earlier.start DESC LIMIT 1) IS NULL LIMIT $1) AS lost";
+    let row = tx.fetch_one(sql, values![MOST_LOST_COUNTED]).await?;
     row.map_or(Ok(0), |row| row.number(0))
 }
 
 /// The backlog also has the copies that are damaged beyond their parity, as missing since they were written.
-async fn owed(tx: &mut Tx<'_>, now_ms: u64) -> Result<Vec<Lag>, MetadataError> {
-    let rows = tx
-        .fetch(
-            concat!("SELECT owed.region, buckets.name, owed.blobs, owed.bytes, owed.older, owed.oldest_ms, \
-             owed.due_ms, owed.older_bytes, search.found_bytes, search.began_ms, search.is_done, \
-             search.versions, usage.versions \
-             FROM (SELECT region, bucket_id, COUNT(*) AS blobs, CAST(SUM(len) AS BIGINT) AS bytes, \
-             CAST(SUM(CASE WHEN turn = 2 THEN 1 ELSE 0 END) AS BIGINT) AS older, \
-             CAST(SUM(CASE WHEN turn = 2 THEN len ELSE 0 END) AS BIGINT) AS older_bytes, \
-             MIN(CASE WHEN turn < 2 THEN since_ms END) AS oldest_ms, MIN(due_ms) AS due_ms \
-             FROM (SELECT region, bucket_id, turn, len, since_ms, due_ms FROM owed_copies UNION ALL \
-             SELECT hurt.region, versions.bucket_id, 1, blobs.len, blobs.since_ms, CAST(NULL AS BIGINT) \
-             FROM (SELECT DISTINCT blob_id, region FROM debts) AS hurt \
-             JOIN blobs ON blobs.blob_id = hurt.blob_id JOIN slices ON slices.blob_id = hurt.blob_id \
-             JOIN versions ON versions.uid = slices.owner WHERE ",
-             is_damaged_copy!("hurt.blob_id", "hurt.region"),
-             " GROUP BY hurt.blob_id, hurt.region, versions.bucket_id, blobs.len, blobs.since_ms) AS backlog \
-             GROUP BY region, bucket_id) AS owed \
-             JOIN buckets ON buckets.bucket_id = owed.bucket_id \
-             LEFT JOIN region_searches AS search \
-             ON search.region = owed.region AND search.bucket_id = owed.bucket_id \
-             LEFT JOIN usage ON usage.bucket_id = owed.bucket_id AND usage.versions > 0 \
-             ORDER BY owed.region, buckets.name"),
-            values![],
-        )
-        .await?;
-    let lag = |row: Row| {
-        Ok(Lag {
-            region: region(&row, 0)?,
-            bucket: row.text(1)?,
-            blobs: row.number(2)?,
-            bytes: row.number(3)?,
-            older: row.number(4)?,
-            oldest_ms: row.optional_number(5)?,
-            overdue_since_ms: row.optional_number(6)?.filter(|due| *due < now_ms),
-            backfill: backfill(&row.without(7), now_ms)?,
-        })
-    };
-    rows.into_iter().map(lag).collect()
+fn backlog(pending: Vec<Pending>, damage: &Damage, now_ms: u64) -> Result<Vec<Lag>, MetadataError> {
+    let mut lags = BTreeMap::new();
+    for pending in pending {
+        let [waited_for, written, older] = pending.queues;
+        let queues = || pending.queues.iter();
+        let due_ms = queues().filter_map(|queue| queue.due_ms).min();
+        let lag = Lag {
+            region: pending.region.clone(),
+            bucket: pending.bucket.clone(),
+            blobs: queues().map(|queue| queue.blobs).sum(),
+            bytes: queues().map(|queue| queue.bytes).sum(),
+            older: older.blobs,
+            oldest_ms: earlier(waited_for.since_ms, written.since_ms),
+            overdue_since_ms: due_ms.filter(|due| *due < now_ms),
+            backfill: backfill(older.bytes, &pending.search, now_ms)?,
+            is_estimate: queues().any(|queue| queue.is_estimate),
+        };
+        lags.insert((pending.region, pending.bucket), lag);
+    }
+    for ((region, bucket, _), (len, since_ms)) in &damage.copies {
+        let place = (region.clone(), bucket.clone());
+        let lag = lags.entry(place).or_insert_with(|| Lag {
+            region: region.clone(),
+            bucket: bucket.clone(),
+            blobs: 0,
+            bytes: 0,
+            older: 0,
+            oldest_ms: None,
+            overdue_since_ms: None,
+            backfill: None,
+            is_estimate: false,
+        });
+        lag.blobs += 1;
+        lag.bytes += len;
+        lag.oldest_ms = earlier(lag.oldest_ms, Some(*since_ms));
+    }
+    for lag in lags.values_mut() {
+        lag.is_estimate |= damage.incomplete.contains(&lag.region);
+    }
+    Ok(lags.into_values().collect())
 }
 
-fn backfill(row: &Row, now_ms: u64) -> Result<Option<Backfill>, MetadataError> {
-    let (owed_bytes @ 1.., Some(began_ms)) = (row.number(0)?, row.optional_number(2)?) else {
+/// Any bucket may lack copies in a region whose damage was not examined to its end.
+async fn every_bucket(
+    tx: &mut Tx<'_>,
+    regions: &BTreeSet<Region>,
+) -> Result<Vec<Unsearched>, MetadataError> {
+    let sql = "SELECT name FROM buckets ORDER BY name";
+    let (rows, mut all) = (tx.fetch(sql, values![]).await?, Vec::new());
+    for region in regions {
+        for row in &rows {
+            all.push(Unsearched {
+                region: region.clone(),
+                bucket: row.text(0)?,
+                versions: 0,
+                is_damaged: true,
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// `search` is [`Pending::search`].
+fn backfill(owed_bytes: u64, search: &Row, now_ms: u64) -> Result<Option<Backfill>, MetadataError> {
+    let (1.., Some(began_ms)) = (owed_bytes, search.optional_number(1)?) else {
         return Ok(None);
     };
-    let found_bytes = row.number(1)?.max(owed_bytes);
-    let (searched, versions) = (row.number(4)?, row.optional_number(5)?.unwrap_or(0));
-    let total_bytes = match row.truth(3)? {
+    let found_bytes = search.number(0)?.max(owed_bytes);
+    let (searched, versions) = (search.number(3)?, search.optional_number(4)?.unwrap_or(0));
+    let total_bytes = match search.truth(2)? {
         true => found_bytes,
         // The rest of the bucket is taken to be like what was searched.
         false => scaled(found_bytes, versions.max(searched), searched).unwrap_or(found_bytes),
@@ -181,6 +220,7 @@ async fn unsearched(tx: &mut Tx<'_>) -> Result<Vec<Unsearched>, MetadataError> {
                     region: region.clone(),
                     bucket,
                     versions,
+                    is_damaged: false,
                 });
             }
         }

@@ -30,6 +30,7 @@ pub(crate) mod samples;
 pub(crate) mod scan;
 pub(crate) mod sealing;
 pub(crate) mod slices;
+pub(crate) mod totals;
 pub(crate) mod transfer;
 pub(crate) mod uploads;
 pub(crate) mod versions;

@@ -122,7 +122,7 @@ async fn parts(
 
 /// What comes behind every key with this prefix. Where nothing ends the prefix, it is longer than
 /// any key.
-fn end_of(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).unwrap_or_else(|| vec![0xFF; 1100])
 }
 

@@ -3,6 +3,7 @@
 use holdfast_types::Region;
 
 use crate::error::MetadataError;
+use crate::model::MOST_COUNTED;
 use crate::samples::Sample;
 use crate::sql::{Tx, values};
 use crate::tables::placements::concerns_region;
@@ -37,10 +38,13 @@ pub(crate) async fn due(
         .collect()
 }
 
-/// All that wait, due or not.
+/// All that wait, due or not, up to [`MOST_COUNTED`].
 pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
     let row = tx
-        .fetch_one("SELECT COUNT(*) FROM samples", values![])
+        .fetch_one(
+            "SELECT COUNT(*) FROM (SELECT 1 FROM samples ORDER BY due_ms LIMIT $1) AS front",
+            values![MOST_COUNTED],
+        )
         .await?;
     row.ok_or_else(|| MetadataError::Corrupt("no count".to_owned()))?
         .number(0)

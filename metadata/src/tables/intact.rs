@@ -7,9 +7,25 @@
 
 use crate::drive_numbers::NUMBER_LEN;
 
-/// Whether the row of `placements` with the alias `$placed` has enough fragments to be read.
+/// How many fragments the row with the alias `$placed`, which has `layout` and `drives`, can lose.
 ///
 /// K is the one or two digits before the `+` of an erasure layout, and 1 for copies.
+macro_rules! spare_fragments {
+    ($placed:literal) => {
+        concat!(
+            "LENGTH(",
+            $placed,
+            ".drives) / 4 - CASE WHEN ",
+            $placed,
+            ".layout LIKE '%+%' THEN CAST(RTRIM(SUBSTR(",
+            $placed,
+            ".layout, 1, 2), '+') AS BIGINT) ELSE 1 END"
+        )
+    };
+}
+pub(crate) use spare_fragments;
+
+/// Whether the row of `placements` with the alias `$placed` has enough fragments to be read.
 macro_rules! is_intact {
     ($placed:literal) => {
         concat!(
@@ -19,13 +35,8 @@ macro_rules! is_intact {
             $placed,
             ".region AND damage.generation = ",
             $placed,
-            ".generation) <= LENGTH(",
-            $placed,
-            ".drives) / 4 - CASE WHEN ",
-            $placed,
-            ".layout LIKE '%+%' THEN CAST(RTRIM(SUBSTR(",
-            $placed,
-            ".layout, 1, 2), '+') AS BIGINT) ELSE 1 END"
+            ".generation) <= ",
+            $crate::tables::intact::spare_fragments!($placed)
         )
     };
 }

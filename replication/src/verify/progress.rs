@@ -41,6 +41,8 @@ pub struct Progress {
     pub done: u64,
     /// How much there was when it began; more may have come since.
     pub total: u64,
+    /// Whether `total` is an estimate, as it is in a large store.
+    pub is_total_estimated: bool,
     /// What is broken so far.
     pub broken: u64,
     /// What is thin so far.
@@ -73,6 +75,7 @@ impl Watch {
             phase: Phase::Waiting,
             done: 0,
             total: 0,
+            is_total_estimated: false,
             broken: 0,
             degraded: 0,
             since: Instant::now(),
@@ -82,7 +85,11 @@ impl Watch {
     /// How far it is now.
     #[must_use]
     pub fn read(&self) -> Progress {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut progress = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if progress.is_total_estimated {
+            progress.total = progress.total.max(progress.done);
+        }
+        progress
     }
 
     pub(super) fn begin(&self, phase: Phase, total: u64) {

@@ -2,7 +2,7 @@
 //! page is one state of the metadata, so nothing needs a second look.
 
 use holdfast_erasure::MemoryUse;
-use holdfast_metadata::audit::{ChangeAudit, OwnerName, Totals};
+use holdfast_metadata::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
 use holdfast_metadata::model::BucketId;
 
 use super::progress::Phase;
@@ -86,12 +86,18 @@ impl Run<'_> {
         let mut after = BucketId(i64::MIN);
         loop {
             self.go_on().await?;
-            let page = self.of.metadata.audit_usage(after, 1).await?;
-            let Some(last) = page.last() else {
+            let Some(mut usage) = self.of.metadata.audit_usage(after, 1).await?.pop() else {
                 return Ok(());
             };
-            after = last.bucket;
-            for usage in page.iter().filter(|usage| usage.told != usage.counted) {
+            after = usage.bucket;
+            if usage.is_large && !self.count_large(&mut usage).await? {
+                let why = format!(
+                    "the usage counters of bucket {} were not checked, because it is large and was \
+                     written to meanwhile",
+                    usage.name
+                );
+                self.report.skip(Invariant::Rows, &why);
+            } else if usage.told != usage.counted {
                 let what = format!(
                     "the usage counters of bucket {} show {}, but it has {}",
                     usage.name,
@@ -101,6 +107,42 @@ impl Run<'_> {
                 self.rows_finding(Invariant::Rows, what, None);
             }
         }
+    }
+
+    /// Counts a bucket in pages. Returns whether the count can be trusted: the pages are not one state, so a difference
+    /// must come out twice while the counters stand still.
+    async fn count_large(&mut self, usage: &mut UsageAudit) -> Result<bool, VerifyError> {
+        let first = self.count_in_pages(usage).await?;
+        usage.counted = first;
+        if first == usage.told {
+            return Ok(true);
+        }
+        Ok(self.is_unchanged(usage).await?
+            && self.count_in_pages(usage).await? == first
+            && self.is_unchanged(usage).await?)
+    }
+
+    async fn count_in_pages(&mut self, usage: &UsageAudit) -> Result<Totals, VerifyError> {
+        let (mut versions, mut bytes, mut next) = (0, 0, Some(Vec::new()));
+        while let Some(after) = next {
+            self.go_on().await?;
+            let metadata = &self.of.metadata;
+            let page = metadata
+                .audit_usage_page(usage.bucket, &after, SUMMED_AT_ONCE)
+                .await?;
+            (versions, bytes, next) = (versions + page.versions, bytes + page.bytes, page.next);
+        }
+        Ok(Totals {
+            versions,
+            bytes,
+            ..usage.counted
+        })
+    }
+
+    async fn is_unchanged(&mut self, usage: &UsageAudit) -> Result<bool, VerifyError> {
+        let before = BucketId(usage.bucket.0 - 1);
+        let now = self.of.metadata.audit_usage(before, 1).await?.pop();
+        Ok(now.is_some_and(|now| now.bucket == usage.bucket && now.told == usage.told))
     }
 
     async fn change_log(&mut self) -> Result<(), VerifyError> {
@@ -236,3 +278,6 @@ mod tests {
         );
     }
 }
+
+/// Versions that one statement adds up in a large bucket.
+const SUMMED_AT_ONCE: usize = 10_000;

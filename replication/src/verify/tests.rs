@@ -263,6 +263,14 @@ const ROWS_BROKEN: &[(&[&str], Invariant, &str)] = &[
         Invariant::Rows,
         "the usage counters of bucket",
     ),
+    // Such a counter has the bucket counted in pages.
+    (
+        &[
+            "INSERT INTO usage (bucket_id, versions, bytes) SELECT MIN(bucket_id), 9000000, 0 FROM buckets",
+        ],
+        Invariant::Rows,
+        "the usage counters of bucket",
+    ),
     (
         &["UPDATE usage_deltas SET part_bytes = part_bytes + 1 WHERE part_bytes = 20000"],
         Invariant::Rows,

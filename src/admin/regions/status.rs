@@ -1,8 +1,11 @@
 //! `holdfast admin replication status`, for people.
 
+use std::collections::BTreeSet;
+
 use comfy_table::Cell;
 use holdfast_admin::regions::demand::DemandUsageView;
 use holdfast_admin::regions::{LagView, ReplicationView};
+use holdfast_metadata::regions::MOST_LOST_COUNTED;
 
 use crate::admin::show::{bytes, duration, headed, number};
 
@@ -15,13 +18,27 @@ pub(super) fn describe(view: &ReplicationView) -> String {
         lines.push("no replication backlog".to_owned());
     }
     if view.lost_versions > 0 {
+        let at_least = if view.lost_versions < MOST_LOST_COUNTED {
+            ""
+        } else {
+            "at least "
+        };
         lines.push(format!(
-            "{} object versions were lost with a region: `holdfast admin replication lost` lists them",
+            "{at_least}{} object versions were lost with a region: `holdfast admin replication lost` lists them",
             view.lost_versions
         ));
     }
     lines.extend(view.owed.iter().filter_map(backfill));
-    lines.extend(view.unsearched.iter().map(|search| {
+    let damaged = view.unsearched.iter().filter(|it| it.is_damaged);
+    let damaged = BTreeSet::from_iter(damaged.map(|it| &it.region));
+    lines.extend(damaged.into_iter().map(|region| {
+        format!(
+            "any bucket may lack copies in {region}: there is too much damage to find them all. \
+             `holdfast admin status` there shows what is at risk"
+        )
+    }));
+    let searches = view.unsearched.iter().filter(|it| !it.is_damaged);
+    lines.extend(searches.map(|search| {
         format!(
             "scanning bucket {} for existing objects to copy to {}: {} versions so far",
             search.bucket, search.region, search.versions
@@ -53,6 +70,7 @@ fn on_demand(budgets: &[DemandUsageView]) -> String {
         "REGION", "POLICY", "COPIES", "PENDING", "USED", "BUDGET", "DROPPED",
     ]);
     for usage in budgets {
+        let about = if lag.is_estimate { "about " } else { "" };
         table.add_row([
             Cell::new(&usage.region),
             Cell::new(&usage.policy),
@@ -84,8 +102,8 @@ fn table(view: &ReplicationView) -> String {
         table.add_row([
             Cell::new(&lag.region),
             Cell::new(&lag.bucket),
-            number(lag.blobs.to_string()),
-            number(bytes(lag.bytes)),
+            number(format!("{about}{}", lag.blobs)),
+            number(format!("{about}{}", bytes(lag.bytes))),
             Cell::new(until),
             Cell::new(lag.overdue_since_ms.map_or_else(|| "-".to_owned(), since)),
         ]);

@@ -5,8 +5,8 @@ use holdfast_admin::drives::DriveView;
 use holdfast_admin::findings::{Code, Finding, Severity, Verdict};
 use holdfast_admin::room::RoomView;
 use holdfast_admin::status::{
-    CountView, DatabaseRole, DatabaseStatus, JournalView, NodeStatus, ProcessStatus, RegionStatus,
-    RiskView, StatusView,
+    CountView, DatabaseRole, DatabaseStatus, Inexact, JournalView, NodeStatus, ProcessStatus,
+    RegionStatus, RiskView, StatusView,
 };
 use holdfast_admin::units::{bytes, count, duration};
 use holdfast_types::DriveState;
@@ -125,7 +125,10 @@ fn summary(view: &StatusView) -> String {
         "objects",
         format!("{}, {}", view.objects.count, bytes(view.objects.bytes)),
     );
-    row("open uploads", view.open_uploads.to_string());
+    row(
+        "open uploads",
+        qualified(view, "open_uploads", &view.open_uploads.to_string()),
+    );
     row("at risk", risk(view.at_risk.as_ref()));
     if let Some(risk) = view.at_risk.as_ref().filter(|risk| risk.misplaced > 0) {
         row("misplaced", count(risk.misplaced, "blob"));
@@ -134,11 +137,20 @@ fn summary(view: &StatusView) -> String {
         count(view.debts, "fragment"),
         count(view.blobs_with_debts, "blob"),
     );
-    row("to repair", format!("{debts} of {blobs}"));
+    row(
+        "to repair",
+        qualified(view, "debts", &format!("{debts} of {blobs}")),
+    );
     if let Some(backlog) = view.replication_backlog.filter(|_| view.regions.len() > 1) {
-        row("to replicate", blobs_and_bytes(backlog));
+        row(
+            "to replicate",
+            qualified(view, "replication_backlog", &blobs_and_bytes(backlog)),
+        );
     }
-    row("to delete", blobs_and_bytes(view.garbage));
+    row(
+        "to delete",
+        qualified(view, "garbage", &blobs_and_bytes(view.garbage)),
+    );
     if let Some(state) = &view.journal {
         row("journal", journal(state));
     }
@@ -214,6 +226,15 @@ fn servers(servers: &[DatabaseStatus]) -> String {
 
 fn text(table: &Table) -> String {
     format!("{}\n", table.trim_fmt())
+}
+
+/// The text of a field, with a word in front if its number is not exact.
+fn qualified(view: &StatusView, field: &str, text: &str) -> String {
+    match view.inexact.get(field) {
+        None => text.to_owned(),
+        Some(Inexact::About) => format!("about {text}"),
+        Some(Inexact::AtLeast) => format!("at least {text}"),
+    }
 }
 
 fn blobs_and_bytes(blobs: CountView) -> String {
@@ -350,6 +371,7 @@ mod tests {
             "database_servers": [{"name": "db1", "role": "leader", "standbys": ["db2"], "reason": ""},
                 {"name": "db2", "role": "standby", "lag_bytes": 2048, "standbys": [], "reason": ""}],
             "replication_backlog": {"count": 1, "bytes": 10},
+            "inexact": {"garbage": "at-least", "debts": "about"},
             "last_backup_ms": 951_782_400_000_u64,
         });
         for (name, value) in added.as_object().unwrap() {
@@ -364,6 +386,8 @@ mod tests {
             "objects 12, 1.50 KiB",
             "5 of 12 blobs, the worst can lose 1 more fragment",
             "misplaced 2 blobs",
+            "to repair about 3 fragments",
+            "to delete at least 7 blobs",
             "to repair 3 fragments of 2 blobs",
             "to replicate 1 blob, 10 B",
             "to delete 7 blobs, 5.00 MiB",

@@ -1,0 +1,130 @@
+//! The copies that are damaged beyond their parity, at a bounded cost.
+//!
+//! A few debts are all examined. After a lost node there are millions, and nearly all of their blobs are readable. Then
+//! the placement index names the candidates: the members of unreadable sets, and the blobs that it has not caught up
+//! with. If there are too many of those as well, the result says in which regions it is incomplete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_types::{BlobId, Region};
+
+use crate::error::MetadataError;
+use crate::queries::regions::{self, region};
+use crate::sql::{Reads, Row, Statement, Tx, values};
+use crate::tables::intact::{is_damaged_copy, spare_fragments};
+
+#[derive(Default)]
+pub(super) struct Damage {
+    /// Length and time of writing, by region, bucket name and blob.
+    pub(super) copies: BTreeMap<(Region, String, BlobId), (u64, u64)>,
+    /// Regions that may have more of them.
+    pub(super) incomplete: BTreeSet<Region>,
+}
+
+/// The damaged copies among the `blob_id` and `region` that `$candidates` selects, for each bucket that has them.
+macro_rules! damaged_among {
+    ($candidates:expr) => {
+        concat!(
+            "SELECT DISTINCT hurt.region, buckets.name, hurt.blob_id, blobs.len, blobs.since_ms \
+             FROM (SELECT blob_id, region FROM (",
+            $candidates,
+            ") AS candidate WHERE ",
+            is_damaged_copy!("candidate.blob_id", "candidate.region"),
+            " ORDER BY blob_id LIMIT $1) AS hurt JOIN blobs ON blobs.blob_id = hurt.blob_id \
+             JOIN slices ON slices.blob_id = hurt.blob_id JOIN versions ON versions.uid = slices.owner \
+             JOIN buckets ON buckets.bucket_id = versions.bucket_id"
+        )
+    };
+}
+
+/// To be called on a snapshot. Examines up to `most` candidates from each source.
+pub(super) async fn all(tx: &mut Tx<'_>, most: u64) -> Result<Damage, MetadataError> {
+    let mut damage = Damage::default();
+    let sql = "SELECT region, COUNT(*) FROM (SELECT region FROM debts ORDER BY blob_id LIMIT $1) AS front \
+               GROUP BY region";
+    let (mut debts, mut with_debts) = (0, BTreeSet::new());
+    for row in tx.fetch(sql, values![most + 1]).await? {
+        with_debts.insert(region(&row, 0)?);
+        debts += row.number(1)?;
+    }
+    if debts == 0 {
+        return Ok(damage);
+    }
+    if debts > most {
+        let added = regions::all(tx).await?;
+        if added.is_empty() {
+            return Ok(damage);
+        }
+        if damage.add_from_index(tx, most).await? {
+            return Ok(damage);
+        }
+        damage.incomplete.extend(with_debts);
+        damage
+            .incomplete
+            .extend(added.into_iter().map(|it| it.name));
+    }
+    let sql = damaged_among!(
+        "SELECT DISTINCT blob_id, region FROM (SELECT blob_id, region FROM debts ORDER BY blob_id LIMIT $1) AS front"
+    );
+    damage.add(&tx.fetch(sql, values![most]).await?)?;
+    Ok(damage)
+}
+
+impl Damage {
+    /// Returns `false` if the index is incomplete or far behind.
+    async fn add_from_index(&mut self, tx: &mut Tx<'_>, most: u64) -> Result<bool, MetadataError> {
+        let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM changed_blobs ORDER BY change_number LIMIT $1) \
+                   AS front) FROM placement_index WHERE backfill_after IS NULL";
+        match tx.fetch_one(sql, values![most + 1]).await? {
+            Some(row) if row.number(0)? <= most => {}
+            _ => return Ok(false),
+        }
+        let sql = concat!(
+            "SELECT set_id, region, blobs FROM placement_sets AS sets \
+             WHERE urgency IS NOT NULL AND blobs > 0 AND debts > ",
+            spare_fragments!("sets"),
+            " ORDER BY region, urgency, set_id LIMIT $1"
+        );
+        let sets = tx.fetch(sql, values![most + 1]).await?;
+        if sets.len() as u64 > most {
+            return Ok(false);
+        }
+        let mut reads = Reads::new();
+        let changed = damaged_among!(
+            "SELECT DISTINCT debts.blob_id, debts.region FROM (SELECT blob_id FROM changed_blobs \
+             ORDER BY change_number LIMIT $2) AS changed JOIN debts ON debts.blob_id = changed.blob_id"
+        );
+        let mut handles = vec![reads.add(Statement::new(changed, values![u64::MAX, most]))];
+        let members = damaged_among!(
+            "SELECT blob_id, (SELECT region FROM placement_sets WHERE set_id = $2) AS region \
+             FROM set_members WHERE set_id = $2 ORDER BY blob_id LIMIT $1"
+        );
+        let mut left = most;
+        for set in &sets {
+            let blobs = set.number(2)?;
+            if blobs > left || handles.len() > MOST_SETS {
+                self.incomplete.insert(region(set, 1)?);
+            }
+            if left > 0 && handles.len() <= MOST_SETS {
+                handles.push(reads.add(Statement::new(members, values![left, set.signed(0)?])));
+                left = left.saturating_sub(blobs);
+            }
+        }
+        let mut rows = tx.fetch_batch(&reads).await?;
+        for handle in handles {
+            self.add(&rows.take(handle))?;
+        }
+        Ok(true)
+    }
+
+    fn add(&mut self, rows: &[Row]) -> Result<(), MetadataError> {
+        for row in rows {
+            let copy = (region(row, 0)?, row.text(1)?, row.blob(2)?);
+            self.copies.insert(copy, (row.number(3)?, row.number(4)?));
+        }
+        Ok(())
+    }
+}
+
+/// Each set costs a statement.
+const MOST_SETS: usize = 200;

@@ -1,0 +1,73 @@
+//! The counts of `status`. Objects and bytes come from counters. Each queue is counted up to a limit.
+
+use crate::error::MetadataError;
+use crate::model::{Accuracy, Totals, Usage};
+use crate::sql::{Tx, values};
+
+/// Reads at most `most + 1` entries of each queue, in one statement and so in one state.
+pub(crate) async fn totals(tx: &mut Tx<'_>, most: u64) -> Result<Totals, MetadataError> {
+    let row = tx
+        .fetch_one(
+            "SELECT (SELECT COUNT(*) FROM buckets), used.versions, used.bytes, damaged.blobs, damaged.debts, \
+             deleted.blobs, deleted.bytes, (SELECT COUNT(*) FROM (SELECT 1 FROM uploads \
+             WHERE state = 'open' ORDER BY state, since_ms LIMIT $1) AS front) \
+             FROM (SELECT CAST(COALESCE(SUM(versions), 0) AS BIGINT) AS versions, \
+             CAST(COALESCE(SUM(bytes), 0) AS BIGINT) AS bytes FROM (SELECT versions, bytes FROM usage \
+             UNION ALL SELECT versions, bytes FROM usage_deltas) AS everything) AS used, \
+             (SELECT COUNT(DISTINCT blob_id) AS blobs, COUNT(*) AS debts \
+             FROM (SELECT blob_id FROM debts ORDER BY blob_id LIMIT $1) AS front) AS damaged, \
+             (SELECT COUNT(*) AS blobs, CAST(COALESCE(SUM((SELECT len FROM blobs \
+             WHERE blobs.blob_id = front.blob_id)), 0) AS BIGINT) AS bytes \
+             FROM (SELECT DISTINCT blob_id FROM garbage ORDER BY blob_id LIMIT $1) AS front) AS deleted",
+            values![most + 1],
+        )
+        .await?;
+    let row = row.ok_or_else(|| MetadataError::Corrupt("no totals".to_owned()))?;
+    let accuracy = |column| match row.number(column)? > most {
+        true => Ok::<_, MetadataError>(Accuracy::AtLeast),
+        false => Ok(Accuracy::Exact),
+    };
+    let mut totals = Totals {
+        buckets: row.number(0)?,
+        usage: Usage {
+            versions: row.number(1)?,
+            bytes: row.number(2)?,
+        },
+        blobs_at_risk: row.number(3)?,
+        debts: row.number(4)?,
+        debts_accuracy: accuracy(4)?,
+        garbage: Usage {
+            versions: row.number(5)?,
+            bytes: row.number(6)?,
+        },
+        garbage_accuracy: accuracy(5)?,
+        open_uploads: row.number(7)?,
+        uploads_accuracy: accuracy(7)?,
+    };
+    if totals.debts_accuracy == Accuracy::AtLeast {
+        add_indexed_debts(tx, most, &mut totals).await?;
+    }
+    Ok(totals)
+}
+
+/// Takes the number of debts from the placement index, if that knows of more. The index lags a little.
+async fn add_indexed_debts(
+    tx: &mut Tx<'_>,
+    most: u64,
+    totals: &mut Totals,
+) -> Result<(), MetadataError> {
+    let sql = "SELECT CAST(COALESCE(SUM(blobs), 0) AS BIGINT), CAST(COALESCE(SUM(blobs * debts), 0) AS BIGINT), \
+               COUNT(*), (SELECT COUNT(*) FROM placement_index WHERE backfill_after IS NULL) \
+               FROM (SELECT blobs, debts FROM placement_sets WHERE urgency IS NOT NULL \
+               ORDER BY region, urgency, set_id LIMIT $1) AS front";
+    if let Some(row) = tx.fetch_one(sql, values![most + 1]).await?
+        && row.number(1)? >= totals.debts
+    {
+        totals.blobs_at_risk = totals.blobs_at_risk.max(row.number(0)?);
+        totals.debts = row.number(1)?;
+        if row.number(2)? <= most && row.truth(3)? {
+            totals.debts_accuracy = Accuracy::Estimate;
+        }
+    }
+    Ok(())
+}
