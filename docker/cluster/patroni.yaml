@@ -24,6 +24,12 @@ bootstrap:
       use_pg_rewind: true
       parameters:
         max_connections: 300
+        # The first change of a page after a checkpoint logs the whole page, and random keys change many pages.
+        wal_compression: "on"
+        max_wal_size: 4GB
+        checkpoint_timeout: 15min
+        # Raise it to a quarter of the memory that PostgreSQL may use: docs/sizing.md.
+        shared_buffers: 512MB
         # A standby that went without a word holds up no commit for longer.
         wal_sender_timeout: 10s
         wal_receiver_timeout: 10s

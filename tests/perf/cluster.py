@@ -17,6 +17,7 @@ import os
 import pathlib
 import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 import time
@@ -35,6 +36,10 @@ shared_disk = true
 DATABASE = """listen_addresses = ''
 synchronous_standby_names = '*'
 max_connections = 200
+shared_buffers = 512MB
+wal_compression = on
+max_wal_size = 4GB
+checkpoint_timeout = 15min
 """
 
 
@@ -99,15 +104,18 @@ class Database:
 
 
 class Cluster:
-    """Its processes by kind, and where its gateway and its worker are."""
+    """Its processes by kind, and where its gateway and its worker are.
 
-    def __init__(self, binary, folder, nodes, database=Database):
-        self.binary, self.folder = binary, folder
+    `peers` is "certs", or "secret" for no TLS between the processes. `s3_tls` is the gateway's certificate and key.
+    """
+
+    def __init__(self, binary, folder, nodes, database=Database, *, peers="certs", s3_tls=None):
+        self.binary, self.folder, self.peers, self.s3_tls = binary, folder, peers, s3_tls
         self.database = database(folder / "database")
         self.environment = {**os.environ, **KEYS, "HOLDFAST_LOG": "warn", "HOLDFAST_METADATA_URL": self.database.url,
                             "HOLDFAST_MASTER_KEYS": "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="}
         self.processes = {"gateway": [], "nodes": [], "worker": []}
-        self.admin("certs", "init")
+        self.admin("certs", "init" if peers == "certs" else "secret")
         self.nodes = 0
         for _ in range(nodes):
             self.start_node()
@@ -128,7 +136,8 @@ class Cluster:
         self.admin("certs", "node" if kind == "nodes" else kind, name)
         certificates = self.folder / "holdfast-certs" / f"{'node' if kind == 'nodes' else kind}-{name}"
         file = self.folder / f"{name}.toml"
-        file.write_text(f'{config}[peers]\ncerts = "{certificates}"\n')
+        proof = certificates if self.peers == "certs" else certificates / "secret"
+        file.write_text(f'{config}[peers]\n{self.peers} = "{proof}"\n')
         with (self.folder / f"{name}.log").open("w") as log:
             process = subprocess.Popen([self.binary, role, "--config", file, *options], env=self.environment,
                                        stdout=log, stderr=log)
@@ -156,11 +165,16 @@ class Cluster:
         name = f"{role}{len(self.processes[role]) + 1}"
         options = ["--data", self.folder / name, "--admin-listen", f"127.0.0.1:{port}", *options]
         config = "[worker]\nrebalance_least_bytes = 1000000\n" if role == "worker" else ""
+        scheme, trust = "http", None
+        if role == "gateway" and self.s3_tls:
+            certificate, key = self.s3_tls
+            config += f'[tls]\ncert = "{certificate}"\nkey = "{key}"\n'
+            scheme, trust = "https", ssl.create_default_context(cafile=certificate)
         self.start(role, name, role, config, *options)
 
         def answers():
             try:
-                with urllib.request.urlopen(f"http://127.0.0.1:{port}/healthz") as answer:
+                with urllib.request.urlopen(f"{scheme}://127.0.0.1:{port}/healthz", context=trust) as answer:
                     return answer.status == 200
             except OSError:
                 return False

@@ -105,11 +105,11 @@ def row(name, figures):
     return f"| {' | '.join(map(str, cells))} |"
 
 
-def self_signed(folder):
+def self_signed(folder, address="127.0.0.1"):
     """The paths of a new certificate for this machine, and of its key."""
     certificate, key = f"{folder}/tls.crt", f"{folder}/tls.key"
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-               "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
+               "-subj", "/CN=localhost", "-addext", f"subjectAltName=IP:{address}",
                "-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate]
     subprocess.run(command, check=True, stderr=subprocess.DEVNULL)
     return certificate, key

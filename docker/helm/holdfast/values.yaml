@@ -44,6 +44,12 @@ database:
         parameters:
           # Each gateway and worker opens up to 34 connections, and an upgrade runs one more of each.
           max_connections: "300"
+          # The first change of a page after a checkpoint logs the whole page, and random keys change many pages.
+          wal_compression: "on"
+          max_wal_size: 4GB
+          checkpoint_timeout: 15min
+          # Raise it to a quarter of the memory that PostgreSQL may use: docs/sizing.md. A memory request must be larger.
+          shared_buffers: 512MB
 
 # Settings of docs/configuration.md by section, such as {gateway: {domains: [s3.example.com]}}.
 config: {}

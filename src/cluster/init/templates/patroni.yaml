@@ -43,7 +43,12 @@ bootstrap:
       parameters:
         max_connections: @MAX_CONNECTIONS@
         max_slot_wal_keep_size: 10GB
+        # The first change of a page after a checkpoint logs the whole page, and random keys change many pages.
         wal_compression: "on"
+        max_wal_size: 4GB
+        checkpoint_timeout: 15min
+        # Raise it to a quarter of the memory that PostgreSQL may use: docs/sizing.md.
+        shared_buffers: 512MB
         # A standby that vanishes delays commits for no longer than this.
         wal_sender_timeout: 10s
         wal_receiver_timeout: 10s
