@@ -214,7 +214,7 @@ impl Facts {
 
     /// Whether it asks for a new bucket in which ACLs count.
     pub(super) fn enables_acls(&self) -> bool {
-        let ownership = self.header(HeaderName::from_static("x-amz-object-ownership"));
+        let ownership = self.header(header::OBJECT_OWNERSHIP);
         ownership.is_some_and(|it| it != "BucketOwnerEnforced")
     }
 

@@ -88,7 +88,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
             && !is_owner,
     };
     if let Some(bucket) = check.bucket {
-        check_owner(request, "x-amz-expected-bucket-owner", bucket)?;
+        check_owner(request, header::EXPECTED_BUCKET_OWNER, bucket)?;
     }
     released_keys::check_head(request)?;
     if request.identity().is_none() && request.facts.overrides_response() {
@@ -114,7 +114,7 @@ pub(crate) fn authorize_parsed(
     if let Some(source) = copy_source(operation) {
         let version_id = source.version_id.as_ref().map(VersionId::as_str);
         let bucket = authorize_source(request, &source.bucket, &source.key, version_id)?;
-        check_owner(request, "x-amz-source-expected-bucket-owner", bucket)?;
+        check_owner(request, header::SOURCE_EXPECTED_BUCKET_OWNER, bucket)?;
     }
     if let Operation::RenameObject(rename) = operation {
         let bucket = authorize_source(request, &rename.bucket, &rename.source, None)?;
@@ -302,11 +302,11 @@ fn missing_bucket(check: &Check<'_>, kind: OperationKind, name: &BucketName) -> 
 
 fn check_owner(
     request: &Request,
-    header: &'static str,
+    header: http::HeaderName,
     bucket: &BucketContext,
 ) -> Result<(), S3Error> {
     let owner = &bucket.access.owner;
-    match request.facts.header(http::HeaderName::from_static(header)) {
+    match request.facts.header(header.clone()) {
         Some(expected) if expected != owner.canonical_id && expected != owner.id.to_string() => {
             let reason = format!("{header} does not name the owner, account {}", owner.id);
             Err(refusal("Access Denied".to_owned(), reason))

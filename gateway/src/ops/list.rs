@@ -11,7 +11,7 @@ use super::error::{Target, corrupt};
 use super::{convert, owners};
 use crate::s3::error::S3Error;
 use crate::s3::op::{
-    ListFilter, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
+    ETag, ListFilter, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
     ListPosition, MAX_KEYS, ObjectEntry, Owner,
 };
 use crate::s3::time::Timestamp;
@@ -137,7 +137,7 @@ fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, 
     Ok(ObjectEntry {
         owner: owners::of_object(bucket, &version.attributes),
         last_modified: Timestamp::from_ms(version.last_modified_ms),
-        etag: convert::etag(&version.etag),
+        etag: ETag::from_stored(version.etag),
         size: version.size,
         storage_class: convert::storage_class(version.attributes.storage_class.as_deref())?,
         checksum: convert::listed_checksum(version.attributes.checksum.as_ref())?,

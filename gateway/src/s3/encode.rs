@@ -68,7 +68,9 @@ pub const fn is_forbidden_in_xml(character: char) -> bool {
 /// Whether XML 1.0 can carry this text.
 #[must_use]
 pub fn fits_xml(text: &str) -> bool {
-    !text.chars().any(is_forbidden_in_xml)
+    // No early exit, so that the loop is vectorised.
+    let is_plain = |all: bool, byte: u8| all & (b' '..=b'~').contains(&byte);
+    text.bytes().fold(true, is_plain) || !text.chars().any(is_forbidden_in_xml)
 }
 
 /// The first byte of a token, so that a later form can be told apart.

@@ -15,7 +15,11 @@ use super::time::Timestamp;
 
 /// A request's headers, those hoisted into its query included.
 #[derive(Debug, Clone)]
-pub struct Headers(HeaderMap);
+pub struct Headers {
+    map: HeaderMap,
+    /// The [`bit_of`] each name. An operation asks for dozens of absent headers, and most need no hashing.
+    names: u128,
+}
 
 impl Headers {
     /// Takes the headers of a request, and refuses those whose feature is not built.
@@ -54,13 +58,23 @@ impl Headers {
                 headers.append(name, value);
             }
         }
-        Ok(Self(headers))
+        Ok(Self::unchecked(headers))
     }
 
     /// [`Self::of_unchecked`] for the fields of a form.
     #[must_use]
-    pub const fn unchecked(fields: HeaderMap) -> Self {
-        Self(fields)
+    pub fn unchecked(fields: HeaderMap) -> Self {
+        let bits = fields.keys().map(bit_of);
+        let names = bits.fold(0, |all, bit| all | bit);
+        Self { map: fields, names }
+    }
+
+    fn may_have(&self, name: &HeaderName) -> bool {
+        self.names & bit_of(name) != 0
+    }
+
+    fn has(&self, name: &HeaderName) -> bool {
+        self.may_have(name) && self.map.contains_key(name)
     }
 
     /// Takes the headers that a form's fields are, and refuses those whose feature is not built.
@@ -68,7 +82,7 @@ impl Headers {
     /// # Errors
     /// As [`Self::of`].
     pub fn of_form(fields: HeaderMap) -> Result<Self, S3Error> {
-        let headers = Self(fields);
+        let headers = Self::unchecked(fields);
         headers.check_features()?;
         Ok(headers)
     }
@@ -78,7 +92,10 @@ impl Headers {
     /// # Errors
     /// `InvalidArgument` if it has several values that differ, or one that is not UTF-8.
     pub fn get(&self, name: &HeaderName) -> Result<Option<&str>, S3Error> {
-        let mut values = self.0.get_all(name).iter();
+        if !self.may_have(name) {
+            return Ok(None);
+        }
+        let mut values = self.map.get_all(name).iter();
         let Some(first) = values.next() else {
             return Ok(None);
         };
@@ -94,8 +111,11 @@ impl Headers {
     /// # Errors
     /// `InvalidArgument` if one is not UTF-8.
     pub fn joined(&self, name: &HeaderName) -> Result<Option<String>, S3Error> {
+        if !self.may_have(name) {
+            return Ok(None);
+        }
         let mut values = Vec::new();
-        for value in self.0.get_all(name) {
+        for value in self.map.get_all(name) {
             values.push(text(name, value)?);
         }
         Ok((!values.is_empty()).then(|| values.join(",")))
@@ -129,7 +149,7 @@ impl Headers {
     /// `InvalidArgument` if a value is not UTF-8.
     pub fn with_prefix(&self, prefix: &str) -> Result<Vec<(String, String)>, S3Error> {
         let mut found = Vec::new();
-        for (name, value) in &self.0 {
+        for (name, value) in &self.map {
             if let Some(rest) = name.as_str().strip_prefix(prefix) {
                 found.push((rest.to_owned(), text(name, value)?.to_owned()));
             }
@@ -140,7 +160,9 @@ impl Headers {
     /// Whether the name of any header begins with `prefix`.
     #[must_use]
     pub fn has_prefix(&self, prefix: &str) -> bool {
-        self.0.keys().any(|name| name.as_str().starts_with(prefix))
+        self.map
+            .keys()
+            .any(|name| name.as_str().starts_with(prefix))
     }
 
     /// Whether there is a customer's key among them, which must not be sent where others can read.
@@ -154,7 +176,7 @@ impl Headers {
             header::COPY_SOURCE_CUSTOMER_KEY,
             header::COPY_SOURCE_CUSTOMER_KEY_MD5,
         ];
-        names.iter().any(|name| self.0.contains_key(name))
+        names.iter().any(|name| self.has(name))
     }
 
     /// Combinations of encryption that contradict themselves, before single headers are looked at.
@@ -162,10 +184,10 @@ impl Headers {
         let name = header::ENCRYPTION;
         let method = self.get(&name)?.unwrap_or_default();
         let has_service = method.starts_with("aws:");
-        let message = if has_service && self.0.contains_key(header::CUSTOMER_ALGORITHM) {
+        let message = if has_service && self.has(&header::CUSTOMER_ALGORITHM) {
             "Server Side Encryption with Customer provided key is incompatible with the encryption \
              method specified"
-        } else if !has_service && self.0.contains_key(KMS_KEY_ID) {
+        } else if !has_service && self.has(&KMS_KEY_ID) {
             "Server Side Encryption with AWS KMS managed key requires HTTP header \
              x-amz-server-side-encryption : aws:kms"
         } else {
@@ -180,7 +202,7 @@ impl Headers {
     /// `NotImplemented` or `InvalidArgument`.
     pub fn check_features(&self) -> Result<(), S3Error> {
         self.check_encryption()?;
-        for (name, value) in &self.0 {
+        for (name, value) in &self.map {
             let name = name.as_str();
             if name.starts_with("x-amz-") {
                 check(name, value.to_str().unwrap_or_default().trim())?;
@@ -188,6 +210,13 @@ impl Headers {
         }
         Ok(())
     }
+}
+
+/// One of 128 bits, by the name's length and last letter.
+fn bit_of(name: &HeaderName) -> u128 {
+    let name = name.as_str().as_bytes();
+    let last = name.last().copied().map_or(0, usize::from);
+    1 << ((name.len() * 27 + last) % 128)
 }
 
 fn text<'v>(name: &HeaderName, value: &'v HeaderValue) -> Result<&'v str, S3Error> {
@@ -247,7 +276,8 @@ fn is_not_hoisted(name: &str) -> bool {
 }
 
 /// A key of AWS's key service.
-const KMS_KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const KMS_KEY_ID: HeaderName =
+    HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
 
 /// What is done about a header of AWS's.
 #[derive(Debug, Clone, Copy)]
@@ -422,18 +452,19 @@ mod tests {
 
     #[test]
     fn encryption_that_contradicts_itself_is_invalid() {
+        let key_id = KMS_KEY_ID;
         let method = "x-amz-server-side-encryption";
         let customer = "x-amz-server-side-encryption-customer-algorithm";
         for pairs in [
-            &[(KMS_KEY_ID, "k")][..],
-            &[(KMS_KEY_ID, "k"), (method, "AES256")],
+            &[(key_id.as_str(), "k")][..],
+            &[(key_id.as_str(), "k"), (method, "AES256")],
             &[(customer, "AES256"), (method, "aws:kms")],
         ] {
             let error = headers("/b/k", pairs).unwrap_err();
             assert_eq!(error.code(), ErrorCode::InvalidArgument, "{pairs:?}");
             assert_eq!(error.extra("ArgumentName"), Some(method));
         }
-        let asked = [(KMS_KEY_ID, "k"), (method, "aws:kms")];
+        let asked = [(key_id.as_str(), "k"), (method, "aws:kms")];
         let error = headers("/b/k", &asked).unwrap_err();
         assert_eq!(error.code(), ErrorCode::NotImplemented);
     }

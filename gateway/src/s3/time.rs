@@ -5,6 +5,7 @@
 //! the two finds them equal. A condition on a date compares whole seconds: the client can't send back
 //! the milliseconds that it never saw.
 
+use std::ops::Range;
 use std::time::UNIX_EPOCH;
 
 use aws_smithy_types::DateTime;
@@ -43,29 +44,27 @@ impl Timestamp {
     /// The same with its milliseconds: for times that a client has set.
     #[must_use]
     pub fn iso8601_exact(self) -> String {
-        // Digit by digit: a listing writes a thousand of these.
+        self.iso8601_bytes().into_iter().map(char::from).collect()
+    }
+
+    /// [`Self::iso8601_exact`] without allocating: a listing writes a thousand of these.
+    pub(crate) fn iso8601_bytes(self) -> [u8; 24] {
         let at = UtcDateTime::from_unix_timestamp(self.seconds()).unwrap_or(UtcDateTime::MAX);
         let (year, month, day) = at.to_calendar_date();
-        let fields: [(u32, u32, char); 7] = [
-            (year.unsigned_abs(), 4, '-'),
-            (u8::from(month).into(), 2, '-'),
-            (day.into(), 2, 'T'),
-            (at.hour().into(), 2, ':'),
-            (at.minute().into(), 2, ':'),
-            (at.second().into(), 2, '.'),
-            ((self.0 % 1000) as u32, 3, 'Z'),
-        ];
-        let mut text = String::with_capacity(24);
-        for (number, width, separator) in fields {
-            let digits =
-                [number / 1000, number / 100, number / 10, number].map(|it| b'0' + (it % 10) as u8);
-            text.extend(
-                digits[4 - width as usize..]
-                    .iter()
-                    .map(|&digit| char::from(digit)),
-            );
-            text.push(separator);
-        }
+        let mut text = *b"0000-00-00T00:00:00.000Z";
+        let mut write = |places: Range<usize>, mut number: u32| {
+            for digit in text[places].iter_mut().rev() {
+                *digit = b'0' + (number % 10) as u8;
+                number /= 10;
+            }
+        };
+        write(0..4, year.unsigned_abs());
+        write(5..7, u8::from(month).into());
+        write(8..10, day.into());
+        write(11..13, at.hour().into());
+        write(14..16, at.minute().into());
+        write(17..19, at.second().into());
+        write(20..23, (self.0 % 1000) as u32);
         text
     }
 

@@ -11,13 +11,14 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use crate::error::MetadataError;
-use crate::image::checksum;
 use crate::model::{Attributes, BucketId, Version, VersionId};
 
 /// The member's name and all that is before its digits.
 const MEMBER: &str = "\"row_check\":\"";
 /// All of the member, with the brace that ends the JSON.
 const TAIL_LEN: usize = MEMBER.len() + 16 + "\"}".len();
+/// The bytes of the columns that have a fixed length, and of the three lengths.
+const FIXED_LEN: usize = 16 + 5 * 8 + 1 + 3 * 8;
 
 /// The columns that it is over, beside the attributes.
 #[derive(Debug, Clone, Copy)]
@@ -60,23 +61,19 @@ impl Columns<'_> {
         let [key, version_id, etag] = texts;
         let lens = texts.map(|text| number(text.len() as u64));
         // Joined first: each call of the CRC has a fixed cost, that of some hundred bytes.
-        let row = [
-            self.uid.as_bytes().as_slice(),
-            &self.bucket.0.to_le_bytes(),
-            &number(self.sequence),
-            &number(self.size),
-            &number(self.last_modified_ms),
-            &number(self.parts.map_or(u64::MAX, u64::from)),
-            &[u8::from(self.is_marker)],
-            lens.as_flattened(),
-            key,
-            version_id,
-            etag,
-            head.as_bytes(),
-            tail.as_bytes(),
-        ]
-        .concat();
-        checksum(&[&row])
+        let len = key.len() + version_id.len() + etag.len() + head.len() + tail.len();
+        let mut row = Vec::with_capacity(FIXED_LEN + len);
+        row.extend_from_slice(self.uid.as_bytes());
+        row.extend_from_slice(&self.bucket.0.to_le_bytes());
+        let parts = self.parts.map_or(u64::MAX, u64::from);
+        let numbers = [self.sequence, self.size, self.last_modified_ms, parts];
+        row.extend_from_slice(numbers.map(number).as_flattened());
+        row.push(u8::from(self.is_marker));
+        row.extend_from_slice(lens.as_flattened());
+        for text in [key, version_id, etag, head.as_bytes(), tail.as_bytes()] {
+            row.extend_from_slice(text);
+        }
+        crc_fast::crc64_nvme(&row)
     }
 
     /// Whether a row with these columns is as it was written, as far as that can be told.
@@ -88,8 +85,8 @@ impl Columns<'_> {
             return true;
         };
         let sum = self.checksum(head, "}");
-        let digit = |place: u32| b"0123456789abcdef"[(sum >> (4 * place)) as usize & 0xF];
-        digits.bytes().eq((0..16).rev().map(digit))
+        let digit = |place: usize| b"0123456789abcdef"[(sum >> (60 - 4 * place)) as usize & 0xF];
+        digits.as_bytes() == std::array::from_fn::<u8, 16, _>(digit)
     }
 }
 

@@ -173,7 +173,8 @@ impl<'q> Scan<'q> {
             let is_last = items.len() < batch;
             let mut useful = 0;
             entries.reserve(items.len());
-            for item in items {
+            let mut items = items.into_iter().peekable();
+            while let Some(item) = items.next() {
                 if S::key(&item) < from.key() {
                     continue;
                 }
@@ -191,7 +192,10 @@ impl<'q> Scan<'q> {
                     }
                     None => {
                         useful += 1;
-                        from = S::behind(&item);
+                        // The rows are in order, so only the next fetch needs the position.
+                        if items.peek().is_none() {
+                            from = S::behind(&item);
+                        }
                         entries.push(Entry::Item(item));
                     }
                 }

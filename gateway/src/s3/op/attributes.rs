@@ -1,5 +1,7 @@
 //! What an object carries besides its bytes: content headers, user metadata, storage class, owner.
 
+use std::borrow::Cow;
+
 use holdfast_identity::{Account, FIRST_CANONICAL_ID, FIRST_NAME};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 
@@ -92,7 +94,7 @@ pub struct ObjectAttributes {
 
 /// A storage class as the client wrote it: one of AWS's, or a policy's name, which the store knows.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct StorageClass(String);
+pub struct StorageClass(Cow<'static, str>);
 
 impl StorageClass {
     /// The class that means: the bucket's policy.
@@ -112,7 +114,7 @@ impl StorageClass {
         if text.is_empty() || text.len() > Self::MAX_LEN || !plain {
             return Err(Self::invalid(text));
         }
-        Ok(Self(text.to_owned()))
+        Ok(Self(text.to_owned().into()))
     }
 
     /// What a store answers for a name that is no policy.
@@ -128,8 +130,8 @@ impl StorageClass {
 
     /// `STANDARD`.
     #[must_use]
-    pub fn standard() -> Self {
-        Self(Self::STANDARD.to_owned())
+    pub const fn standard() -> Self {
+        Self(Cow::Borrowed(Self::STANDARD))
     }
 
     /// Whether it is `STANDARD`.

@@ -89,16 +89,16 @@ impl ChecksumAlgorithm {
     #[must_use]
     pub const fn header(self) -> HeaderName {
         match self {
-            Self::Crc32 => HeaderName::from_static("x-amz-checksum-crc32"),
-            Self::Crc32c => HeaderName::from_static("x-amz-checksum-crc32c"),
-            Self::Crc64Nvme => HeaderName::from_static("x-amz-checksum-crc64nvme"),
-            Self::Sha1 => HeaderName::from_static("x-amz-checksum-sha1"),
-            Self::Sha256 => HeaderName::from_static("x-amz-checksum-sha256"),
-            Self::Sha512 => HeaderName::from_static("x-amz-checksum-sha512"),
-            Self::Md5 => HeaderName::from_static("x-amz-checksum-md5"),
-            Self::XxHash64 => HeaderName::from_static("x-amz-checksum-xxhash64"),
-            Self::XxHash3 => HeaderName::from_static("x-amz-checksum-xxhash3"),
-            Self::XxHash128 => HeaderName::from_static("x-amz-checksum-xxhash128"),
+            Self::Crc32 => const { HeaderName::from_static("x-amz-checksum-crc32") },
+            Self::Crc32c => const { HeaderName::from_static("x-amz-checksum-crc32c") },
+            Self::Crc64Nvme => const { HeaderName::from_static("x-amz-checksum-crc64nvme") },
+            Self::Sha1 => const { HeaderName::from_static("x-amz-checksum-sha1") },
+            Self::Sha256 => const { HeaderName::from_static("x-amz-checksum-sha256") },
+            Self::Sha512 => const { HeaderName::from_static("x-amz-checksum-sha512") },
+            Self::Md5 => const { HeaderName::from_static("x-amz-checksum-md5") },
+            Self::XxHash64 => const { HeaderName::from_static("x-amz-checksum-xxhash64") },
+            Self::XxHash3 => const { HeaderName::from_static("x-amz-checksum-xxhash3") },
+            Self::XxHash128 => const { HeaderName::from_static("x-amz-checksum-xxhash128") },
         }
     }
 

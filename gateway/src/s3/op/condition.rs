@@ -19,6 +19,12 @@ impl ETag {
         Self(hex::encode(md5))
     }
 
+    /// A tag as it is stored: without quotes.
+    #[must_use]
+    pub const fn from_stored(text: String) -> Self {
+        Self(text)
+    }
+
     /// A tag that is already text, with or without quotes.
     #[must_use]
     pub fn from_text(text: &str) -> Self {

@@ -13,6 +13,9 @@ use crate::s3::op::{
     Owner, StorageClass, UploadEntry, VersionEntry, VersionKind,
 };
 
+/// About what an object with a short key takes in a listing.
+const OBJECT_BYTES: usize = 384;
+
 /// How the names of one page are written.
 #[derive(Clone, Copy)]
 struct Names(Encoding);
@@ -57,7 +60,7 @@ impl Names {
     fn object(self, xml: &mut XmlWriter, object: &ObjectEntry, bucket_owner: Option<&Owner>) {
         xml.element("Contents", |xml| {
             self.leaf(xml, "Key", object.key.as_str());
-            xml.leaf("LastModified", &object.last_modified.iso8601());
+            xml.time("LastModified", object.last_modified);
             xml.quoted_leaf("ETag", object.etag.as_str());
             checksum(xml, object.checksum);
             xml.number("Size", object.size);
@@ -81,8 +84,8 @@ fn class(xml: &mut XmlWriter, class: &StorageClass) {
 
 fn checksum(xml: &mut XmlWriter, checksum: Option<(ChecksumAlgorithm, ChecksumType)>) {
     if let Some((algorithm, kind)) = checksum {
-        xml.leaf("ChecksumAlgorithm", algorithm.as_str());
-        xml.leaf("ChecksumType", kind.as_str());
+        xml.word("ChecksumAlgorithm", algorithm.as_str());
+        xml.word("ChecksumType", kind.as_str());
     }
 }
 
@@ -132,6 +135,7 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
         names.leaf_if(xml, "Delimiter", filter.delimiter.as_deref());
         names.encoding_type(xml);
         xml.boolean("IsTruncated", output.next_marker.is_some());
+        xml.reserve(output.objects.len() * OBJECT_BYTES);
         for object in &output.objects {
             names.object(xml, object, Some(&output.bucket_owner));
         }
@@ -168,6 +172,7 @@ pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output)
         names.encoding_type(xml);
         xml.boolean("IsTruncated", next.is_some());
         let owner = input.fetch_owner.then_some(&output.bucket_owner);
+        xml.reserve(output.objects.len() * OBJECT_BYTES);
         for object in &output.objects {
             names.object(xml, object, owner);
         }
@@ -224,7 +229,7 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner
         names.leaf(xml, "Key", entry.key.as_str());
         xml.leaf("VersionId", entry.version_id.as_str());
         xml.boolean("IsLatest", entry.is_latest);
-        xml.leaf("LastModified", &entry.last_modified.iso8601());
+        xml.time("LastModified", entry.last_modified);
         if let VersionKind::Object {
             etag,
             size,

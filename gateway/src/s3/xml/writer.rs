@@ -1,6 +1,9 @@
 //! Writes the XML of answers, in the order in which it is told.
 
+use std::fmt::Write as _;
+
 use crate::s3::encode::is_forbidden_in_xml;
+use crate::s3::time::Timestamp;
 
 /// The namespace of all of S3's documents but errors.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -43,6 +46,7 @@ impl XmlWriter {
     }
 
     /// An element with elements in it.
+    #[inline]
     pub fn element(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
         self.put(&["<", name, ">"]);
         fill(self);
@@ -78,6 +82,7 @@ impl XmlWriter {
     }
 
     /// An element with text in double quotes in it.
+    #[inline]
     pub fn quoted_leaf(&mut self, name: &str, text: &str) {
         self.put(&["<", name, ">&quot;"]);
         self.escape(text);
@@ -92,8 +97,29 @@ impl XmlWriter {
     }
 
     /// An element with a number in it.
+    #[inline]
     pub fn number(&mut self, name: &str, number: u64) {
-        self.leaf(name, &number.to_string());
+        self.put(&["<", name, ">"]);
+        let _infallible = write!(self.text, "{number}");
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element with a time in it, in whole seconds.
+    #[inline]
+    pub fn time(&mut self, name: &str, time: Timestamp) {
+        let text = Timestamp::from_ms(time.as_seconds() * 1000).iso8601_bytes();
+        self.word(name, str::from_utf8(&text).unwrap_or_default());
+    }
+
+    /// An element with a text in it that has no markup and is not empty.
+    #[inline(always)]
+    pub(super) fn word(&mut self, name: &str, text: &str) {
+        self.put(&["<", name, ">", text, "</", name, ">"]);
+    }
+
+    /// Reserves memory for so many more bytes.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.text.reserve(bytes);
     }
 
     /// An element with `true` or `false` in it.
