@@ -357,6 +357,16 @@ mod tests {
     }
 
     #[test]
+    fn numbers_that_are_not_exact_say_so() {
+        let mut view = old_status();
+        view["inexact"] = json!({"garbage": "at-least", "debts": "about"});
+        assert_shown(
+            view,
+            &["to repair about 3 fragments", "to delete at least 7 blobs"],
+        );
+    }
+
+    #[test]
     fn a_status_begins_with_its_verdict_and_shows_every_part() {
         let mut view = old_status();
         let added = json!({
@@ -371,7 +381,6 @@ mod tests {
             "database_servers": [{"name": "db1", "role": "leader", "standbys": ["db2"], "reason": ""},
                 {"name": "db2", "role": "standby", "lag_bytes": 2048, "standbys": [], "reason": ""}],
             "replication_backlog": {"count": 1, "bytes": 10},
-            "inexact": {"garbage": "at-least", "debts": "about"},
             "last_backup_ms": 951_782_400_000_u64,
         });
         for (name, value) in added.as_object().unwrap() {
@@ -386,8 +395,6 @@ mod tests {
             "objects 12, 1.50 KiB",
             "5 of 12 blobs, the worst can lose 1 more fragment",
             "misplaced 2 blobs",
-            "to repair about 3 fragments",
-            "to delete at least 7 blobs",
             "to repair 3 fragments of 2 blobs",
             "to replicate 1 blob, 10 B",
             "to delete 7 blobs, 5.00 MiB",
