@@ -144,9 +144,11 @@ pub(crate) async fn coldest(
         is_queued!("cold.blob_id"),
         " ORDER BY cold.read_ms, cold.blob_id"
     );
-    let rows = tx.fetch(sql, values![region.as_str(), policy, limit]);
+    let rows = tx
+        .fetch(sql, values![region.as_str(), policy, limit])
+        .await?;
     let mut page: Vec<(ColdCopy, Vec<PackedBlob>)> = Vec::new();
-    for row in rows.await? {
+    for row in rows {
         let (blob, len) = (row.blob(0)?, row.number(1)?);
         if page.last().is_none_or(|(copy, _)| copy.blob != blob) {
             let copy = ColdCopy {
