@@ -1,0 +1,191 @@
+//! The PostgreSQL server, and what is measured of one of its databases.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_metadata::model::Policy;
+use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
+use holdfast_types::{Clock, Drive, FailureDomain, ManualClock, Region, SizeRule};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
+
+use crate::postgres_server::server::{Server, new_folder};
+use crate::{load, postgres_server};
+
+/// The benchmark's server is larger than that of the tests, is on a disk, and vacuums as a real one does.
+const BENCHMARK: &str = "-c shared_buffers=2GB -c max_wal_size=8GB -c autovacuum=on -c deadlock_timeout=1s \
+     -c shared_preload_libraries=pg_stat_statements";
+
+/// An empty store in a database of its own.
+pub(crate) struct Database {
+    server: &'static (Server, PathBuf),
+    name: String,
+    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) sent: Arc<Sent>,
+}
+
+/// What all handles of a database have sent to it.
+#[derive(Default)]
+pub(crate) struct Sent {
+    round_trips: AtomicU64,
+    statements: AtomicU64,
+}
+
+impl Sent {
+    pub(crate) fn round_trips(&self) -> u64 {
+        self.round_trips.load(Ordering::Relaxed)
+    }
+
+    /// With `BEGIN` and `COMMIT`, and each one of a message that has several.
+    pub(crate) fn statements(&self) -> u64 {
+        self.statements.load(Ordering::Relaxed)
+    }
+}
+
+#[async_trait]
+impl StatementHook for Sent {
+    async fn before(&self, sql: &str) -> Result<(), sqlx::Error> {
+        self.round_trips.fetch_add(1, Ordering::Relaxed);
+        self.statements
+            .fetch_add(sql.split("; ").count() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+fn start_server() -> Option<(Server, PathBuf)> {
+    let (folder, arguments) = if crate::is_benchmark() {
+        let folder = std::env::temp_dir().join(format!("holdfast-scale-{}", std::process::id()));
+        std::fs::create_dir(&folder).unwrap();
+        (folder, BENCHMARK)
+    } else {
+        (new_folder("pg"), "")
+    };
+    let server = Server::start_with(folder.clone(), &[], 5432, arguments);
+    if server.is_none() {
+        postgres_server::skipped();
+    }
+    Some((server?, folder))
+}
+
+impl Database {
+    /// With these drives and one bucket, `b`. `None` where PostgreSQL is not installed.
+    pub(crate) async fn new(drives: Vec<Drive>, protect: FailureDomain) -> Option<Self> {
+        static SERVER: OnceLock<Option<(Server, PathBuf)>> = OnceLock::new();
+        static MADE: AtomicU32 = AtomicU32::new(0);
+        let database = Self {
+            server: SERVER.get_or_init(start_server).as_ref()?,
+            name: format!("scale_{}", MADE.fetch_add(1, Ordering::Relaxed)),
+            clock: Arc::new(ManualClock::new(load::NOW_MS)),
+            sent: Arc::default(),
+        };
+        database
+            .execute_in("postgres", format!("CREATE DATABASE {}", database.name))
+            .await;
+        if crate::is_benchmark() {
+            let extension = "CREATE EXTENSION IF NOT EXISTS pg_stat_statements".to_owned();
+            database.execute_in("postgres", extension).await;
+        }
+        let metadata = database.open(load::region()).await;
+        metadata.upsert_drives(drives).await.unwrap();
+        let policy = Policy::new("default".to_owned(), SizeRule::new(load::layout()), protect);
+        metadata.put_policy(policy).await.unwrap();
+        metadata.create_bucket("b", "default", None).await.unwrap();
+        metadata.close().await;
+        Some(database)
+    }
+
+    pub(crate) async fn open(&self, region: Region) -> Metadata {
+        let config = MetadataConfig {
+            postgres_connections: 8,
+            in_regions: true,
+            ..MetadataConfig::new(self.server.0.url(&self.name, "worker"))
+        };
+        let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
+        let hook = Arc::clone(&self.sent) as Arc<dyn StatementHook>;
+        Metadata::open_hooked(&config, region, clock, Some(hook))
+            .await
+            .unwrap()
+    }
+
+    pub(crate) async fn connect(&self) -> PgConnection {
+        self.connect_to(&self.name).await
+    }
+
+    async fn connect_to(&self, database: &str) -> PgConnection {
+        PgConnection::connect(&self.server.0.url(database, "meter"))
+            .await
+            .unwrap()
+    }
+
+    async fn execute_in(&self, database: &str, sql: String) {
+        let mut connection = self.connect_to(database).await;
+        sqlx::raw_sql(AssertSqlSafe(sql))
+            .execute(&mut connection)
+            .await
+            .unwrap();
+        connection.close().await.unwrap();
+    }
+
+    /// Does what autovacuum would have done while the store grew.
+    pub(crate) async fn vacuum(&self) {
+        self.execute_in(&self.name, "VACUUM ANALYZE".to_owned())
+            .await;
+    }
+
+    pub(crate) async fn remove(&self) {
+        self.execute_in(
+            "postgres",
+            format!("DROP DATABASE {} WITH (FORCE)", self.name),
+        )
+        .await;
+    }
+
+    /// The rows and index entries that the server has read, also those that it filtered out. It waits for all other
+    /// connections to end, because they report their counts then.
+    pub(crate) async fn rows_read(&self, meter: &mut PgConnection) -> u64 {
+        const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+             AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+        const ROWS: &str = "SELECT CAST((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) \
+             + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes) AS BIGINT)";
+        let mut ask = async |sql: &'static str| -> i64 {
+            sqlx::query_scalar(sql)
+                .fetch_one(&mut *meter)
+                .await
+                .unwrap()
+        };
+        for _ in 0..6000 {
+            if ask(OTHERS).await == 0 {
+                return ask(ROWS).await as u64;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("a closed handle still has connections");
+    }
+
+    /// The server's first process.
+    pub(crate) fn process(&self) -> String {
+        let file = std::fs::read_to_string(self.server.1.join("data/postmaster.pid")).unwrap();
+        file.lines().next().unwrap().to_owned()
+    }
+
+    /// The statements that took the most time since the last call. Only the benchmark's server knows them.
+    pub(crate) async fn take_slowest_statements(&self) -> Vec<String> {
+        const SLOWEST: &str = "SELECT format('%s ms, %s calls, %s pages: %s', round(total_exec_time), calls, \
+             shared_blks_hit + shared_blks_read, left(query, 200)) FROM pg_stat_statements \
+             WHERE query NOT LIKE '%pg_stat_%' ORDER BY total_exec_time DESC LIMIT 3";
+        if !crate::is_benchmark() {
+            return Vec::new();
+        }
+        let mut connection = self.connect_to("postgres").await;
+        let slowest = sqlx::query_scalar(SLOWEST)
+            .fetch_all(&mut connection)
+            .await
+            .unwrap();
+        let reset = sqlx::raw_sql("SELECT pg_stat_statements_reset()");
+        reset.execute(&mut connection).await.unwrap();
+        connection.close().await.unwrap();
+        slowest
+    }
+}
