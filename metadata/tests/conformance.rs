@@ -61,6 +61,8 @@ mod faults;
 mod forbidden;
 #[path = "conformance/groups.rs"]
 mod groups;
+#[path = "conformance/heads.rs"]
+mod heads;
 #[path = "conformance/hooks.rs"]
 mod hooks;
 #[path = "conformance/iam.rs"]

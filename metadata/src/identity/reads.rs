@@ -189,7 +189,8 @@ pub(crate) async fn members(
     page: Page<'_>,
 ) -> Result<Vec<String>> {
     let sql = "SELECT detail FROM iam_members JOIN iam_entities ON entity_id = user_id \
-               WHERE group_id = $1 AND folded_name > $2 ORDER BY folded_name LIMIT $3";
+               WHERE group_id = $1 AND account_id = (SELECT account_id FROM iam_entities WHERE entity_id = $1) \
+               AND kind = 'user' AND folded_name > $2 ORDER BY folded_name LIMIT $3";
     texts(tx, sql, values![group_id, &page.after(), page.limit]).await
 }
 

@@ -10,6 +10,7 @@ use crate::drive_numbers::NUMBER_LEN;
 use crate::error::MetadataError;
 use crate::model::{BucketId, DebtKind, VersionId};
 use crate::queries::row_check::Columns;
+use crate::queries::versions::versions_after;
 use crate::sql::{Row, Tx, values};
 use crate::tables::debts::{self, kind};
 use crate::tables::{blobs, placements, strays};
@@ -95,7 +96,8 @@ pub(crate) async fn versions(
     };
     let rows = tx
         .fetch(
-            "SELECT v.uid, v.key, v.sequence, v.version_id, v.is_current, v.is_marker, v.size, \
+            concat!(
+                "SELECT v.uid, v.key, v.sequence, v.version_id, v.is_current, v.is_marker, v.size, \
              v.etag, v.last_modified_ms, v.parts, v.attributes, b.name, b.versioning, \
              h.last_sequence, h.last_modified_ms, \
              (SELECT MAX(n.sequence) FROM versions n WHERE n.bucket_id = v.bucket_id \
@@ -124,10 +126,12 @@ pub(crate) async fn versions(
              THEN 1 ELSE 0 END AS BIGINT), \
              (SELECT f.change_number FROM changes f ORDER BY f.change_number LIMIT 1), \
              (SELECT f.at_ms FROM changes f ORDER BY f.change_number LIMIT 1) \
-             FROM versions v LEFT JOIN buckets b ON b.bucket_id = v.bucket_id \
+             FROM ",
+                versions_after!("$1", "$2", "$3", "$4"),
+                " AS v LEFT JOIN buckets b ON b.bucket_id = v.bucket_id \
              LEFT JOIN heads h ON h.bucket_id = v.bucket_id AND h.key = v.key \
-             WHERE v.bucket_id = $1 AND v.key >= $2 AND (v.key > $2 OR v.sequence < $3) \
-             ORDER BY v.bucket_id, v.key, v.sequence DESC LIMIT $4",
+             ORDER BY v.key, v.sequence DESC"
+            ),
             values![bucket.0, key, sequence, limit],
         )
         .await?;

@@ -91,9 +91,10 @@ async fn parts(
                  JOIN slices ON slices.owner = parts.uid ",
                 placed!(),
                 "WHERE uploads.bucket_id = $2 AND uploads.state = 'open' \
-                 AND (uploads.upload_id, parts.part_number, slices.start) > ($3, $4, $5) \
+                 AND (parts.upload_id, parts.part_number) >= ($3, $4) \
+                 AND (parts.upload_id, parts.part_number, slices.start) > ($3, $4, $5) \
                  AND LENGTH(uploads.key) > 0 AND uploads.key >= $6 AND uploads.key < $7 \
-                 ORDER BY uploads.upload_id, parts.part_number, slices.start LIMIT $8"
+                 ORDER BY parts.upload_id, parts.part_number, slices.start LIMIT $8"
             ),
             values![
                 region.as_str(),

@@ -4,6 +4,7 @@ use holdfast_types::{BlobId, Region};
 
 use crate::error::MetadataError;
 use crate::model::BucketId;
+use crate::queries::versions::versions_after;
 use crate::regions::{
     BytesOf, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise, StoredVersion,
 };
@@ -163,7 +164,7 @@ pub(crate) async fn pending(
         "SELECT hurt.blob_id, versions.uid, buckets.name, versions.key, \
          versions.version_id, versions.size, hurt.since_ms, CAST(NULL AS BIGINT) \
          FROM (SELECT blob_id, MAX(created_ms) AS since_ms FROM debts \
-         WHERE region = $1 AND blob_id >= $2 GROUP BY blob_id) AS hurt \
+         WHERE region = $1 AND blob_id >= $2 AND blob_id <= $5 GROUP BY blob_id) AS hurt \
          JOIN slices ON slices.blob_id = hurt.blob_id \
          JOIN versions ON versions.uid = slices.owner \
          JOIN buckets ON buckets.bucket_id = versions.bucket_id \
@@ -175,14 +176,18 @@ pub(crate) async fn pending(
     );
     let (blob, uid): (&[u8], &[u8]) =
         after.map_or((&[], &[]), |(blob, uid)| (blob.as_bytes(), uid.as_bytes()));
-    let mut found = Vec::new();
-    for sql in [owed, damaged] {
-        for row in tx
-            .fetch(sql, values![of.as_str(), blob, uid, limit])
-            .await?
-        {
-            found.push(listed(&row)?);
-        }
+    let rows = tx
+        .fetch(owed, values![of.as_str(), blob, uid, limit])
+        .await?;
+    let mut found = rows.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
+    // Debts beyond a full page can't be on it.
+    let end = found.last().filter(|_| found.len() == limit);
+    let end = end.map_or(BlobId::from_bytes([0xFF; 16]), |last| last.place.0);
+    for row in tx
+        .fetch(damaged, values![of.as_str(), blob, uid, limit, &end])
+        .await?
+    {
+        found.push(listed(&row)?);
     }
     found.sort_by_key(|version| version.place);
     found.dedup_by_key(|version| version.place);
@@ -247,9 +252,9 @@ pub(crate) async fn only_in(
                 is_held!("slices.blob_id", "<> $1 AND holder.region NOT IN (SELECT name FROM regions_down)"),
                 ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_readable!("slices.blob_id"),
-                ") THEN 2 ELSE 1 END AS BIGINT) FROM versions \
-                 WHERE bucket_id = $2 AND key >= $3 AND (key > $3 OR sequence < $4) \
-                 ORDER BY key, sequence DESC LIMIT $5"
+                ") THEN 2 ELSE 1 END AS BIGINT) FROM ",
+                versions_after!("$2", "$3", "$4", "$5"),
+                " AS versions ORDER BY key, sequence DESC"
             ),
             values![region.as_str(), bucket.0, &after.0, after.1, limit],
         )

@@ -8,6 +8,33 @@ use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, Version
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Row, Statement, Tx, values};
 
+/// A subquery: the next `$limit` rows of `versions` in a bucket after a key and sequence, each key's newest first.
+/// With one condition for both parts, a page would read all earlier versions of its first key.
+macro_rules! versions_after {
+    ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
+        concat!(
+            "(SELECT * FROM (SELECT * FROM (SELECT * FROM versions WHERE bucket_id = ",
+            $bucket,
+            " AND key = ",
+            $key,
+            " AND sequence < ",
+            $sequence,
+            " ORDER BY sequence DESC LIMIT ",
+            $limit,
+            ") AS same_key UNION ALL SELECT * FROM (SELECT * FROM versions WHERE bucket_id = ",
+            $bucket,
+            " AND key > ",
+            $key,
+            " ORDER BY key, sequence DESC LIMIT ",
+            $limit,
+            ") AS later_keys) AS candidates ORDER BY key, sequence DESC LIMIT ",
+            $limit,
+            ")"
+        )
+    };
+}
+pub(crate) use versions_after;
+
 /// The columns of a version, in the order of [`read`].
 macro_rules! version_columns {
     () => {

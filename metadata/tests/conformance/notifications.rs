@@ -35,7 +35,7 @@ const BOUNDS: LogBounds = LogBounds {
     rows: 1_000_000,
 };
 
-fn webhook(name: &str) -> Webhook {
+pub(crate) fn webhook(name: &str) -> Webhook {
     Webhook {
         name: name.to_owned(),
         number: 0,

@@ -1,149 +1,158 @@
-//! Paging through a table costs PostgreSQL a few rows for each entry, wherever the page begins. The rows are those
-//! that the server reads by its own statistics, which include the ones that it filters out.
+//! Paging through a table costs PostgreSQL a few rows for each entry, wherever the page begins, and a report costs no
+//! more than its limit. The rows are those that the server reads by its own statistics, which include the ones that it
+//! filters out.
+//!
+//! A new paged query needs a line here, and its table needs rows in `paging/fill.sql`.
+
+#[path = "paging/queries.rs"]
+mod queries;
+#[path = "paging/reports.rs"]
+mod reports;
 
 use std::time::Duration;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Bucket, Debt, DebtKind, ListEntry};
-use holdfast_metadata::walk::PlacementWalk;
-use holdfast_types::{FragmentId, FragmentIndex, Generation};
-use sqlx::{Connection as _, PgConnection};
+use holdfast_types::Region;
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
+use super::destinations::copy_west;
+use super::lifecycle::{drops, set_rules};
 use super::postgres_server;
-use super::world::{Place, World, on_postgres, query, region};
+use super::world::{Place, World, on_postgres, region};
 
-const OBJECTS: usize = 400;
-/// A query that starts each page at the table's beginning reads 40 rows for each entry.
-const PAGE: usize = 5;
-const MOST_ROWS_PER_ENTRY: usize = 10;
-
-#[derive(Debug, Clone, Copy)]
-enum Paged {
-    NewestPlacements,
-    AllPlacements,
-    Debts,
-    Objects,
-    Versions,
-}
+const ROWS: usize = 2000;
+/// A query that starts each page at the table's beginning, or reads on to its end, reads 40 rows for each entry.
+const PAGE: usize = 25;
 
 #[test]
-fn postgres_reads_no_earlier_pages_for_a_later_one() {
+fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
     on_postgres(|world| async move {
-        let bucket = world.bucket("b").await;
-        fill(&world).await;
+        let buckets = [
+            world.bucket("b").await,
+            world.versioned_bucket("deep").await,
+        ];
+        copy_west(&world, Vec::new(), None).await;
+        set_rules(&world.metadata, "deep", vec![drops(1, 0)]).await;
         world.metadata.clone().close().await;
+        let mut meter = Meter::new(world).await;
+        let fill = include_str!("paging/fill.sql").replace("{ROWS}", &ROWS.to_string());
+        meter.sql(&format!("{fill}; ANALYZE")).await;
+
+        queries::listings(&mut meter, &buckets).await;
+        queries::maintenance(&mut meter, &buckets).await;
+        queries::regions(&mut meter, &buckets).await;
+        queries::audits(&mut meter, &buckets).await;
+        queries::identities(&mut meter).await;
+        reports::are_bounded(&mut meter).await;
+        reports::find_unreadable_copies_among_many_debts(&mut meter).await;
+        queries::commands(&mut meter).await;
+        assert!(meter.failures.is_empty(), "{:#?}", meter.failures);
+    });
+}
+
+/// Counts the rows that the database reads.
+struct Meter {
+    world: World,
+    url: String,
+    connection: PgConnection,
+    /// Of the next handle.
+    region: Region,
+    failures: Vec<String>,
+}
+
+impl Meter {
+    async fn new(world: World) -> Self {
         let Place::Postgres(database) = &world.place else {
             unreachable!()
         };
-        let url = postgres_server::server().unwrap().url(database, "counter");
-        let mut counter = PgConnection::connect(&url).await.unwrap();
-        let analyze = sqlx::raw_sql("ANALYZE").execute(&mut counter);
-        analyze.await.unwrap();
-
-        for paged in [
-            Paged::NewestPlacements,
-            Paged::AllPlacements,
-            Paged::Debts,
-            Paged::Objects,
-            Paged::Versions,
-        ] {
-            let before = rows_read(&mut counter).await;
-            let metadata = world.handle("paging", None).await;
-            assert_eq!(paged.count(&metadata, &bucket).await, OBJECTS, "{paged:?}");
-            metadata.close().await;
-            let rows = rows_read(&mut counter).await - before;
-            let expected = OBJECTS..=OBJECTS * MOST_ROWS_PER_ENTRY;
-            assert!(expected.contains(&rows), "{paged:?}: {rows} rows");
-        }
-    });
-}
-
-/// Stores the objects, each with a missing fragment.
-async fn fill(world: &World) {
-    let puts = (0..OBJECTS).map(|number| world.put_of("b", &format!("{number:04}"), 1, "e"));
-    let puts: Vec<_> = puts.collect();
-    let debts = puts.iter().map(|put| Debt {
-        fragment: FragmentId {
-            blob: put.blob.as_ref().unwrap().id,
+        let url = postgres_server::server().unwrap().url(database, "meter");
+        Self {
+            connection: PgConnection::connect(&url).await.unwrap(),
+            url,
+            world,
             region: region(),
-            generation: Generation(0),
-            index: FragmentIndex(0),
-        },
-        drive: Some(world.drives[0]),
-        kind: DebtKind::Missing,
-    });
-    let debts = debts.collect();
-    for put in puts {
-        world.metadata.put_object(put).await.unwrap();
-    }
-    let report = world.metadata.report_debts(ReportDebts { debts });
-    report.await.unwrap();
-}
-
-/// The rows read in this database so far. A connection reports its counts when it ends.
-async fn rows_read(counter: &mut PgConnection) -> usize {
-    const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
-         AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
-    const ROWS: &str = "SELECT ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) \
-         + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint";
-    let mut ask = async |sql: &'static str| -> i64 {
-        let answer = sqlx::query_scalar(sql).fetch_one(&mut *counter);
-        answer.await.unwrap()
-    };
-    for _ in 0..6000 {
-        if ask(OTHERS).await == 0 {
-            return ask(ROWS).await.try_into().unwrap();
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("a closed handle still has connections");
-}
-
-impl Paged {
-    /// Pages to the end, and counts the entries.
-    async fn count(self, metadata: &Metadata, bucket: &Bucket) -> usize {
-        match self {
-            Self::NewestPlacements => placements(metadata, PlacementWalk::of_newest()).await,
-            Self::AllPlacements => placements(metadata, PlacementWalk::of_all_generations()).await,
-            Self::Debts => debts(metadata).await,
-            Self::Objects => listed(metadata, bucket, false).await,
-            Self::Versions => listed(metadata, bucket, true).await,
+            failures: Vec::new(),
         }
     }
-}
 
-async fn placements(metadata: &Metadata, mut walk: PlacementWalk) -> usize {
-    let mut count = 0;
-    while let Some(page) = metadata.next_placements(&walk, PAGE).await.unwrap() {
-        walk.pass(&page);
-        count += page.placed.len();
+    /// On a connection of its own, whose reads are reported before the next measurement.
+    async fn sql(&self, sql: &str) {
+        let mut connection = PgConnection::connect(&self.url).await.unwrap();
+        let done = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut connection);
+        done.await.unwrap();
+        connection.close().await.unwrap();
     }
-    count
-}
 
-async fn debts(metadata: &Metadata) -> usize {
-    let mut all = Vec::new();
-    loop {
-        let page = metadata.debts(all.last(), PAGE).await.unwrap();
-        if page.is_empty() {
-            return all.len();
+    /// The result of `work`, and the rows that it read.
+    async fn measure<T>(&mut self, work: impl AsyncFnOnce(&Metadata) -> T) -> (T, usize) {
+        let before = self.rows_read().await;
+        let (config, clock) = (self.world.place.config("paging"), self.world.clock.clone());
+        let metadata = Metadata::open(&config, self.region.clone(), clock)
+            .await
+            .unwrap();
+        let result = work(&metadata).await;
+        metadata.close().await;
+        (result, self.rows_read().await - before)
+    }
+
+    /// `walk` goes through a table and returns the number of entries. Each may cost `most` rows.
+    async fn walk(&mut self, name: &str, most: usize, walk: impl AsyncFnOnce(&Metadata) -> usize) {
+        let (entries, rows) = self.measure(walk).await;
+        let result = format!("{name}: {rows} rows for {entries} entries");
+        println!("{result}");
+        if entries < ROWS || !(entries..=entries * most).contains(&rows) {
+            self.failures.push(result);
         }
-        all.extend(page);
     }
-}
 
-async fn listed(metadata: &Metadata, bucket: &Bucket, with_versions: bool) -> usize {
-    let (mut query, mut count) = (query(bucket, PAGE), 0);
-    loop {
-        let page = match with_versions {
-            true => metadata.list_versions(&query).await.unwrap(),
-            false => metadata.list_objects(&query).await.unwrap(),
+    /// The same for a query whose page begins after the last entry of the previous one.
+    async fn pages<T>(
+        &mut self,
+        name: &str,
+        most: usize,
+        page: impl AsyncFn(&Metadata, Option<&T>) -> Vec<T>,
+    ) {
+        let walk = async |metadata: &Metadata| {
+            let mut all = Vec::new();
+            loop {
+                let next = page(metadata, all.last()).await;
+                if next.is_empty() {
+                    return all.len();
+                }
+                all.extend(next);
+            }
         };
-        count += page.entries.len();
-        let Some(ListEntry::Version(last)) = page.entries.last() else {
-            return count;
+        self.walk(name, most, walk).await;
+    }
+
+    /// The same for a step that returns how many entries it took from the front of a queue.
+    async fn steps(&mut self, name: &str, most: usize, step: impl AsyncFn(&Metadata) -> usize) {
+        let walk = async |metadata: &Metadata| {
+            let mut entries = 0;
+            for _ in 0..ROWS / PAGE {
+                entries += step(metadata).await;
+            }
+            entries
         };
-        query.after = Some(last.key.clone());
+        self.walk(name, most, walk).await;
+    }
+
+    /// The rows read in this database so far. A connection reports its counts when it ends.
+    async fn rows_read(&mut self) -> usize {
+        const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+             AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+        const TOTAL: &str = "SELECT ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) \
+             + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint";
+        let mut ask = async |sql: &'static str| -> i64 {
+            let answer = sqlx::query_scalar(sql).fetch_one(&mut self.connection);
+            answer.await.unwrap()
+        };
+        for _ in 0..6000 {
+            if ask(OTHERS).await == 0 {
+                return ask(TOTAL).await.try_into().unwrap();
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("a closed handle still has connections");
     }
 }

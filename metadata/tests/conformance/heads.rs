@@ -1,0 +1,242 @@
+//! The heads of deleted keys are reclaimed, and nothing that they guarded goes back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
+use holdfast_metadata::groups::CommitGroup;
+use holdfast_metadata::model::{OpId, Origin};
+use holdfast_metadata::notification::LogBounds;
+use sqlx::Connection as _;
+use uuid::Uuid;
+
+use super::hooks::Gate;
+use super::notifications::webhook;
+use super::object_lock::sql;
+use super::world::{HOUR_MS, Place, World, complete_of, delete_of, if_none_match, on_postgres};
+use super::{invariants, postgres_server};
+
+super::on_both! {
+    a_reclaimed_key_continues_above_its_last_sequence,
+    a_head_stays_while_an_upload_or_the_log_needs_it,
+    keys_that_an_older_release_deleted_are_found_when_it_has_left,
+    a_store_with_webhooks_waits_a_week_and_locks_older_releases_out,
+}
+
+/// Runs the chore until it is idle; how many heads it reclaimed.
+async fn work(world: &World) -> u64 {
+    let mut heads = 0;
+    loop {
+        let step = world.metadata.reclaim_heads(2).await.unwrap();
+        heads += step.heads;
+        if step.examined == 0 {
+            return heads;
+        }
+    }
+}
+
+/// Raises the floor, and waits until heads may be deleted.
+async fn begin_round(world: &World) {
+    world.clock.advance_ms(1);
+    assert_eq!(work(world).await, 0, "the floor was only just raised");
+    world.clock.advance_ms(HOUR_MS);
+}
+
+async fn trim_log(world: &World) {
+    if world.is_postgres() {
+        // So that transactions of other tests on the server hold nothing back.
+        sql(
+            world,
+            "UPDATE heads SET last_transaction = 0; UPDATE changes SET transaction_id = 0",
+        )
+        .await;
+    }
+    world.clock.advance_ms(1);
+    let bounds = LogBounds { age_ms: 0, rows: 0 };
+    world.metadata.trim_changes(bounds, 1000).await.unwrap();
+}
+
+async fn round(world: &World) -> u64 {
+    trim_log(world).await;
+    begin_round(world).await;
+    work(world).await
+}
+
+async fn put_and_delete(world: &World, key: &str) -> u64 {
+    let sequence = world.put("b", key, 1, "e").await.sequence;
+    world.delete("b", key).await;
+    sequence + 1
+}
+
+async fn a_reclaimed_key_continues_above_its_last_sequence(world: World) {
+    let bucket = world.bucket("b").await;
+    world.versioned_bucket("v").await;
+    assert_eq!(work(&world).await, 0, "the backfill ends at once");
+    let deleted_at = put_and_delete(&world, "gone").await;
+    put_and_delete(&world, "back").await;
+    world.put("b", "back", 1, "again").await;
+    let group = world.metadata.open_group("b").await.unwrap();
+    let unknown = delete_of("b", "never written", None);
+    world.metadata.stage_delete(group, unknown).await.unwrap();
+    let commit = CommitGroup {
+        op: OpId::generate(),
+        bucket: "b".to_owned(),
+        group,
+        awaited: None,
+        origin: Origin::default(),
+    };
+    world.metadata.commit_group(commit).await.unwrap();
+    for key in ["emptied", "marked"] {
+        let version = world.put("v", key, 1, "e").await.version_id.unwrap();
+        if key == "marked" {
+            world.delete("v", key).await;
+        }
+        world.delete_version("v", key, &version).await;
+    }
+
+    assert_eq!(round(&world).await, 3, "gone, never written and emptied");
+    assert_eq!(world.current(&bucket, "back").await.unwrap().etag, "again");
+    invariants::check(&world).await;
+    let deleted_again_at = put_and_delete(&world, "gone").await;
+    assert!(deleted_again_at > deleted_at + 2);
+    assert_eq!(round(&world).await, 1);
+    assert!(put_and_delete(&world, "gone").await > deleted_again_at + 2);
+
+    // A key with more changes than the floor rises in a round needs another round.
+    sql(
+        &world,
+        "UPDATE heads SET last_sequence = last_sequence + 20000000",
+    )
+    .await;
+    assert_eq!((round(&world).await, round(&world).await), (0, 1));
+}
+
+async fn a_head_stays_while_an_upload_or_the_log_needs_it(world: World) {
+    world.bucket("b").await;
+    let upload = world.upload("b", "k").await;
+    let part = world.part("b", &upload, 1, 10).await;
+    world.clock.advance_ms(1000);
+    put_and_delete(&world, "k").await;
+    put_and_delete(&world, "logged").await;
+    begin_round(&world).await;
+    assert_eq!(work(&world).await, 0, "both are in the log");
+    assert_eq!(round(&world).await, 1);
+
+    let mut complete = complete_of("b", &upload, &[&part]);
+    complete.condition = if_none_match("*");
+    let refused = world.metadata.complete_upload(complete).await;
+    assert!(
+        matches!(refused, Err(MetadataError::ChangedMeanwhile)),
+        "{refused:?}"
+    );
+    sql(&world, "UPDATE uploads SET state = 'aborted', since_ms = 0").await;
+    sql(&world, "UPDATE heads SET last_transaction = 1000000000000").await;
+    begin_round(&world).await;
+    assert_eq!(
+        work(&world).await,
+        0,
+        "a writer may have a lower transaction id"
+    );
+    sql(&world, "UPDATE heads SET last_transaction = 0").await;
+    assert_eq!(round(&world).await, 1);
+}
+
+fn older_gateway() -> ClusterProcess {
+    ClusterProcess {
+        id: Uuid::from_u128(1),
+        role: ProcessRole::Gateway,
+        name: "older".to_owned(),
+        version: "0.6.0".to_owned(),
+        admin_address: String::new(),
+        region: None,
+        reaches: Vec::new(),
+        master_keys: None,
+    }
+}
+
+async fn keys_that_an_older_release_deleted_are_found_when_it_has_left(world: World) {
+    world.bucket("b").await;
+    assert_eq!(work(&world).await, 0);
+    world.put("b", "stays", 1, "e").await;
+    for key in ["a", "b", "c", "x", "y"] {
+        put_and_delete(&world, key).await;
+    }
+    sql(&world, "DELETE FROM deleted_keys").await;
+    put_and_delete(&world, "z").await;
+    trim_log(&world).await;
+    for _ in 0..2 {
+        world.metadata.announce(older_gateway()).await.unwrap();
+        assert_eq!(work(&world).await, 0);
+        world.clock.advance_ms(HOUR_MS);
+    }
+    world.metadata.leave(older_gateway().id).await.unwrap();
+    assert_eq!(round(&world).await, 6);
+    invariants::check(&world).await;
+}
+
+async fn a_store_with_webhooks_waits_a_week_and_locks_older_releases_out(world: World) {
+    world.bucket("b").await;
+    world
+        .metadata
+        .create_webhook(webhook("hook"))
+        .await
+        .unwrap();
+    put_and_delete(&world, "k").await;
+    assert_eq!(round(&world).await, 0);
+    let unchanged =
+        "UPDATE meta SET value = value WHERE name = 'oldest_binary' AND value < '0.7.0'";
+    sql(&world, unchanged).await;
+    world.clock.advance_ms(7 * 24 * HOUR_MS);
+    assert_eq!(work(&world).await, 1);
+    sql(&world, &unchanged.replace('<', "=")).await;
+}
+
+#[test]
+fn a_writer_that_waits_for_a_head_that_is_deleted_begins_above_it() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        let deleted_at = put_and_delete(&world, "k").await;
+        trim_log(&world).await;
+        begin_round(&world).await;
+        let gate = Arc::new(Gate::closed());
+        gate.set(true);
+        let reclaimer = world.handle("reclaimer", Some(gate.clone())).await;
+        gate.reached
+            .forget_permits(gate.reached.available_permits());
+        gate.set(false);
+        let write = async {
+            gate.reached.acquire().await.unwrap().forget();
+            let release = async {
+                until_a_lock_is_awaited(&world).await;
+                gate.set(true);
+            };
+            tokio::join!(world.put("b", "k", 1, "new"), release).0
+        };
+        let (reclaimed, written) = tokio::join!(reclaimer.reclaim_heads(10), write);
+        assert_eq!(reclaimed.unwrap().heads, 1);
+        assert!(written.sequence > deleted_at + 1, "{written:?}");
+        invariants::check(&world).await;
+    });
+}
+
+async fn until_a_lock_is_awaited(world: &World) {
+    let Place::Postgres(database) = &world.place else {
+        unreachable!()
+    };
+    let url = postgres_server::server().unwrap().url(database, "watcher");
+    let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
+    let sql = "SELECT EXISTS (SELECT 1 FROM pg_stat_activity WHERE datname = current_database() \
+               AND wait_event = 'transactionid')";
+    for _ in 0..2000 {
+        if sqlx::query_scalar::<_, bool>(sql)
+            .fetch_one(&mut connection)
+            .await
+            .unwrap()
+        {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("the writer does not wait");
+}
