@@ -8,7 +8,7 @@ mod retire;
 mod set;
 
 use holdfast_replication::stake::Stake;
-use holdfast_types::{Drive, DriveId, DriveState};
+use holdfast_types::{Drive, DriveClass, DriveId, DriveState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,9 @@ endpoints! {
     /// Takes a drive back into use.
     UndrainDrive(id): POST "/admin/v1/drives/{id}/undrain",
         () => DoneView, undrain;
+    /// Changes the class of a drive that holds no fragments.
+    SetDriveClass(id): PUT "/admin/v1/drives/{id}/class",
+        SetDriveClass => DoneView, set_class, slow();
     /// Adds a drive in the place of another.
     ReplaceDrive(id): POST "/admin/v1/drives/{id}/replace",
         AddDrive => AddedView, replace, created(), all_rights(), slow();
@@ -66,6 +69,10 @@ pub struct DriveView {
     pub node: String,
     /// Its folder on that node.
     pub path: String,
+    /// Its class.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    pub class: DriveClass,
     /// Its state.
     #[schemars(with = "String")]
     pub state: DriveState,
@@ -88,6 +95,7 @@ impl From<Drive> for DriveView {
             zone: drive.zone,
             node: drive.node,
             path: drive.path,
+            class: drive.class,
             state: drive.state,
             reason: drive.reason,
             capacity_bytes: drive.capacity_bytes,
@@ -139,6 +147,10 @@ pub struct AddDrive {
     /// Whether it may be on a file system that another drive is on.
     #[serde(default)]
     pub shared_disk: bool,
+    /// Its class. The default is `default`, or the class of the drive that it replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub class: Option<DriveClass>,
 }
 
 impl From<AddDrive> for NewFolder {
@@ -147,8 +159,21 @@ impl From<AddDrive> for NewFolder {
             path: asked.path.into(),
             node: asked.node,
             shared_disk: asked.shared_disk,
+            class: asked.class,
         }
     }
+}
+
+/// The body of `PUT /admin/v1/drives/ID/class`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetDriveClass {
+    /// The new class: 1 to 32 of a-z, 0-9 and `-`.
+    #[schemars(with = "String")]
+    pub class: DriveClass,
+    /// Change it even if a policy is left with too few drives.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// The response to adding or replacing a drive.
@@ -212,6 +237,14 @@ async fn undrain(admin: &Admin, call: &Call<api::UndrainDrive>) -> Reply<DoneVie
     let drive = drive(&call.params.id)?;
     admin.upkeep.drain_drives(vec![drive], false).await?;
     done(format!("drive {drive} is in use again"))
+}
+
+async fn set_class(admin: &Admin, call: &Call<api::SetDriveClass>) -> Reply<DoneView> {
+    let drive = drive(&call.params.id)?;
+    let change: SetDriveClass = call.body()?;
+    let class = change.class.clone();
+    admin.upkeep.set_drive_class(drive, change).await?;
+    done(format!("drive {drive} has class {class}"))
 }
 
 async fn replace(admin: &Admin, call: &Call<api::ReplaceDrive>) -> Reply<AddedView> {

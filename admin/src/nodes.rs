@@ -10,7 +10,9 @@ use holdfast_metadata::cluster::StorageNode;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
 use holdfast_replication::read_members;
-use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
+use holdfast_types::{
+    ClusterId, Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +94,10 @@ pub struct AddNode {
     /// Its disks were moved to it from another node, and are not copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moved: bool,
+    /// The class of the drives that this request creates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub class: Option<DriveClass>,
 }
 
 /// The response to `POST /admin/v1/nodes`.
@@ -328,6 +334,7 @@ impl NodeSet {
                 path: path.clone().into(),
                 node: Some(found.node.clone()),
                 shared_disk: false,
+                class: asked.class.clone(),
             };
             match self.upkeep.add_drive(new).await {
                 Ok(drive) => added.drives.push(drive.drive),

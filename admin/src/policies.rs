@@ -11,13 +11,13 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{
     CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
 };
-use holdfast_types::{Drive, FailureDomain, Layout, LayoutError, Region, SizeRule};
+use holdfast_types::{Drive, DriveClass, FailureDomain, Layout, LayoutError, Region, SizeRule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
-use crate::placement::{can_write, shortfall};
+use crate::placement::{Shortfall, can_write, shortfall};
 use crate::regions::demand::DemandRuleView;
 use crate::route::{Call, DeletedView, Reply, deleted};
 use crate::units::count;
@@ -67,6 +67,10 @@ pub struct PolicyView {
     /// The failure domain whose loss every acknowledged write survives.
     #[schemars(with = "String")]
     pub protect: FailureDomain,
+    /// The class of the drives that store its objects, unless a rule or a region names another.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    pub drive_class: DriveClass,
     /// Rises with each change.
     pub generation: u64,
     /// How many fragments must be durable before a write is acknowledged, where it is not as many
@@ -108,6 +112,10 @@ pub struct PolicyRegionView {
     /// The layout there, if it differs from the policy's.
     #[serde(default)]
     pub layout: Option<String>,
+    /// The drive class of all objects there, in place of the policy's and those of its rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub drive_class: Option<DriveClass>,
 }
 
 impl From<&PolicyRegion> for PolicyRegionView {
@@ -115,6 +123,7 @@ impl From<&PolicyRegion> for PolicyRegionView {
         Self {
             region: named.region.to_string(),
             layout: named.layout.map(|layout| layout.to_string()),
+            drive_class: named.class.clone(),
         }
     }
 }
@@ -128,6 +137,7 @@ impl From<Policy> for PolicyView {
             copies_up_to_bytes: policy.rule.copies_up_to_bytes,
             small_layout: small.to_string(),
             protect: policy.protect,
+            drive_class: policy.class,
             generation: policy.generation,
             quorum: policy.quorum,
             rules: policy.rules.iter().map(RuleView::from).collect(),
@@ -157,6 +167,10 @@ pub struct PolicyChange {
     /// The failure domain whose loss every acknowledged write survives.
     #[schemars(with = "Option<String>")]
     pub protect: Option<FailureDomain>,
+    /// The class of the drives that store its objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub drive_class: Option<DriveClass>,
     /// All rules, in order.
     pub rules: Option<Vec<RuleView>>,
     /// All regions that get copies.
@@ -214,6 +228,10 @@ pub struct RuleView {
     pub below_bytes: Option<u64>,
     /// Their layout.
     pub layout: String,
+    /// Their drive class, if it is not the policy's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub drive_class: Option<DriveClass>,
 }
 
 impl From<&PolicyRule> for RuleView {
@@ -223,6 +241,7 @@ impl From<&PolicyRule> for RuleView {
             at_least_bytes: rule.at_least_bytes,
             below_bytes: rule.below_bytes,
             layout: rule.layout.to_string(),
+            drive_class: rule.class.clone(),
         }
     }
 }
@@ -360,12 +379,12 @@ impl Admin {
         let drives: Vec<Drive> = drives.iter().map(as_if_well).collect();
         for region in std::iter::once(here).chain(policy.copy_regions()) {
             if let Some(shortfall) = shortfall(policy, region, &drives, Writes::Whole) {
-                let there = drives.iter().filter(|it| it.region == *region);
+                let there = drives.iter().filter(|it| shortfall.pool.admits(it));
                 let place = match region == here {
                     true => "the store".to_owned(),
                     false => format!("region {region}"),
                 };
-                return Err(too_few_drives(policy, shortfall.layout, &place, there));
+                return Err(too_few_drives(policy, &shortfall, &place, there));
             }
         }
         Ok(())
@@ -402,6 +421,9 @@ fn apply(policy: &mut Policy, change: &PolicyChange) -> Result<(), AdminError> {
     if let Some(protect) = change.protect {
         policy.protect = protect;
     }
+    if let Some(class) = &change.drive_class {
+        policy.class = class.clone();
+    }
     if let Some(rules) = &change.rules {
         policy.rules = rules.iter().map(rule).collect::<Result<_, _>>()?;
     }
@@ -436,7 +458,7 @@ fn named_region(view: &PolicyRegionView) -> Result<PolicyRegion, AdminError> {
     Ok(PolicyRegion {
         region: region.map_err(|error| AdminError::invalid(error.to_string()))?,
         layout: view.layout.as_deref().map(str::parse).transpose()?,
-        class: None,
+        class: view.drive_class.clone(),
     })
 }
 
@@ -446,7 +468,7 @@ fn rule(view: &RuleView) -> Result<PolicyRule, AdminError> {
         at_least_bytes: view.at_least_bytes,
         below_bytes: view.below_bytes,
         layout: view.layout.parse::<Layout>()?,
-        class: None,
+        class: view.drive_class.clone(),
     })
 }
 
@@ -462,10 +484,10 @@ impl From<PolicyError> for AdminError {
     }
 }
 
-/// The refusal of a policy whose `layout` does not fit on the `drives` of a `place`.
+/// The refusal of a policy with a layout that does not fit on the `drives` of a `place`.
 fn too_few_drives<'a>(
     policy: &Policy,
-    layout: Layout,
+    shortfall: &Shortfall,
     place: &str,
     drives: impl Iterator<Item = &'a Drive> + Clone,
 ) -> AdminError {
@@ -481,8 +503,11 @@ fn too_few_drives<'a>(
         FailureDomain::Node => spread("node", |it| &it.node),
         FailureDomain::Zone => spread("zone", |it| &it.zone),
     };
+    let Shortfall {
+        layout, of_class, ..
+    } = shortfall;
     AdminError::invalid(format!(
-        "{layout} needs {} drives{needed}, and {place} has {}{present}: add drives first, or use --force",
+        "{layout} needs {} drives{of_class}{needed}, and {place} has {}{present}: add drives first, or use --force",
         layout.width(),
         count(drives.count() as u64, "drive"),
     ))

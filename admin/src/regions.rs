@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::regions::{Backfill, Lag, MissedObjective, PendingPlace, PendingVersion};
-use holdfast_types::{BlobId, FragmentStore as _, Region};
+use holdfast_types::{BlobId, DriveClass, FragmentStore as _, Region};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,10 @@ pub struct RegionView {
     /// The folders of its drives by node, without drives that are being drained.
     #[serde(default)]
     pub nodes: Option<BTreeMap<String, Vec<String>>>,
+    /// The classes of those drives by node and folder, without the class `default`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, BTreeMap<String, String>>")]
+    pub drive_classes: BTreeMap<String, BTreeMap<String, DriveClass>>,
 }
 
 /// The body of `POST /admin/v1/regions`.
@@ -308,6 +312,7 @@ async fn list(admin: &Admin, _: &Call<api::ListRegions>) -> Reply<RegionsView> {
             is_first: name == admin.facts.first_region,
             state: Some(RegionState::of(&name, &seen)),
             nodes: Some(folders_by_node(drives.clone())),
+            drive_classes: classes_by_node(drives.clone()),
             drives: drives.count() as u64,
             policies: copies_there.map(|policy| policy.name.clone()).collect(),
             name: name.to_string(),
@@ -317,6 +322,19 @@ async fn list(admin: &Admin, _: &Call<api::ListRegions>) -> Reply<RegionsView> {
         here: admin.facts.region.to_string(),
         regions: names.into_iter().map(view).collect(),
     })
+}
+
+fn classes_by_node<'r>(
+    records: impl Iterator<Item = &'r DriveRecord>,
+) -> BTreeMap<String, BTreeMap<String, DriveClass>> {
+    let in_use = records.filter(|record| record.duty == DriveDuty::InUse);
+    let drives = in_use.filter_map(|record| record.drive.as_ref());
+    let mut nodes = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for drive in drives.filter(|drive| !drive.class.is_default()) {
+        let classes = nodes.entry(drive.node.clone()).or_default();
+        classes.insert(drive.path.clone(), drive.class.clone());
+    }
+    nodes
 }
 
 fn folders_by_node<'r>(

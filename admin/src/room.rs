@@ -1,23 +1,26 @@
 //! How much more each policy can take: a part of `GET /admin/v1/status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_erasure::room::{NodeRoom, room};
-use holdfast_metadata::model::Policy;
-use holdfast_types::{Drive, DriveState};
+use holdfast_types::{Drive, DriveClass, Pool, Scheme};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Admin;
 use crate::error::AdminError;
 
-/// The space available under a policy.
+/// The space available under a policy, on one class of drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RoomView {
     /// The policy.
     pub policy: String,
     /// Its layout.
     pub layout: String,
+    /// The class of the drives. A policy is listed once for each class that it uses.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    pub drive_class: DriveClass,
     /// Bytes of objects that fit with full redundancy, until the fullest zone is full.
     pub bytes: u64,
     /// The same after the loss of the node that matters most; `null` if there is only one node.
@@ -27,43 +30,49 @@ pub struct RoomView {
 impl Admin {
     pub(crate) async fn room(&self) -> Result<Vec<RoomView>, AdminError> {
         let policies = self.metadata.policies().await?;
-        let nodes = self.node_rooms();
-        Ok(policies
-            .iter()
-            .map(|policy| room_view(policy, &nodes))
-            .collect())
-    }
-
-    /// The nodes that take writes in this region.
-    fn node_rooms(&self) -> Vec<NodeRoom> {
-        let free = self.upkeep.drives.host.free_by_node();
-        let mut nodes: BTreeMap<String, NodeRoom> = BTreeMap::new();
-        let takes_writes =
-            |it: &Drive| it.state == DriveState::Online && it.region == self.facts.region;
-        for drive in self.drives.drives().into_iter().filter(takes_writes) {
-            let free_bytes = free.get(&drive.node).copied().unwrap_or_default();
-            let node = nodes.entry(drive.node).or_insert(NodeRoom {
-                zone: drive.zone,
-                drives: Vec::new(),
-                free_bytes,
-            });
-            node.drives.push(drive.free_bytes);
+        let (drives, free) = (self.drives.drives(), self.upkeep.drives.host.free_by_node());
+        let mut views = Vec::new();
+        for policy in &policies {
+            let mut seen = BTreeSet::new();
+            for scheme in policy.schemes_in(&self.facts.region) {
+                if seen.insert(scheme.pool.clone()) {
+                    let nodes = node_rooms(&scheme.pool, &drives, &free);
+                    views.push(room_view(&policy.name, scheme, &nodes));
+                }
+            }
         }
-        nodes.into_values().collect()
+        Ok(views)
     }
 }
 
-fn room_view(policy: &Policy, nodes: &[NodeRoom]) -> RoomView {
-    let layout = policy.rule.layout;
+/// The nodes that take writes in a pool.
+fn node_rooms(pool: &Pool, drives: &[Drive], free: &BTreeMap<String, u64>) -> Vec<NodeRoom> {
+    let mut nodes: BTreeMap<&str, NodeRoom> = BTreeMap::new();
+    for drive in drives.iter().filter(|drive| pool.can_write(drive, 0)) {
+        let node = nodes.entry(&drive.node).or_insert_with(|| NodeRoom {
+            zone: drive.zone.clone(),
+            drives: Vec::new(),
+            free_bytes: free.get(&drive.node).copied().unwrap_or_default(),
+        });
+        node.drives.push(drive.free_bytes);
+    }
+    nodes.into_values().collect()
+}
+
+fn room_view(policy: &str, scheme: Scheme, nodes: &[NodeRoom]) -> RoomView {
+    let Scheme {
+        layout, protect, ..
+    } = scheme;
     let without = |lost: usize| {
         let others = nodes.iter().enumerate().filter(move |(at, _)| *at != lost);
-        room(others.map(|(_, node)| node), layout, policy.protect)
+        room(others.map(|(_, node)| node), layout, protect)
     };
     let worst = (0..nodes.len()).map(without).min();
     RoomView {
-        policy: policy.name.clone(),
+        policy: policy.to_owned(),
         layout: layout.to_string(),
-        bytes: room(nodes, layout, policy.protect),
+        drive_class: scheme.pool.class,
+        bytes: room(nodes, layout, protect),
         bytes_without_a_node: worst.filter(|_| nodes.len() > 1),
     }
 }

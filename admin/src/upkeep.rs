@@ -271,6 +271,16 @@ impl Upkeep {
         finish(async move { drives.add(&new).await }).await
     }
 
+    /// Changes the class of an empty drive.
+    pub(crate) async fn set_drive_class(
+        &self,
+        drive: DriveId,
+        change: crate::drives::SetDriveClass,
+    ) -> Result<(), NotDone> {
+        let drives = Arc::clone(&self.drives);
+        finish(async move { drives.set_class(drive, change).await }).await
+    }
+
     /// Empties drives, or lets them be used again.
     pub(crate) async fn drain_drives(
         &self,

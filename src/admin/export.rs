@@ -20,7 +20,7 @@ use holdfast_identity::FIRST_NAME;
 use holdfast_metadata::ReadMode;
 use holdfast_metadata::bandwidth::DailyWindow;
 use holdfast_metadata::destinations::ObjectFilter;
-use holdfast_types::{Layout, SizeRule};
+use holdfast_types::{DriveClass, Layout, SizeRule};
 use toml::Value;
 
 use self::document::{Document, Entry, duration, list, quota, rate_limit, size, table};
@@ -144,7 +144,16 @@ impl Admin {
 
 fn node(node: &NodeView, all: &RegionsView) -> anyhow::Result<Entry> {
     let (mut region, mut drives) = (node.region.as_deref(), Vec::new());
+    let mut classes = BTreeMap::new();
     for candidate in &all.regions {
+        for (folder, class) in candidate
+            .drive_classes
+            .get(&node.name)
+            .into_iter()
+            .flatten()
+        {
+            classes.insert(folder.clone(), class.to_string());
+        }
         let nodes = candidate.nodes.as_ref().context(OLD_SERVER)?;
         if let Some(folders) = nodes.get(&node.name) {
             (region, drives) = (Some(candidate.name.as_str()), folders.clone());
@@ -154,7 +163,8 @@ fn node(node: &NodeView, all: &RegionsView) -> anyhow::Result<Entry> {
         .with("address", node.address.as_deref())
         .with("region", region.filter(|_| all.regions.len() > 1))
         .with("zone", Some(node.zone.as_str()).filter(|it| !it.is_empty()))
-        .with("drives", Some(drives)))
+        .with("drives", Some(drives))
+        .with("drive_classes", texts_by_name(&classes)))
 }
 
 fn policy(policy: &PolicyView) -> anyhow::Result<Entry> {
@@ -174,6 +184,12 @@ fn policy(policy: &PolicyView) -> anyhow::Result<Entry> {
     Ok(Entry::named("policy", &policy.name)
         .with("layout", Some(policy.layout.as_str()))
         .with("protect", Some(Value::try_from(policy.protect)?))
+        .with(
+            "drive_class",
+            Some(&policy.drive_class)
+                .filter(|it| !it.is_default())
+                .map(DriveClass::as_str),
+        )
         .with("quorum", policy.quorum)
         .with("small_objects_below", small_below)
         .with("small_copies", small_copies)
@@ -206,6 +222,10 @@ fn rule(rule: &RuleView) -> Value {
         ),
         ("below", rule.below_bytes.map(size)),
         ("layout", Some(rule.layout.as_str().into())),
+        (
+            "drive_class",
+            rule.drive_class.as_ref().map(|it| it.as_str().into()),
+        ),
     ])
 }
 

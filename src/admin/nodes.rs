@@ -7,6 +7,7 @@ use comfy_table::Cell;
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::nodes::{AddNode, AddedNodeView, NodeView, NodesView};
+use holdfast_types::DriveClass;
 
 use super::show::{headed, number};
 use super::{Admin, done};
@@ -37,6 +38,9 @@ pub(crate) struct AddNodeArgs {
     /// Its disks were moved to it from another node. Never use this for copies of disks.
     #[arg(long)]
     moved: bool,
+    /// The class of its new drives. For several classes, use --without-drives and `drive add --class`.
+    #[arg(long, value_name = "CLASS", conflicts_with = "without_drives")]
+    class: Option<DriveClass>,
 }
 
 #[derive(Debug, Args)]
@@ -64,12 +68,14 @@ impl Admin {
                 address,
                 without_drives,
                 moved,
+                class,
             }) => {
                 let body = AddNode {
                     name,
                     address,
                     without_drives,
                     moved,
+                    class,
                 };
                 self.show(api::AddNode.with(&body), added).await
             }

@@ -21,14 +21,14 @@ use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_admin::route::DeletedView;
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::reencode::{JobState, Stage};
-use holdfast_types::FailureDomain;
+use holdfast_types::{DriveClass, FailureDomain};
 
 use super::iam::publish::PublishArgs;
 use super::quota::BucketQuotaArgs;
 use super::rate_limit::BucketRateArgs;
 use super::read_mode::BucketReadModeArgs;
 use super::regions::BucketConfineArgs;
-use super::show::{self, bytes, duration, headed, number};
+use super::show::{self, bytes, duration, headed, number, on_class};
 use super::{Admin, done, out};
 use crate::bench::size;
 use crate::progress::{Position, Progress};
@@ -111,12 +111,16 @@ struct PolicySettings {
     /// Every acknowledged write must survive the loss of one drive, node or zone [default: drive].
     #[arg(long, value_name = "DOMAIN")]
     protect: Option<Protect>,
-    /// Use another layout for some keys or sizes, such as `prefix=logs/,below=1MiB,copies=3` or
-    /// `from=1GiB,erasure=16+4`. The first matching rule applies. Repeatable.
+    /// Store objects only on drives of this class [default: `default`].
+    #[arg(long, value_name = "CLASS")]
+    drive_class: Option<DriveClass>,
+    /// Use another layout or drive class for some keys or sizes, such as `below=1MiB,copies=3,drive-class=nvme` or
+    /// `prefix=logs/,from=1GiB,erasure=16+4`. The first matching rule applies. Repeatable.
     #[arg(long, value_name = "RULE", value_parser = rule)]
     rule: Vec<RuleView>,
-    /// Copy objects to this region: `west`, or `west=K+M` for another layout there. Repeat it for each region.
-    #[arg(long, value_name = "REGION[=LAYOUT]", value_parser = copies::region_copy)]
+    /// Copy objects to this region: `west`, or `west=K+M` for another layout there. Add `@CLASS` for another
+    /// drive class there. Repeat it for each region.
+    #[arg(long, value_name = "REGION[=LAYOUT][@CLASS]", value_parser = copies::region_copy)]
     region_copy: Vec<PolicyRegionView>,
     /// Which of these regions must have an object before its write is acknowledged: `async` (none, as by
     /// default), `semi-sync:N` or `sync` (all).
@@ -244,6 +248,7 @@ fn rule(text: &str) -> Result<RuleView, String> {
         at_least_bytes: 0,
         below_bytes: None,
         layout: String::new(),
+        drive_class: None,
     };
     let mut block_len = None;
     for part in text.split(',') {
@@ -256,10 +261,11 @@ fn rule(text: &str) -> Result<RuleView, String> {
             "below" => rule.below_bytes = Some(size(value)?),
             "erasure" => rule.layout = value.to_owned(),
             "copies" => rule.layout = format!("copies:{value}"),
+            "drive-class" => rule.drive_class = Some(copies::drive_class(value)?),
             "block-len" => block_len = Some(size(value)?),
             _ => {
                 return Err(format!(
-                    "unknown field `{name}`: use prefix, from, below, erasure, copies or block-len"
+                    "unknown field `{name}`: use prefix, from, below, erasure, copies, block-len or drive-class"
                 ));
             }
         }
@@ -295,6 +301,7 @@ impl PolicySettings {
                 Protect::Node => FailureDomain::Node,
                 Protect::Zone => FailureDomain::Zone,
             }),
+            drive_class: self.drive_class,
             rules: (!self.rule.is_empty()).then_some(self.rule),
             regions: (!self.region_copy.is_empty()).then_some(self.region_copy),
             commit: self.commit,
@@ -478,7 +485,7 @@ fn policies(view: &PoliciesView) -> String {
         };
         table.add_row([
             Cell::new(&policy.name),
-            Cell::new(&policy.layout),
+            Cell::new(on_class(&policy.layout, &policy.drive_class)),
             Cell::new(small(policy)),
             Cell::new(format!("{:?}", policy.protect).to_lowercase()),
             number(policy.rules.len().to_string()),
@@ -500,7 +507,9 @@ fn small(policy: &PolicyView) -> String {
 fn policy(policy: &PolicyView) -> String {
     let mut text = format!(
         "policy {} (generation {}): {}",
-        policy.name, policy.generation, policy.layout
+        policy.name,
+        policy.generation,
+        on_class(&policy.layout, &policy.drive_class)
     );
     if let Some(quorum) = policy.quorum {
         let _ = write!(text, ", acknowledged with {quorum} fragments");
@@ -515,7 +524,9 @@ fn policy(policy: &PolicyView) -> String {
             below_bytes: rule.below_bytes,
             ..ObjectFilter::default()
         });
-        let _ = writeln!(text, "  rule: {which}: {}", rule.layout);
+        let class = rule.drive_class.as_ref();
+        let class = class.map_or_else(String::new, |class| format!(" on {class}"));
+        let _ = writeln!(text, "  rule: {which}: {}{class}", rule.layout);
     }
     text + &copies::describe(policy)
 }
@@ -526,7 +537,8 @@ fn check(view: &PolicyCheckView) -> String {
         view.policy, view.generation, view.drives, view.drives_online
     );
     for layout in &view.layouts {
-        let _ = writeln!(text, "\n{}, for {}", layout.layout, layout.used_for);
+        let stored = on_class(&layout.layout, &layout.drive_class);
+        let _ = writeln!(text, "\n{stored}, for {}", layout.used_for);
         let _ = writeln!(
             text,
             "  space: {:.2} times the object size; a write is acknowledged with {} of {} \
@@ -701,7 +713,9 @@ mod tests {
 
     #[test]
     fn a_rule_is_read_as_it_is_written() {
-        let read = rule("prefix=logs/,from=1KiB,below=1MiB,erasure=8+3,block-len=64KiB").unwrap();
+        let read =
+            rule("prefix=logs/,from=1KiB,below=1MiB,erasure=8+3,block-len=64KiB,drive-class=hdd")
+                .unwrap();
         assert_eq!(
             read,
             RuleView {
@@ -709,6 +723,7 @@ mod tests {
                 at_least_bytes: 1024,
                 below_bytes: Some(1 << 20),
                 layout: "8+3/65536".to_owned(),
+                drive_class: Some("hdd".parse().unwrap()),
             }
         );
         assert_eq!(rule("copies=3").unwrap().layout, "copies:3");

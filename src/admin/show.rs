@@ -8,6 +8,7 @@ use holdfast_admin::master_keys::{MasterKeyView, MasterKeysView};
 use holdfast_admin::probes::ReadyView;
 pub(super) use holdfast_admin::units::{bytes, duration};
 use holdfast_identity::AccountId;
+use holdfast_types::DriveClass;
 
 use crate::dates::{day, minute};
 
@@ -166,7 +167,10 @@ pub(super) fn new_key(view: &NewKeyView) -> String {
 
 /// Fits into 80 columns.
 pub(super) fn drive_table(drives: &[DriveView]) -> String {
-    let mut table = headed(&["DRIVE", "STATE", "CAPACITY", "FREE", "PATH"]);
+    let mut columns = vec!["DRIVE", "STATE", "CAPACITY", "FREE", "PATH"];
+    let has_classes = drives.iter().any(|it| !it.class.is_default());
+    columns.extend(has_classes.then_some("CLASS"));
+    let mut table = headed(&columns);
     // Those of one machine need no name of it.
     let has_nodes = drives.iter().any(|it| it.node != drives[0].node);
     for drive in drives {
@@ -175,15 +179,25 @@ pub(super) fn drive_table(drives: &[DriveView]) -> String {
             true => format!("{}:{}", drive.node, drive.path),
             false => drive.path.clone(),
         };
-        table.add_row([
+        let mut row = vec![
             Cell::new(id),
             Cell::new(drive.state),
             number(bytes(drive.capacity_bytes)),
             number(bytes(drive.free_bytes)),
             Cell::new(place),
-        ]);
+        ];
+        row.extend(has_classes.then(|| Cell::new(&drive.class)));
+        table.add_row(row);
     }
     format!("{}\n", table.trim_fmt())
+}
+
+/// `4+2`, or `4+2 on hdd` for another drive class than `default`.
+pub(super) fn on_class(layout: &str, class: &DriveClass) -> String {
+    match class.is_default() {
+        true => layout.to_owned(),
+        false => format!("{layout} on {class}"),
+    }
 }
 
 /// As much of a drive's id as names it.

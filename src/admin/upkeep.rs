@@ -8,11 +8,11 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use comfy_table::{Cell, ContentArrangement};
 use holdfast_admin::api;
-use holdfast_admin::drives::{AddDrive, AddedView, DriveView, RemovedView};
+use holdfast_admin::drives::{AddDrive, AddedView, DriveView, RemovedView, SetDriveClass};
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::workers::{ProgressView, RepairView, SetPace, WorkerView, WorkersView};
 use holdfast_replication::stake::Stake;
-use holdfast_types::{DriveId, DriveState};
+use holdfast_types::{DriveClass, DriveId, DriveState};
 
 use super::show::{bytes, duration, headed, number};
 use super::{Admin, done, out, show};
@@ -78,6 +78,8 @@ pub(crate) enum DriveCommand {
     /// Replace a drive with an empty folder. The old drive is drained, or its data is rebuilt if it
     /// can't be read.
     Replace(ReplaceArgs),
+    /// Change the class of a drive that holds no data.
+    SetClass(SetClassArgs),
     /// Remove a drained drive, or a failed one with --lost.
     Remove(RemoveArgs),
 }
@@ -94,6 +96,22 @@ pub(crate) struct AddArgs {
     /// In a cluster: the storage node that has the folder.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
+    /// Its class, such as `nvme` or `hdd` [default: `default`, or that of the replaced drive].
+    #[arg(long, value_name = "CLASS")]
+    class: Option<DriveClass>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetClassArgs {
+    /// The drive's id, a prefix of its id, or its folder.
+    #[arg(value_name = "DRIVE")]
+    drive: String,
+    /// Its new class: 1 to 32 of a-z, 0-9 and `-`.
+    #[arg(value_name = "CLASS")]
+    class: DriveClass,
+    /// Change it even if a policy is left with too few drives.
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -144,6 +162,7 @@ impl AddArgs {
             path,
             node: self.node,
             shared_disk: self.shared_disk,
+            class: self.class,
         })
     }
 }
@@ -212,6 +231,15 @@ impl Admin {
             DriveCommand::Replace(ReplaceArgs { old, new }) => {
                 let old = self.drive_named(&old).await?;
                 self.show(api::ReplaceDrive::new(old).with(&new.body()?), added)
+                    .await
+            }
+            DriveCommand::SetClass(SetClassArgs {
+                drive,
+                class,
+                force,
+            }) => {
+                let request = api::SetDriveClass::new(self.drive_named(&drive).await?);
+                self.show(request.with(&SetDriveClass { class, force }), done)
                     .await
             }
             DriveCommand::Remove(args) => self.remove_drive(args).await,
@@ -550,6 +578,7 @@ mod tests {
             zone: String::new(),
             node: String::new(),
             path: path.to_owned(),
+            class: DriveClass::DEFAULT,
             state: DriveState::Online,
             reason: String::new(),
             capacity_bytes: 0,

@@ -114,5 +114,8 @@ async fn open(
     let store = LocalStore::open(cluster.id, drives, config.clone())
         .await
         .context("can't open the drives")?;
+    for recorded in cluster.metadata.drives().await? {
+        store.set_class(recorded.id, recorded.class);
+    }
     Ok(Arc::new(store))
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_types::{
-    Clock, ClusterId, Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId,
+    Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
     FragmentStore, FragmentWriter, ReadBlocks, Region, Shelf, StoreError,
 };
 use serde::{Deserialize, Serialize};
@@ -155,6 +155,8 @@ pub struct LocalStore {
     short_reads: Arc<ShortReads>,
     /// See [`FragmentStore::known_drives`].
     known: Mutex<Arc<Vec<Drive>>>,
+    /// See [`LocalStore::set_class`].
+    classes: Mutex<BTreeMap<DriveId, DriveClass>>,
 }
 
 impl LocalStore {
@@ -237,6 +239,7 @@ impl LocalStore {
             drives: RwLock::new(drives),
             short_reads,
             known: Mutex::default(),
+            classes: Mutex::default(),
         })
     }
 
@@ -387,6 +390,15 @@ impl LocalStore {
         true
     }
 
+    /// Reports a drive with the class that the metadata records for it. Call it before a drive is added, so that the
+    /// drive is never seen in another class.
+    pub fn set_class(&self, id: DriveId, class: DriveClass) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut classes = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        classes.insert(id, class);
+        *known = Arc::default();
+    }
+
     /// Has a drive take nothing new, or take it again. Whether it is one of the store's.
     pub fn set_draining(&self, id: DriveId, is_draining: bool) -> bool {
         self.drive(id)
@@ -502,7 +514,12 @@ impl FragmentStore for LocalStore {
     }
 
     fn drives(&self) -> Vec<Drive> {
-        self.all().iter().map(|drive| drive.describe()).collect()
+        let mut drives: Vec<Drive> = self.all().iter().map(|drive| drive.describe()).collect();
+        let classes = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        for drive in &mut drives {
+            drive.class = classes.get(&drive.id).cloned().unwrap_or_default();
+        }
+        drives
     }
 
     fn known_drives(&self) -> Arc<Vec<Drive>> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
-use holdfast_types::{Drive, DriveId, Shelf};
+use holdfast_types::{Drive, DriveClass, DriveId, Shelf};
 
 use crate::upkeep::NotDone;
 
@@ -20,6 +20,8 @@ pub struct NewFolder {
     pub node: Option<String>,
     /// Whether it may be on a file system that another drive is on.
     pub shared_disk: bool,
+    /// The class that the operator named.
+    pub class: Option<DriveClass>,
 }
 
 /// What a new drive must not be.
@@ -59,6 +61,9 @@ pub trait DriveHost: Send + Sync + 'static {
 
     /// Has a drive take nothing new, or take it again.
     fn set_draining(&self, drive: DriveId, is_draining: bool);
+
+    /// Uses the class that was just recorded for a drive.
+    async fn set_class(&self, drive: DriveId, class: DriveClass);
 
     /// What each drive of this process has done, and how far its scrub is.
     fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {

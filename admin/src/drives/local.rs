@@ -119,6 +119,7 @@ impl DriveHost for LocalDrives {
             zone: drive.zone.clone(),
             node: drive.node.clone(),
         };
+        self.store.set_class(drive.id, drive.class.clone());
         let opened = self.store.add(config.clone()).await;
         opened.map_err(|error| NotDone::Failed(error.to_string()))?;
         self.file_systems.add(drive.id, &config.path);
@@ -135,6 +136,10 @@ impl DriveHost for LocalDrives {
 
     fn set_draining(&self, drive: DriveId, is_draining: bool) {
         self.store.set_draining(drive, is_draining);
+    }
+
+    async fn set_class(&self, drive: DriveId, class: DriveClass) {
+        self.store.set_class(drive, class);
     }
 
     fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {

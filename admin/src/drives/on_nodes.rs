@@ -10,7 +10,7 @@ use holdfast_remote::{Member, RemoteStore};
 use holdfast_replication::read_members;
 use holdfast_storage_node::ShelfFolder;
 use holdfast_storage_node::disk::Space;
-use holdfast_types::{ClusterId, Drive, DriveId, FragmentStore as _, Shelf};
+use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FragmentStore as _, Shelf};
 
 use super::host::{DriveHost, NewFolder, Taken};
 use crate::nodes::ownership::{Move, moved_drives};
@@ -135,6 +135,10 @@ impl DriveHost for NodeDrives {
     }
 
     async fn close(&self, _: DriveId) {
+        self.see_changes().await;
+    }
+
+    async fn set_class(&self, _: DriveId, _: DriveClass) {
         self.see_changes().await;
     }
 

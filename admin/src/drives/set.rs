@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::Workers;
 use holdfast_replication::stake::{Stake, stake};
 use holdfast_types::{Drive, DriveId, DriveState};
@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::departure::Departure;
 use super::host::{DriveHost, NewFolder, Taken};
-use super::{AddedView, RemovedView};
+use super::{AddedView, RemovedView, SetDriveClass};
 use crate::upkeep::{Leaving, NotDone};
 
 /// What a change of the set concerns.
@@ -51,6 +51,43 @@ impl DriveSet {
                 .to_owned(),
             stake: None,
         })
+    }
+
+    /// Moves a drive to another pool. Its fragments would take their blobs along, so it must have none. A write that
+    /// has already chosen the drive may still leave one there, which the worker `spread` moves.
+    pub(crate) async fn set_class(
+        &self,
+        id: DriveId,
+        change: SetDriveClass,
+    ) -> Result<(), NotDone> {
+        let _one = self.begin().await;
+        let SetDriveClass { class, force } = change;
+        let record = self.record(id).await?;
+        let Some(drive) = record.drive.filter(|_| record.duty != DriveDuty::Removed) else {
+            return Err(NotDone::Conflict(format!("drive {id} was removed")));
+        };
+        if drive.class != class {
+            let held = self.metadata.placed_on(id).await.map_err(failed)?.fragments;
+            if held > 0 {
+                return Err(NotDone::Conflict(format!(
+                    "drive {id} holds {held} fragments of objects in class {}: empty it with \
+                     `holdfast admin drive drain {id}`, change its class, then cancel the drain",
+                    drive.class
+                )));
+            }
+            if record.duty == DriveDuty::InUse && !force {
+                let moved = Drive {
+                    class: class.clone(),
+                    ..drive
+                };
+                self.departure(&[id]).await?.with(moved).check_removal()?;
+            }
+            let recorded = self.metadata.set_drive_class(id, class.clone()).await;
+            recorded.map_err(not_recorded)?;
+            tracing::info!(drive = %id, %class, "changed the class of a drive");
+        }
+        self.host.set_class(id, class).await;
+        Ok(())
     }
 
     /// Empties all of these drives or none, or takes them into use again.
@@ -216,9 +253,22 @@ impl DriveSet {
             removed: removed.map(|record| record.id).collect(),
             others: others.collect(),
         };
-        let made = self.host.make(new, taken).await?;
+        let class_of = |id: DriveId| {
+            let record = records.iter().find(|record| record.id == id)?;
+            record.drive.as_ref().map(|drive| drive.class.clone())
+        };
+        let mut made = self.host.make(new, taken).await?;
+        // A disk that was moved from another node keeps its class, along with its fragments.
+        let inherited = class_of(made.id).or_else(|| instead_of.and_then(class_of));
+        made.class = inherited.or_else(|| new.class.clone()).unwrap_or_default();
+        if new.class.as_ref().is_some_and(|class| *class != made.class) {
+            return Err(NotDone::Conflict(format!(
+                "{} is drive {}, which has class {}: add it without a class",
+                made.path, made.id, made.class
+            )));
+        }
         let recorded = self.metadata.upsert_drives(vec![made.clone()]);
-        recorded.await.map_err(failed)?;
+        recorded.await.map_err(not_recorded)?;
         if let Err(error) = self.host.open(&made).await {
             // Nothing was ever placed there: the next try makes another drive of it.
             let all = [DriveDuty::InUse];
@@ -269,8 +319,15 @@ impl DriveSet {
         Departure::of(&self.metadata, self.host.drives(), leaving).await
     }
 
-    /// A new drive on another node may not stand in for the old one.
+    /// A new drive of another class can't stand in for the old one, and one on another node may not.
     async fn check_replacement(&self, old: &Drive, new: &NewFolder) -> Result<(), NotDone> {
+        if let Some(class) = new.class.as_ref().filter(|class| **class != old.class) {
+            return Err(NotDone::Conflict(format!(
+                "the fragments of drive {} stay in class {}, so a drive of class {class} can't \
+                 replace it: leave out the class, or use `holdfast admin drive add`",
+                old.id, old.class
+            )));
+        }
         let nodes = self.metadata.nodes().await.map_err(failed)?;
         let mut others = nodes.into_iter().filter(|node| node.name != old.node);
         let Some(node) = others.find(|node| new.node.as_ref() == Some(&node.name)) else {
@@ -305,6 +362,13 @@ impl DriveSet {
         let drives = self.host.drives();
         let found = drives.iter().find(|other| other.id == drive);
         found.map_or(DriveState::Missing, |drive| drive.state)
+    }
+}
+
+fn not_recorded(error: MetadataError) -> NotDone {
+    match error {
+        MetadataError::OlderProcess { .. } => NotDone::Conflict(error.to_string()),
+        _ => failed(error),
     }
 }
 

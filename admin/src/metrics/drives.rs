@@ -14,7 +14,7 @@ const STATES: [Row<bool>; 1] = [gauge(
 
 const INFO: [Row<()>; 1] = [gauge(
     "holdfast_drive_info",
-    "Always 1. The labels give the region, zone, node and folder of the drive.",
+    "Always 1. The labels give the region, zone, node, folder and class of the drive.",
     |()| 1,
 )];
 
@@ -153,6 +153,7 @@ pub(super) fn show_states(drives: Vec<Drive>, page: &mut Page) {
             label("zone", &drive.zone),
             label("node", &drive.node),
             label("folder", &drive.path),
+            label("class", &drive.class),
         ];
         (labels.join(","), ())
     });

@@ -45,7 +45,7 @@ pub struct LayoutCheckView {
     /// The class of the drives that it is stored on.
     #[serde(default)]
     #[schemars(with = "String")]
-    pub class: DriveClass,
+    pub drive_class: DriveClass,
     /// Which objects it is for.
     pub used_for: String,
     /// Bytes on drives for each byte of an object.
@@ -317,7 +317,7 @@ fn check_layout(what_if: &WhatIf<'_>, used_for: String, assumed: &Assumed) -> La
     failures.extend(grouped(&what_if.failures()));
     LayoutCheckView {
         layout: layout.to_string(),
-        class: what_if.pool.class.clone(),
+        drive_class: what_if.pool.class.clone(),
         used_for,
         overhead: f64::from(layout.width()) / f64::from(layout.k()),
         write_quorum: layout.k() + what_if.spares_at_acknowledgement(),

@@ -231,8 +231,14 @@ pub(super) fn put_error(error: PutError<S3Error>) -> (PutFailure, S3Error) {
                 unprotected(few.layout, few.protect)
             } else {
                 format!(
-                    "Not enough drives: a write with layout {} needs {}, and {} are available.",
-                    few.layout, few.needed, few.eligible
+                    "Not enough drives{}: a write with layout {} needs {}, and {} are available.",
+                    match few.class.is_default() {
+                        true => String::new(),
+                        false => format!(" of class {}", few.class),
+                    },
+                    few.layout,
+                    few.needed,
+                    few.eligible
                 )
             };
             (PutFailure::Quorum, drives_failed(words).because(few))

@@ -1,13 +1,14 @@
-//! Drives get their numbers, and their last known state.
+//! Drives get their numbers, their last known state and their class.
 
 use async_trait::async_trait;
-use holdfast_types::{Drive, DriveId};
+use holdfast_types::{Drive, DriveClass, DriveId};
 
-use crate::commands::Apply;
+use crate::commands::{Apply, oldest_binary};
 use crate::error::MetadataError;
+use crate::schema::OLDEST_WITH_CLASSES;
 use crate::sql::{Tx, values};
 
-/// Records how drives are.
+/// Records how drives are. Only a new drive gets its class here: the caller's view of the others may be out of date.
 pub(crate) struct UpsertDrives(pub(crate) Vec<Drive>);
 
 #[async_trait]
@@ -17,16 +18,45 @@ impl Apply for UpsertDrives {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let mut drives: Vec<&Drive> = self.0.iter().collect();
         drives.sort_by_key(|drive| drive.id);
+        if drives.iter().any(|drive| !drive.class.is_default()) {
+            oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
+        }
         for drive in drives {
-            let detail = super::json(drive)?;
+            let detail = super::json(&Drive {
+                class: DriveClass::DEFAULT,
+                ..drive.clone()
+            })?;
             tx.execute(
-                "INSERT INTO drives (drive_id, detail) VALUES ($1, $2) \
-                 ON CONFLICT (drive_id) DO UPDATE SET detail = excluded.detail",
-                values![drive.id.as_bytes().as_slice(), &detail],
+                "INSERT INTO drives (drive_id, detail, class) VALUES ($1, $2, NULLIF($3, 'default')) \
+                 ON CONFLICT (drive_id) DO UPDATE SET detail = excluded.detail, \
+                 class = CASE WHEN drives.detail IS NULL THEN excluded.class ELSE drives.class END",
+                values![drive.id.as_bytes().as_slice(), &detail, drive.class.as_str()],
             )
             .await?;
         }
         Ok(())
+    }
+}
+
+/// Changes a drive's class.
+pub(crate) struct SetDriveClass(pub(crate) DriveId, pub(crate) DriveClass);
+
+#[async_trait]
+impl Apply for SetDriveClass {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        oldest_binary::require(tx, OLDEST_WITH_CLASSES).await?;
+        let changed = tx
+            .execute(
+                "UPDATE drives SET class = NULLIF($2, 'default') WHERE drive_id = $1",
+                values![self.0.as_bytes().as_slice(), self.1.as_str()],
+            )
+            .await?;
+        match changed {
+            0 => Err(MetadataError::NotFound("drive")),
+            _ => Ok(()),
+        }
     }
 }
 

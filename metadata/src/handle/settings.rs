@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_types::{Drive, DriveId};
+use holdfast_types::{Drive, DriveClass, DriveId};
 
 use super::{Metadata, Result};
 use crate::commands::access::SetRootKey;
-use crate::commands::drives::{NumberDrives, UpsertDrives};
+use crate::commands::drives::{NumberDrives, SetDriveClass, UpsertDrives};
 use crate::commands::settings::{FixSetting, PutPolicy, PutSetting};
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::error::MetadataError;
@@ -135,13 +135,21 @@ impl Metadata {
             .await
     }
 
-    /// Records how drives are.
+    /// Records how drives are. Those that were recorded before keep their class.
     ///
     /// # Errors
-    /// `Unavailable`, `Database`.
+    /// `OlderProcess` at the first use of a class; `Unavailable`, `Database`.
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
         self.run(UpsertDrives(drives)).await?;
         self.learn_drives().await
+    }
+
+    /// Changes a drive's class. It moves no fragment.
+    ///
+    /// # Errors
+    /// `NotFound`, `OlderProcess`; `Unavailable`, `Database`.
+    pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
+        self.run(SetDriveClass(drive, class)).await
     }
 
     /// All drives as they were last recorded, in the order of their ids, without removed ones.

@@ -34,12 +34,13 @@ pub(crate) async fn policies(tx: &mut Tx<'_>) -> Result<Vec<Policy>, MetadataErr
 pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<Drive>, MetadataError> {
     let rows = tx
         .fetch(
-            "SELECT detail FROM drives WHERE detail IS NOT NULL AND duty <> 'removed' \
+            "SELECT detail, COALESCE(class, 'default') FROM drives WHERE duty <> 'removed' \
              ORDER BY drive_id",
             values![],
         )
         .await?;
-    rows.iter().map(|row| row.json(0)).collect()
+    let drives = rows.iter().map(|row| super::duty::described(row, 0));
+    drives.filter_map(Result::transpose).collect()
 }
 
 /// The numbers of all drives.

@@ -1,6 +1,6 @@
 //! What is wanted of drives and workers, and how much is on a drive.
 
-use holdfast_types::DriveId;
+use holdfast_types::{Drive, DriveClass, DriveId};
 
 use crate::commands::locks::transaction_id;
 use crate::drives::{DriveDuty, DriveRecord, Running, WorkerOrders};
@@ -11,7 +11,8 @@ use crate::sql::{Row, Tx, oldest_running, values};
 pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>, MetadataError> {
     let rows = tx
         .fetch(
-            "SELECT drive_id, duty, duty_since_ms, detail FROM drives ORDER BY drive_id",
+            "SELECT drive_id, duty, duty_since_ms, detail, COALESCE(class, 'default') FROM drives \
+             ORDER BY drive_id",
             values![],
         )
         .await?;
@@ -30,8 +31,16 @@ fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
             .find(|known| known.as_str() == duty)
             .ok_or_else(|| MetadataError::Corrupt(format!("a drive's duty is `{duty}`")))?,
         since_ms: row.number(2)?,
-        drive: row.optional_json(3)?,
+        drive: described(row, 3)?,
     })
+}
+
+/// A drive from its `detail` in column `at` and its class in the next one; `None` if only its number is known.
+pub(crate) fn described(row: &Row, at: usize) -> Result<Option<Drive>, MetadataError> {
+    let class = row.text(at + 1)?.parse::<DriveClass>();
+    let class = class.map_err(|error| MetadataError::Corrupt(error.to_string()))?;
+    let drive: Option<Drive> = row.optional_json(at)?;
+    Ok(drive.map(|drive| Drive { class, ..drive }))
 }
 
 /// Which transactions are under way. SQLite's one writer has ended what its readers can see.

@@ -111,6 +111,7 @@ const STEPS: &[Step] = &[
         sql: concat!(
             include_str!("0014_deleted_keys.sql"),
             include_str!("0014_placement_sets.sql"),
+            include_str!("0014_drive_classes.sql"),
             include_str!("0014_demand.sql")
         ),
     },

@@ -4,7 +4,7 @@ mod iam;
 mod regions;
 mod values;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use holdfast_admin::policies::{PolicyChange, PolicyRegionView, RuleView};
@@ -16,7 +16,7 @@ use holdfast_metadata::ReadMode;
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::model::CommitMode;
 use holdfast_remote::NodeAddress;
-use holdfast_types::{FailureDomain, Layout, Region};
+use holdfast_types::{DriveClass, FailureDomain, Layout, Region};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -57,6 +57,11 @@ pub(super) struct NodeEntry {
     /// `None`: all folders that the node's configuration names.
     #[serde(default, deserialize_with = "values::folders")]
     pub(super) drives: Option<Vec<String>>,
+    /// The class of the drives that `drive_classes` does not name.
+    drive_class: Option<DriveClass>,
+    /// Classes by folder.
+    #[serde(default, deserialize_with = "values::drive_classes")]
+    pub(super) drive_classes: BTreeMap<String, DriveClass>,
 }
 
 /// `[[policy]]`.
@@ -71,6 +76,7 @@ pub(super) struct PolicyEntry {
     pub(super) small_copies: Option<u8>,
     pub(super) quorum: Option<u8>,
     pub(super) protect: Option<FailureDomain>,
+    pub(super) drive_class: Option<DriveClass>,
     #[serde(default, deserialize_with = "values::rules")]
     pub(super) rules: Option<Vec<RuleView>>,
     #[serde(default, deserialize_with = "values::region_copies")]
@@ -125,6 +131,11 @@ pub(super) struct BucketEntry {
 }
 
 impl NodeEntry {
+    /// The class of the drive in a folder; `None` if the file does not say.
+    pub(super) fn class_of(&self, folder: &str) -> Option<&DriveClass> {
+        self.drive_classes.get(folder).or(self.drive_class.as_ref())
+    }
+
     pub(super) fn name(&self) -> &str {
         self.name.get_ref()
     }
@@ -144,6 +155,7 @@ impl PolicyEntry {
             small_copies: self.small_copies,
             quorum: self.quorum,
             protect: self.protect,
+            drive_class: self.drive_class.clone(),
             rules: self.rules.clone(),
             regions: self.region_copies.clone(),
             commit: self.commit.clone(),
@@ -232,6 +244,14 @@ impl ClusterFile {
         for node in &self.node {
             if node.zone.as_deref() == Some("") {
                 let reason = format!("the zone of node {} is empty", node.name());
+                return Err(at(text, &node.name, reason));
+            }
+            let is_listed = |folder: &&String| node.drives.iter().flatten().any(|it| it == *folder);
+            if let Some(folder) = node.drive_classes.keys().find(|it| !is_listed(it)) {
+                let reason = format!(
+                    "`drive_classes` of node {} names `{folder}`: list it under `drives` too",
+                    node.name()
+                );
                 return Err(at(text, &node.name, reason));
             }
             let mut seen = BTreeSet::new();

@@ -240,6 +240,7 @@ fn policy(name: &str, layout: &str) -> PolicyView {
         copies_up_to_bytes: 65536,
         small_layout: "copies:3".to_owned(),
         protect: FailureDomain::Drive,
+        drive_class: holdfast_types::DriveClass::DEFAULT,
         generation: 1,
         quorum: None,
         rules: Vec::new(),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use holdfast_admin::policies::{PolicyRegionView, PolicyView};
 use holdfast_metadata::destinations::ObjectFilter;
+use holdfast_types::DriveClass;
 
 use crate::admin::show::{bytes, duration};
 use crate::bench::size;
@@ -11,6 +12,10 @@ use crate::units;
 
 /// A region as it is named on the command line.
 pub(in crate::admin) fn region_copy(text: &str) -> Result<PolicyRegionView, String> {
+    let (text, drive_class) = match text.split_once('@') {
+        Some((text, class)) => (text, Some(drive_class(class)?)),
+        None => (text, None),
+    };
     let (region, layout) = match text.split_once('=') {
         Some((region, layout)) => (region, Some(layout)),
         None => (text, None),
@@ -21,15 +26,21 @@ pub(in crate::admin) fn region_copy(text: &str) -> Result<PolicyRegionView, Stri
     Ok(PolicyRegionView {
         region: region.to_string(),
         layout: layout.map(|layout| layout.to_string()),
+        drive_class,
     })
+}
+
+pub(super) fn drive_class(text: &str) -> Result<DriveClass, String> {
+    text.parse::<DriveClass>()
+        .map_err(|error| error.to_string())
 }
 
 /// The inverse of [`region_copy`].
 pub(in crate::admin) fn region_copy_text(copy: &PolicyRegionView) -> String {
-    match &copy.layout {
-        Some(layout) => format!("{}={layout}", copy.region),
-        None => copy.region.clone(),
-    }
+    let mut text = copy.region.clone();
+    text.extend(copy.layout.iter().map(|layout| format!("={layout}")));
+    text.extend(copy.drive_class.iter().map(|class| format!("@{class}")));
+    text
 }
 
 /// `prefix=raw/,tag=KEY=VALUE,from=1MiB,below=1GiB,class=STANDARD`.
@@ -85,7 +96,9 @@ pub(super) fn describe(policy: &PolicyView) -> String {
     for named in &policy.regions {
         let layout = named.layout.as_ref();
         let layout = layout.map_or_else(String::new, |layout| format!(", as {layout}"));
-        let _ = writeln!(text, "  copied to region {}{layout}", named.region);
+        let class = named.drive_class.as_ref();
+        let class = class.map_or_else(String::new, |class| format!(", on {class}"));
+        let _ = writeln!(text, "  copied to region {}{layout}{class}", named.region);
     }
     if !policy.regions.is_empty() {
         let _ = writeln!(text, "  commit mode: {}", policy.commit);

@@ -11,7 +11,7 @@ use holdfast_admin::status::{
 use holdfast_admin::units::{bytes, count, duration};
 use holdfast_types::DriveState;
 
-use crate::admin::show::{drive_table, headed, number};
+use crate::admin::show::{drive_table, headed, number, on_class};
 use crate::dates::minute;
 
 pub(super) fn status(view: &StatusView) -> String {
@@ -248,7 +248,8 @@ fn usable(room: &RoomView) -> String {
         0 => "; none at full redundancy with one node lost".to_owned(),
         left => format!("; {} with one node lost", bytes(left)),
     });
-    let (policy, layout, without) = (&room.policy, &room.layout, without.unwrap_or_default());
+    let (policy, without) = (&room.policy, without.unwrap_or_default());
+    let layout = on_class(&room.layout, &room.drive_class);
     match room.bytes {
         // Writes may still work, with fewer fragments.
         0 => format!("none at full redundancy in policy {policy} ({layout})"),

@@ -12,7 +12,7 @@ use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
 use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_metadata::destinations::ObjectFilter;
-use holdfast_types::Layout;
+use holdfast_types::{DriveClass, Layout};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -38,11 +38,21 @@ pub(super) fn folders<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
     let folders = Vec::<PathBuf>::deserialize(deserializer)?.into_iter();
-    let plain = |folder: PathBuf| {
-        let folder: PathBuf = folder.components().collect();
-        folder.display().to_string()
-    };
     Ok(Some(folders.map(plain).collect()))
+}
+
+pub(super) fn drive_classes<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, DriveClass>, D::Error> {
+    let classes = BTreeMap::<String, DriveClass>::deserialize(deserializer)?.into_iter();
+    Ok(classes
+        .map(|(folder, class)| (plain(folder.into()), class))
+        .collect())
+}
+
+fn plain(folder: PathBuf) -> String {
+    let folder: PathBuf = folder.components().collect();
+    folder.display().to_string()
 }
 
 /// Reads a number, or a text with a unit.
@@ -152,6 +162,7 @@ pub(super) fn rules<'de, D: Deserializer<'de>>(
         below: Option<u64>,
         #[serde(deserialize_with = "parsed")]
         layout: Layout,
+        drive_class: Option<DriveClass>,
     }
     let rules = Vec::<Rule>::deserialize(deserializer)?.into_iter();
     let rules = rules.map(|rule| RuleView {
@@ -159,6 +170,7 @@ pub(super) fn rules<'de, D: Deserializer<'de>>(
         at_least_bytes: rule.from.unwrap_or(0),
         below_bytes: rule.below,
         layout: rule.layout.to_string(),
+        drive_class: rule.drive_class,
     });
     Ok(Some(rules.collect()))
 }

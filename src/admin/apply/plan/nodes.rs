@@ -1,10 +1,10 @@
 //! Nodes and their drives.
 
 use holdfast_admin::api;
-use holdfast_admin::drives::{AddDrive, DriveView};
+use holdfast_admin::drives::{AddDrive, DriveView, SetDriveClass};
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::nodes::{AddNode, NodeView};
-use holdfast_types::DriveState;
+use holdfast_types::{DriveClass, DriveState};
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
 use crate::admin::apply::file::{ClusterFile, NodeEntry};
@@ -43,6 +43,9 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
         };
         notes.insert(note_of(entry.name()), String::new());
         address(entry, node).note(cluster, notes);
+        for (_, _, class) in classes(entry, cluster) {
+            class.note(cluster, notes);
+        }
         for path in entry.drives.iter().flatten() {
             if at(cluster, entry.name(), path).is_some() {
                 notes.insert(note_of_drive(entry.name(), path), String::new());
@@ -65,6 +68,46 @@ fn address(entry: &NodeEntry, node: &NodeView) -> Setting {
         now: node.address.clone().unwrap_or_default(),
         wanted: entry.address.clone(),
         untouched: None,
+    }
+}
+
+/// The drives of a node to which the file gives a class, each with that class.
+fn classes<'a>(
+    entry: &'a NodeEntry,
+    cluster: &'a Cluster,
+) -> impl Iterator<Item = (&'a DriveView, &'a DriveClass, Setting)> {
+    let own = cluster.drives.iter().filter(move |drive| {
+        at(cluster, entry.name(), &drive.path).is_some_and(|it| it.id == drive.id)
+            && is_named(entry, &drive.path)
+    });
+    own.filter_map(move |drive| {
+        let class = entry.class_of(&drive.path)?;
+        let setting = Setting {
+            note: format!("{}/class{}", note_of(entry.name()), drive.path),
+            now: drive.class.to_string(),
+            wanted: Some(class.to_string()),
+            untouched: Some(DriveClass::DEFAULT.to_string()),
+        };
+        Some((drive, class, setting))
+    })
+}
+
+fn set_classes(entry: &NodeEntry, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for (drive, class, setting) in classes(entry, cluster).filter(|it| !it.2.is_as_wanted()) {
+        let what = format!("drive {} of node {}", drive.path, drive.node);
+        let now = &drive.class;
+        if setting.may_change(cluster, allowed) {
+            let body = SetDriveClass {
+                class: class.clone(),
+                force: allowed.force,
+            };
+            let words = format!("change the class of {what} from {now} to {class}");
+            let request = api::SetDriveClass::new(&drive.id).with(&body);
+            plan.changes.push(change(Stage::Drive, words, request));
+        } else {
+            let reason = format!("its class was set by hand to {now}, but the file says {class}");
+            plan.leave_by_hand(what, &reason);
+        }
     }
 }
 
@@ -93,6 +136,7 @@ fn ask(node: &str, address: Option<&String>, words: String) -> Change {
         // They are made one by one once the zone is known to be right.
         without_drives: true,
         moved: false,
+        class: None,
     };
     change(Stage::Node, words, api::AddNode.with(&body))
 }
@@ -130,6 +174,7 @@ fn keep(entry: &NodeEntry, node: &NodeView, cluster: &Cluster, allowed: Allowed,
     for path in folders {
         add_drive(entry, node, path, cluster, allowed, plan);
     }
+    set_classes(entry, cluster, allowed, plan);
     let own = cluster.drives.iter().filter(|it| it.node == name);
     for drive in own.filter(|it| is_leaving(it) && is_named(entry, &it.path)) {
         // One that another has replaced is not missed.
@@ -193,8 +238,10 @@ fn add_drive(
         path: path.clone(),
         node: Some(name.to_owned()),
         shared_disk: false,
+        class: entry.class_of(path).cloned(),
     };
-    let words = format!("add drive {path} on node {name}");
+    let mut words = format!("add drive {path} on node {name}");
+    words.extend(body.class.iter().map(|class| format!(" in class {class}")));
     let add = change(Stage::Drive, words, api::AddDrive.with(&body));
     plan.changes.push(add);
 }

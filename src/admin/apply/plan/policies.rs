@@ -6,7 +6,7 @@ use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
 use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::model::CommitMode;
-use holdfast_types::{FailureDomain, Layout, SizeRule};
+use holdfast_types::{DriveClass, FailureDomain, Layout, SizeRule};
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
 use crate::admin::apply::file::{ClusterFile, PolicyEntry};
@@ -62,6 +62,9 @@ fn note_of(policy: &str) -> String {
 
 fn in_words(entry: &PolicyEntry) -> String {
     let mut words = format!("layout {}", entry.layout);
+    if let Some(class) = &entry.drive_class {
+        words += &format!(" on {class}");
+    }
     if let Some(protect) = entry.protect {
         words += &format!(", protects a {}", domain(protect));
     }
@@ -91,7 +94,16 @@ fn domain(domain: FailureDomain) -> &'static str {
 
 fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
     let layout = layout_settings(entry, policy).into_iter();
-    layout.chain(copy_settings(entry, policy)).collect()
+    let class = Setting {
+        note: format!("{}/drive_class", note_of(&policy.name)),
+        now: policy.drive_class.to_string(),
+        wanted: entry.drive_class.as_ref().map(DriveClass::to_string),
+        untouched: Some(DriveClass::DEFAULT.to_string()),
+    };
+    layout
+        .chain([class])
+        .chain(copy_settings(entry, policy))
+        .collect()
 }
 
 fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
@@ -218,6 +230,7 @@ fn update(
         small_copies: all.small_copies.filter(|_| has("small_copies")),
         // Another layout takes the quorum back.
         quorum: all.quorum.filter(|_| has("quorum") || has("layout")),
+        drive_class: all.drive_class.filter(|_| has("drive_class")),
         rules: all.rules.filter(|_| has("rules")),
         regions: all.regions.filter(|_| has("region_copies")),
         commit: all.commit.filter(|_| has("commit")),

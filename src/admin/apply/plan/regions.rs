@@ -143,7 +143,17 @@ fn is_set_up(entry: &NodeEntry, region: &str, cluster: &Cluster) -> bool {
             .all(|it| found.is_some_and(|all| all.contains(it))),
         (None, found) => found.is_some(),
     };
+    let classes = region.drive_classes.get(entry.name());
+    let has_class = |folder: &String| {
+        let class = classes
+            .and_then(|it| it.get(folder))
+            .cloned()
+            .unwrap_or_default();
+        entry.class_of(folder).is_none_or(|wanted| *wanted == class)
+    };
+    let listed = entry.drives.as_ref().or(folders(region, entry.name()));
     has_drives
+        && listed.into_iter().flatten().all(has_class)
         && (entry.address.is_none() || entry.address == node.address)
         && entry.zone.as_ref().is_none_or(|zone| *zone == node.zone)
 }

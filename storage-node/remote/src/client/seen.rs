@@ -1,6 +1,6 @@
 //! Joins the drives that the metadata records with what the nodes report.
 //!
-//! The record alone decides which node and region a drive belongs to, so all processes agree. A copy of a disk
+//! The record alone decides which node, region and class a drive has, so all processes agree. A copy of a disk
 //! carries the same identity and older contents: another node that shows a recorded drive is reported and never
 //! used for it. Only an operator changes the record.
 
@@ -79,6 +79,7 @@ impl Seen {
                 if let Some(shown) = last_drives.iter().find(|it| it.id == recorded.id) {
                     drive = Drive {
                         region: recorded.region.clone(),
+                        class: recorded.class.clone(),
                         ..shown.clone()
                     };
                     let (link, zone) = (Arc::clone(link), zones.get(&drive.zone));
