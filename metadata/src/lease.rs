@@ -77,6 +77,8 @@ pub struct Fence(Arc<State>);
 struct State {
     name: String,
     held: Mutex<Option<Held>>,
+    /// The claimed task, where the lease is another process's.
+    task: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -92,7 +94,25 @@ impl Fence {
         Self(Arc::new(State {
             name: name.into(),
             held: Mutex::new(None),
+            task: None,
         }))
+    }
+
+    /// Of a task that was posted in a term of another process's lease. It is never [good](Self::is_good).
+    pub(crate) fn of_task(name: String, generation: u64, task: u64) -> Self {
+        let held = Held {
+            generation,
+            good_until: Instant::now(),
+        };
+        Self(Arc::new(State {
+            name,
+            held: Mutex::new(Some(held)),
+            task: Some(task),
+        }))
+    }
+
+    pub(crate) fn task(&self) -> Option<u64> {
+        self.0.task
     }
 
     /// What is worked at.

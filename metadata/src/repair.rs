@@ -12,12 +12,12 @@ use holdfast_types::{
 
 use crate::model::DebtKind;
 
-/// A live blob with fragments that are owed.
+/// A live blob with its debts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwedBlob {
     /// Where it is.
     pub blob: BlobLocation,
-    /// What is owed, by index; at least one.
+    /// Its debts, by index.
     pub owed: Vec<OwedFragment>,
 }
 

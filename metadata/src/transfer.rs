@@ -346,8 +346,9 @@ pub fn set_aside<'a>(
         let name = format!("holdfast_left_{theirs}");
         let make = AssertSqlSafe(format!("CREATE SCHEMA {name}"));
         sqlx::raw_sql(make).execute(&mut *transaction).await?;
-        for table in schema_of_postgres(&mut transaction).await?.tables {
-            let sql = format!("ALTER TABLE \"{}\" SET SCHEMA {name}", table.name);
+        let schema = schema_of_postgres(&mut transaction).await?;
+        for table in schema.with_derived() {
+            let sql = format!("ALTER TABLE \"{table}\" SET SCHEMA {name}");
             sqlx::raw_sql(AssertSqlSafe(sql))
                 .execute(&mut *transaction)
                 .await?;

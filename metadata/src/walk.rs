@@ -1,10 +1,11 @@
-//! The walk over the placements of all live blobs that background work goes by.
+//! The walk over the placements of all live blobs in the order of their ids.
+//! Work that concerns some drives only goes by [`crate::placement_index`] instead.
 //!
 //! A row that can't be read is passed over and told: what stands behind it does not wait for it. So
 //! a walk does not prove an absence. Whoever would delete or give up something because no placement
 //! names it asks [`PlacementPage::whole`], or leaves the unreadable blobs alone.
 
-use holdfast_types::{BlobId, BlobLocation, Generation};
+use holdfast_types::{BlobId, BlobLocation};
 
 use crate::error::MetadataError;
 
@@ -12,25 +13,18 @@ use crate::error::MetadataError;
 /// is done again as long as the page was not passed.
 #[derive(Debug, Clone)]
 pub struct PlacementWalk {
-    pub(crate) generations: Generations,
-    pub(crate) after: Option<(BlobId, Generation)>,
+    pub(crate) after: Option<BlobId>,
     unreadable: u64,
-}
-
-/// Which placements of a blob are met.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Generations {
-    /// The newest in the region.
-    Newest,
-    /// Past ones too.
-    All,
 }
 
 impl PlacementWalk {
     /// Meets each blob once, where it is now.
     #[must_use]
     pub const fn of_newest() -> Self {
-        Self::of(Generations::Newest)
+        Self {
+            after: None,
+            unreadable: 0,
+        }
     }
 
     /// The same from one blob on, this one included.
@@ -38,22 +32,8 @@ impl PlacementWalk {
     pub fn of_newest_from(first: BlobId) -> Self {
         let before = u128::from_be_bytes(*first.as_bytes()).saturating_sub(1);
         Self {
-            after: Some((BlobId::from_bytes(before.to_be_bytes()), Generation(0))),
+            after: Some(BlobId::from_bytes(before.to_be_bytes())),
             ..Self::of_newest()
-        }
-    }
-
-    /// Meets past generations too, which may still have something on a drive.
-    #[must_use]
-    pub const fn of_all_generations() -> Self {
-        Self::of(Generations::All)
-    }
-
-    const fn of(generations: Generations) -> Self {
-        Self {
-            generations,
-            after: None,
-            unreadable: 0,
         }
     }
 
@@ -63,16 +43,10 @@ impl PlacementWalk {
         self.unreadable += page.unreadable.len() as u64;
     }
 
-    /// Whether no page was passed yet.
-    #[must_use]
-    pub const fn is_at_start(&self) -> bool {
-        self.after.is_none()
-    }
-
     /// Whether a page was passed that covers this blob, or one behind it.
     #[must_use]
     pub fn is_past(&self, blob: BlobId) -> bool {
-        self.after.is_some_and(|after| after.0 >= blob)
+        self.after.is_some_and(|after| after >= blob)
     }
 
     /// Placements that were passed and can't be read.
@@ -82,7 +56,7 @@ impl PlacementWalk {
     }
 }
 
-/// The next placements of a walk, in the order of blobs and generations.
+/// The next placements of a walk, in the order of their blobs.
 #[derive(Debug, Clone)]
 pub struct PlacementPage {
     /// Those that can be read; there may be none.
@@ -90,14 +64,14 @@ pub struct PlacementPage {
     /// The blobs of the others.
     pub unreadable: Vec<BlobId>,
     /// The last one that the page covers.
-    pub(crate) end: (BlobId, Generation),
+    pub(crate) end: BlobId,
 }
 
 impl PlacementPage {
     /// The last blob that the page covers.
     #[must_use]
     pub const fn end(&self) -> BlobId {
-        self.end.0
+        self.end
     }
 
     /// Whether it is unknown where a blob of this page is, so that nothing may be concluded from a

@@ -1,34 +1,22 @@
 //! Counts which blobs could bear how many more losses, now.
 //!
-//! Debts say what writers and readers found wanting; they do not say what a drive took with it
-//! when it was pulled out a second ago. The census walks all placements in blob order and counts,
-//! for each blob, the fragments that are on readable drives and not known to be bad: `spares` is
-//! how many of those may be lost before the blob is. Blobs that lie in fewer zones or nodes than they
-//! could are counted too, for the worker `spread`. It is a count for operators, made in the
-//! background: it is as old as its pass, and says so.
-//!
-//! A pass over a big store takes hours, and the next one begins after ten times as long. What was written
-//! since is looked at in between, as far as where it lies: a gateway may have written while it did not see
-//! a zone.
+//! Debts say what writers and readers found missing; they do not say what a drive took with it
+//! when it was pulled out a second ago. The census walks the placement sets and counts, for each, the fragments that
+//! are on readable drives and have no debt: `spares` is how many of those may be lost before the blobs are. Blobs that
+//! lie in fewer zones or nodes than they could are counted too, for the worker `spread`. The cost follows the number of
+//! sets, and so of drives. The result is as old as its pass, and says so.
 
-mod lately;
-
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use holdfast_erasure::Spread;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::model::Debt;
-use holdfast_metadata::walk::PlacementWalk;
-use holdfast_types::{
-    BlobId, BlobLocation, Clock, Drive, DriveId, DriveState, FragmentId, FragmentIndex,
-    FragmentStore, Generation,
-};
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
+use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentStore};
 use tokio::sync::watch;
 
-use self::lately::Lately;
 use crate::marks::Marks;
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -46,10 +34,6 @@ pub struct Risk {
     pub at_risk_by_spares: BTreeMap<i16, u64>,
     /// Blobs that lie too close together.
     pub misplaced: Misplaced,
-    /// Those of them that were written since the pass began, or shortly before.
-    pub misplaced_lately: Misplaced,
-    /// When these were last counted.
-    pub lately_as_of_ms: u64,
     /// The drives whose fragments counted as intact, each with the session of its storage node.
     pub relied_on: BTreeMap<DriveId, Option<u64>>,
 }
@@ -61,40 +45,6 @@ pub struct Misplaced {
     pub blobs: u64,
     /// Those of which a fragment can move now; the others wait for drives that are away or full.
     pub movable: u64,
-    /// The first and the last of these.
-    pub between: Option<(BlobId, BlobId)>,
-}
-
-impl Misplaced {
-    /// Of one blob.
-    fn of(placed: &BlobLocation, drives: &Drives) -> Self {
-        let lies_badly = |over: &Option<Spread>| {
-            let over = over.as_ref();
-            over.is_some_and(|spread| !spread.moves(placed).is_empty())
-        };
-        if !lies_badly(&drives.spread_if_well) {
-            return Self::default();
-        }
-        let can_move = lies_badly(&drives.spread);
-        Self {
-            blobs: 1,
-            movable: u64::from(can_move),
-            between: can_move.then_some((placed.blob, placed.blob)),
-        }
-    }
-
-    /// With those of blobs behind these.
-    fn and(self, behind: Self) -> Self {
-        let between = match (self.between, behind.between) {
-            (Some((first, _)), Some((_, last))) => Some((first, last)),
-            (one, other) => one.or(other),
-        };
-        Self {
-            blobs: self.blobs + behind.blobs,
-            movable: self.movable + behind.movable,
-            between,
-        }
-    }
 }
 
 impl Risk {
@@ -133,23 +83,26 @@ impl Risk {
         self.at_risk_by_spares.keys().next().copied()
     }
 
-    fn count(&mut self, placed: &BlobLocation, drives: &Drives, bad: &Bad) {
-        let placement = &placed.placement;
-        let (mut in_reach, mut certain) = (0i16, 0i16);
-        for (index, drive) in (0u8..).zip(&placement.drives) {
-            if let Some(drive) = drive.filter(|drive| drives.readable.contains(drive))
-                && !bad.contains(&(placed.blob, placement.generation, FragmentIndex(index)))
-            {
-                in_reach += 1;
-                certain += i16::from(!drives.behind.contains(&drive));
-            }
-        }
-        self.blobs += 1;
-        if certain < i16::from(placement.layout.width()) {
+    fn count(&mut self, set: &PlacementSet, drives: &Drives) {
+        let layout = set.sample.placement.layout;
+        let in_reach = set.spares(|it| drives.readable.contains(&it));
+        let certain =
+            set.spares(|it| drives.readable.contains(&it) && !drives.behind.contains(&it));
+        self.blobs += set.blobs;
+        if certain < i16::from(layout.width() - layout.k()) {
             // A fragment on a drive that is behind is no spare, but it is not known to be lost either.
-            let k = i16::from(placement.layout.k());
-            let spares = certain.max(in_reach.min(k)) - k;
-            *self.at_risk_by_spares.entry(spares).or_default() += 1;
+            let spares = certain.max(in_reach.min(0));
+            *self.at_risk_by_spares.entry(spares).or_default() += set.blobs;
+        }
+        let would_move = |over: &Option<Spread>| {
+            let over = over.as_ref();
+            over.is_some_and(|spread| !spread.moves(&set.sample).is_empty())
+        };
+        if would_move(&drives.spread_if_well) {
+            self.misplaced.blobs += set.blobs;
+            if would_move(&drives.spread) {
+                self.misplaced.movable += set.blobs;
+            }
         }
     }
 }
@@ -165,7 +118,8 @@ pub struct Census {
     last_drives: HashMap<DriveId, DriveState>,
     last_took: Duration,
     last_ended: tokio::time::Instant,
-    lately: Lately,
+    /// Whether the last pass counted each blob once. Otherwise the next one comes sooner.
+    was_exact: bool,
     marks: Option<Marks>,
     /// The drives that the last pass counted as behind.
     last_behind: HashSet<DriveId>,
@@ -191,7 +145,7 @@ impl Census {
             last_drives: HashMap::new(),
             last_took: Duration::ZERO,
             last_ended: tokio::time::Instant::now(),
-            lately: Lately::default(),
+            was_exact: true,
             marks: None,
             last_behind: HashSet::new(),
         };
@@ -238,16 +192,12 @@ impl Census {
         relied_on.retain(|drive, _| !drives.behind.contains(drive));
         Ok(Pass {
             began: Instant::now(),
-            walk: PlacementWalk::of_newest(),
+            walk: SetWalk::new(SetFilter::All),
             drives,
-            debts: DebtPages::default(),
             risk: Risk {
                 relied_on,
                 ..Risk::default()
             },
-            lately_from: lately::first(self.clock.now_ms()),
-            before: Misplaced::default(),
-            lately: Misplaced::default(),
         })
     }
 }
@@ -264,9 +214,6 @@ impl Worker for Census {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        if self.lately.is_due {
-            return self.look_lately().await;
-        }
         let mut pass = match self.pass.take() {
             Some(pass)
                 if self
@@ -277,28 +224,16 @@ impl Worker for Census {
             }
             _ => self.begin().await?,
         };
-        let page = self.metadata.next_placements(&pass.walk, PAGE).await?;
-        if let Some(page) = page {
-            let bad = pass.debts.up_to(page.end(), &self.metadata).await?;
-            for placed in &page.placed {
-                pass.risk.count(placed, &pass.drives, &bad);
-                let misplaced = Misplaced::of(placed, &pass.drives);
-                let part = match placed.blob < pass.lately_from {
-                    true => &mut pass.before,
-                    false => &mut pass.lately,
-                };
-                *part = part.and(misplaced);
-            }
-            pass.walk.pass(&page);
+        for set in self.metadata.next_sets(&mut pass.walk).await? {
+            pass.risk.count(&set, &pass.drives);
+        }
+        if !pass.walk.is_at_end() {
             self.pass = Some(pass);
             return Ok(Progress::Busy);
         }
         pass.risk.unknown = pass.walk.unreadable();
         pass.risk.as_of_ms = self.clock.now_ms();
-        pass.risk.lately_as_of_ms = pass.risk.as_of_ms;
-        pass.risk.misplaced = pass.before.and(pass.lately);
-        pass.risk.misplaced_lately = pass.lately;
-        self.lately = Lately::after(pass.lately_from, pass.before);
+        self.was_exact = pass.walk.is_exact();
         self.last_took = pass.began.elapsed();
         self.last_ended = tokio::time::Instant::now();
         self.last_drives = pass.drives.states;
@@ -307,11 +242,13 @@ impl Worker for Census {
         Ok(Progress::Idle)
     }
 
-    /// Until a drive changes its state, what is owed has changed, or the count has grown old. Before that
-    /// what was written lately is looked at.
+    /// Until a drive changes its state, the debts have changed, or the count has grown old.
     async fn wait(&mut self) {
-        let look_at = tokio::time::Instant::now() + PAUSE.max(self.lately.took * 10);
-        let until = self.last_ended + PAUSE.max(self.last_took * 10);
+        let pause = match self.was_exact {
+            true => PAUSE,
+            false => (self.last_took * 100).clamp(LOOK_EVERY, PAUSE),
+        };
+        let until = self.last_ended + pause.max(self.last_took * 10);
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
             let owes_else = self
@@ -336,11 +273,6 @@ impl Worker for Census {
             if changed || self.recorded_behind(&readable) != self.last_behind {
                 return;
             }
-            let now = tokio::time::Instant::now();
-            if now >= look_at && now < until {
-                self.lately.is_due = true;
-                return;
-            }
         }
     }
 
@@ -362,52 +294,9 @@ impl Worker for Census {
 
 struct Pass {
     began: Instant,
-    walk: PlacementWalk,
+    walk: SetWalk,
     drives: Drives,
-    debts: DebtPages,
     risk: Risk,
-    /// Where what was written lately begins.
-    lately_from: BlobId,
-    /// The misplaced before and behind that.
-    before: Misplaced,
-    lately: Misplaced,
-}
-
-/// The debts, read in blob order beside the placements, a page at a time.
-#[derive(Default)]
-pub(crate) struct DebtPages {
-    ahead: VecDeque<Debt>,
-    last: Option<Debt>,
-    ended: bool,
-}
-
-impl DebtPages {
-    /// The fragments owed by blobs up to `blob` that were not given before.
-    pub(crate) async fn up_to(
-        &mut self,
-        blob: BlobId,
-        metadata: &Metadata,
-    ) -> Result<Bad, WorkError> {
-        let mut bad = Bad::new();
-        loop {
-            while let Some(debt) = self.ahead.pop_front_if(|debt| debt.fragment.blob <= blob) {
-                let FragmentId {
-                    blob,
-                    generation,
-                    index,
-                    ..
-                } = debt.fragment;
-                bad.insert((blob, generation, index));
-            }
-            if self.ended || !self.ahead.is_empty() {
-                return Ok(bad);
-            }
-            let page = metadata.debts(self.last.as_ref(), PAGE).await?;
-            self.ended = page.is_empty();
-            self.last = page.last().cloned().or(self.last.take());
-            self.ahead = page.into();
-        }
-    }
 }
 
 struct Drives {
@@ -432,10 +321,6 @@ impl Drives {
     }
 }
 
-pub(crate) type Bad = HashSet<(BlobId, Generation, FragmentIndex)>;
-
-/// Rows of one step: a few milliseconds.
-const PAGE: usize = 500;
 /// How old a count may grow when nothing changes; ten times as long as a pass took, if that is
 /// more, so that a big store is not counted all the time.
 const PAUSE: Duration = Duration::from_secs(30);

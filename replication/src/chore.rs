@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
+use holdfast_types::BlobId;
+use time::OffsetDateTime;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -17,6 +19,7 @@ enum Kind {
     ExpireUploads,
     ExpireOutcomes,
     FoldUsage,
+    IndexPlacements,
     ReviewFallbacks,
 }
 
@@ -25,6 +28,8 @@ pub struct Chore {
     metadata: Metadata,
     kind: Kind,
     done: u64,
+    /// How far the placement index is, while it is being built.
+    built_up_to: Option<BlobId>,
     reclaimed_keys: u64,
 }
 
@@ -48,6 +53,12 @@ impl Chore {
         Self::new(metadata, Kind::FoldUsage)
     }
 
+    /// Keeps the placement index up to date, and builds it after an upgrade or a restore.
+    #[must_use]
+    pub fn index_placements(metadata: Metadata) -> Self {
+        Self::new(metadata, Kind::IndexPlacements)
+    }
+
     /// Lets replaced versions go that were kept while a region lacked the new ones.
     #[must_use]
     pub fn review_fallbacks(metadata: Metadata) -> Self {
@@ -60,7 +71,30 @@ impl Chore {
             kind,
             done: 0,
             reclaimed_keys: 0,
+            built_up_to: None,
         }
+    }
+
+    /// Rests after a batch that was not full, so that a busy store is indexed in large batches.
+    async fn update_index(&mut self) -> Result<Progress, WorkError> {
+        if !self.metadata.update_placement_index().await? {
+            self.built_up_to = None;
+            return Ok(Progress::Idle);
+        }
+        self.built_up_to = self.metadata.placement_index_built_up_to().await?;
+        Ok(Progress::Busy)
+    }
+}
+
+/// Blobs are indexed in the order of their ids, which is that of their age.
+fn building(up_to: BlobId) -> String {
+    let nanos = i128::from(up_to.made_ms().unwrap_or(0)) * 1_000_000;
+    match OffsetDateTime::from_unix_timestamp_nanos(nanos) {
+        Ok(time) if nanos > 0 => format!(
+            "building the index: done for data written up to {}",
+            time.date()
+        ),
+        _ => "building the index".to_owned(),
     }
 }
 
@@ -71,6 +105,7 @@ impl Worker for Chore {
             Kind::ExpireUploads => "upload-expiry",
             Kind::ExpireOutcomes => "outcome-expiry",
             Kind::FoldUsage => "usage-fold",
+            Kind::IndexPlacements => "placement-index",
             Kind::ReviewFallbacks => "fallbacks",
         }
     }
@@ -84,6 +119,7 @@ impl Worker for Chore {
             Kind::ExpireUploads => self.metadata.expire_uploads(STEP).await?,
             Kind::ExpireOutcomes => self.metadata.expire_outcomes(STEP).await?,
             Kind::FoldUsage => self.metadata.fold_usage(STEP).await?,
+            Kind::IndexPlacements => return self.update_index().await,
             Kind::ReviewFallbacks => self.metadata.review_fallbacks(STEP).await?,
         };
         self.done += done;
@@ -104,6 +140,8 @@ impl Worker for Chore {
         let pause = match self.kind {
             // What expires does so after days: minutes are soon enough.
             Kind::ExpireOutcomes => Duration::from_secs(300),
+            // Readers of the index go through the changes since its last update one by one.
+            Kind::IndexPlacements => Duration::from_secs(2),
             // A total is at most this much of a sum away from being one row; and what was removed
             // and had too many parts for one step waits no longer for its room.
             Kind::FoldUsage | Kind::ExpireUploads | Kind::ReviewFallbacks => Duration::from_secs(5),
@@ -119,6 +157,10 @@ impl Worker for Chore {
                 self.done, self.reclaimed_keys
             ),
             Kind::FoldUsage => format!("{} usage changes applied", self.done),
+            Kind::IndexPlacements => match self.built_up_to {
+                Some(blob) => building(blob),
+                None => "indexing changed placements".to_owned(),
+            },
             Kind::ReviewFallbacks => format!("{} replaced versions checked", self.done),
         }
     }

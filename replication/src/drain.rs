@@ -1,6 +1,6 @@
 //! Empties the drives that an operator wants out.
 //!
-//! Passes over all placements: a *count* says what draining drives still hold, a *move* gives each
+//! Passes over the placement sets of the draining drives: a *count* says what draining drives still hold, a *move* gives each
 //! such fragment another drive (`moves.rs`). The state is in the metadata: which drives are
 //! draining stands there, what is left to do is what placements still name; killed at any point,
 //! the next pass finds the rest. A drive is *drained* when a whole count found nothing; it is counted
@@ -8,22 +8,22 @@
 //!
 //! Every few seconds the metadata is told how far it is, for processes that do not have the lease.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, PlacedOn};
-use holdfast_metadata::walk::{PlacementPage, PlacementWalk};
+use holdfast_metadata::placement_index::{SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, FragmentStore};
 
 use serde::{Deserialize, Serialize};
 
-use crate::moves::{MOVING, Move, Moved, Mover};
+use crate::crew::{Crew, PAGES_PER_STEP};
+use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
 /// How far the draining of one drive is.
@@ -86,12 +86,13 @@ pub async fn told_draining(
 
 /// The worker that empties drives.
 pub struct Drainer {
-    mover: Mover,
+    crew: Crew,
     clock: Arc<dyn Clock>,
     handle: DrainHandle,
     /// The drives of the pass under way.
     drives: BTreeSet<DriveId>,
-    pass: Pass,
+    /// `None` before a count.
+    pass: Option<Pass>,
     /// The drives as they were when the last count began.
     seen: Vec<Drive>,
     /// What the metadata was told last, and when.
@@ -99,18 +100,15 @@ pub struct Drainer {
 }
 
 enum Pass {
-    Counting(PlacementWalk, BTreeMap<DriveId, PlacedOn>),
-    Moving(
-        PlacementWalk,
-        VecDeque<(BlobLocation, FragmentIndex, DriveId)>,
-        Round,
-    ),
+    Counting(Box<SetWalk>, BTreeMap<DriveId, PlacedOn>),
+    Moving(Box<Round>),
 }
 
-/// What a move pass has come to.
-#[derive(Debug, Default)]
+/// A pass that moves.
 struct Round {
-    moved: u64,
+    selection: Selection,
+    chunks: Chunks,
+    has_moved: bool,
     obstacle: String,
 }
 
@@ -125,15 +123,19 @@ impl Drainer {
     ) -> (Self, DrainHandle) {
         let handle = DrainHandle::default();
         let drainer = Self {
-            mover: Mover {
-                metadata,
-                blobs,
-                store,
-            },
+            crew: Crew::new(
+                Mover {
+                    metadata,
+                    blobs,
+                    store,
+                },
+                NAME,
+                Kind::Move,
+            ),
             clock,
             handle: handle.clone(),
             drives: BTreeSet::new(),
-            pass: Pass::begin(),
+            pass: None,
             seen: Vec::new(),
             told: None,
         };
@@ -142,7 +144,7 @@ impl Drainer {
 
     /// Those of this region: what is on others is not known here.
     async fn wanted(&self) -> Result<BTreeSet<DriveId>, WorkError> {
-        let metadata = &self.mover.metadata;
+        let metadata = &self.crew.mover.metadata;
         let records = metadata.drive_records().await?;
         let is_here = |record: &DriveRecord| {
             let drive = record.drive.as_ref();
@@ -164,37 +166,55 @@ impl Drainer {
         let text = serde_json::to_string(&all)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
         if self.told.as_ref().is_none_or(|(told, _)| *told != text) {
-            let metadata = &self.mover.metadata;
+            let metadata = &self.crew.mover.metadata;
             metadata.put_setting(&told_in(metadata), &text).await?;
             self.told = Some((text, Instant::now()));
         }
         Ok(())
     }
 
-    async fn page(&self, walk: &PlacementWalk) -> Result<Option<PlacementPage>, WorkError> {
-        Ok(self.mover.metadata.next_placements(walk, PAGE).await?)
+    fn filter(&self) -> SetFilter {
+        SetFilter::OnDrives(self.drives.iter().copied().collect())
     }
 
     async fn count(
         &mut self,
-        mut walk: PlacementWalk,
+        mut walk: SetWalk,
         mut found: BTreeMap<DriveId, PlacedOn>,
     ) -> Result<Progress, WorkError> {
-        if walk.is_at_start() {
-            self.seen = self.mover.store.drives();
-        }
-        if let Some(page) = self.page(&walk).await? {
-            for (placed, _, drive) in on_drives(&page.placed, &self.drives) {
-                let here = found.entry(drive).or_default();
-                here.fragments += 1;
-                here.bytes += placed.placement.layout.fragment_len(placed.len);
+        let metadata = &self.crew.mover.metadata;
+        for set in metadata.next_sets(&mut walk).await? {
+            let drives = set.sample.placement.drives.iter().flatten();
+            for drive in drives.filter(|it| self.drives.contains(it)) {
+                let here = found.entry(*drive).or_default();
+                here.fragments += set.blobs;
+                here.bytes += set.bytes;
             }
-            walk.pass(&page);
-            self.pass = Pass::Counting(walk, found);
+        }
+        if !walk.is_at_end() {
+            self.pass = Some(Pass::Counting(Box::new(walk), found));
             return Ok(Progress::Busy);
         }
+        for drive in &self.drives {
+            if !walk.is_complete() && walk.unreadable() == 0 && !found.contains_key(drive) {
+                found.insert(*drive, metadata.placed_on(*drive).await?);
+            }
+        }
+        self.show_count(&found, walk.unreadable());
+        if found.values().all(|left| left.fragments == 0) {
+            return Ok(Progress::Idle);
+        }
+        self.pass = Some(Pass::Moving(Box::new(Round {
+            selection: Selection::new(self.filter()),
+            chunks: Chunks::default(),
+            has_moved: false,
+            obstacle: String::new(),
+        })));
+        Ok(Progress::Busy)
+    }
+
+    fn show_count(&self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
         let now_ms = self.clock.now_ms();
-        let is_done = found.is_empty();
         self.handle.change(|all| {
             for drive in &self.drives {
                 let left = found.get(drive).copied().unwrap_or_default();
@@ -204,125 +224,91 @@ impl Drainer {
                 }
                 one.left = left;
                 one.counted_ms = now_ms;
-                one.unreadable = walk.unreadable();
+                one.unreadable = unreadable_placements;
                 if left.fragments == 0 {
                     one.obstacle = unreadable(one.unreadable);
                 }
             }
         });
-        if is_done {
-            return Ok(Progress::Idle);
-        }
-        self.pass = Pass::Moving(
-            PlacementWalk::of_all_generations(),
-            VecDeque::new(),
-            Round::default(),
-        );
-        Ok(Progress::Busy)
     }
 
-    async fn go_on(
-        &mut self,
-        mut walk: PlacementWalk,
-        mut queue: VecDeque<(BlobLocation, FragmentIndex, DriveId)>,
-        mut round: Round,
-    ) -> Result<Progress, WorkError> {
-        if queue.is_empty() {
-            if let Some(page) = self.page(&walk).await? {
-                let found = on_drives(&page.placed, &self.drives);
-                queue.extend(found.map(|(placed, index, drive)| (placed.clone(), index, drive)));
-                walk.pass(&page);
-                self.pass = Pass::Moving(walk, queue, round);
-                return Ok(Progress::Busy);
+    async fn move_some(&mut self, mut round: Box<Round>) -> Result<Progress, WorkError> {
+        let drives = self.crew.mover.store.known_drives();
+        for _ in 0..PAGES_PER_STEP {
+            if round.selection.is_at_end() || !self.crew.wants_jobs() {
+                break;
             }
-            // The next count says what is left. When nothing could be moved it waits first.
-            self.handle.change(|all| {
-                for one in all.values_mut() {
-                    one.obstacle.clone_from(&round.obstacle);
-                }
-            });
-            return Ok(if round.moved > 0 {
-                Progress::Busy
-            } else {
-                Progress::Idle
-            });
-        }
-        let now: Vec<_> = queue.drain(..queue.len().min(AT_ONCE)).collect();
-        let outcomes: Vec<_> = stream::iter(now)
-            .map(|(placed, index, from)| self.take_away(placed, index, from))
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for outcome in outcomes {
-            let (from, bytes, moved) = outcome?;
-            match moved {
-                Moved::Done | Moved::Changed => {
-                    round.moved += 1;
-                    self.handle.change(|all| {
-                        if let Some(one) = all.get_mut(&from) {
-                            one.left.fragments = one.left.fragments.saturating_sub(1);
-                            one.left.bytes = one.left.bytes.saturating_sub(bytes);
-                        }
-                    });
-                }
-                Moved::Owed => {}
-                Moved::Blocked(reason) => round.obstacle = reason,
+            let page = round.selection.next(&self.crew.mover.metadata, |_| Some(0));
+            for placed in page.await? {
+                self.queue(&mut round, placed.blob, &drives);
             }
         }
-        self.pass = Pass::Moving(walk, queue, round);
-        Ok(Progress::Busy)
-    }
-
-    async fn take_away(
-        &self,
-        location: BlobLocation,
-        index: FragmentIndex,
-        from: DriveId,
-    ) -> Result<(DriveId, u64, Moved), WorkError> {
-        let target = self
-            .mover
-            .blobs
-            .choose_targets(&location, &[index], &[from]);
-        let Some(&(_, to)) = target.first() else {
-            let width = location.placement.layout.width();
-            return Ok((
-                from,
-                0,
-                Moved::Blocked(format!(
-                    "no drive can take fragment {} of blob {}: it needs an online drive with \
-                     free space that holds none of the blob's {width} fragments",
-                    index.0, location.blob
-                )),
-            ));
-        };
-        let one = Move {
-            location,
-            index,
-            from,
-            to,
-        };
-        Ok((from, one.bytes(), self.mover.run(&one).await?))
-    }
-}
-
-impl Pass {
-    const fn begin() -> Self {
-        Self::Counting(PlacementWalk::of_all_generations(), BTreeMap::new())
-    }
-}
-
-/// The fragments of a page that lie on some drives.
-fn on_drives<'a>(
-    page: &'a [BlobLocation],
-    drives: &'a BTreeSet<DriveId>,
-) -> impl Iterator<Item = (&'a BlobLocation, FragmentIndex, DriveId)> {
-    page.iter().flat_map(move |placed| {
-        let named = (0u8..).zip(&placed.placement.drives);
-        named.filter_map(move |(index, drive)| {
-            let drive = drive.filter(|drive| drives.contains(drive))?;
-            Some((placed, FragmentIndex(index), drive))
+        for outcome in self.crew.step().await? {
+            self.note(&mut round, outcome);
+        }
+        if !round.selection.is_at_end() || !self.crew.is_idle() {
+            self.pass = Some(Pass::Moving(round));
+            return Ok(Progress::Busy);
+        }
+        // The next count says what is left. When nothing could be moved it waits first.
+        self.handle.change(|all| {
+            for one in all.values_mut() {
+                one.obstacle.clone_from(&round.obstacle);
+            }
+        });
+        Ok(match round.has_moved {
+            true => Progress::Busy,
+            false => Progress::Idle,
         })
-    })
+    }
+
+    fn queue(&mut self, round: &mut Round, location: BlobLocation, drives: &[Drive]) {
+        let leaving = location
+            .fragments()
+            .filter(|it| self.drives.contains(&it.0));
+        let (from, indices): (Vec<DriveId>, Vec<FragmentIndex>) =
+            leaving.map(|(drive, id)| (drive, id.index)).unzip();
+        if indices.is_empty() {
+            return;
+        }
+        let targets = round.chunks.targets(&location, &indices, || {
+            let targets = (self.crew.mover.blobs).choose_targets(&location, &indices, &from);
+            let bytes = chunk_bytes(drives, &targets);
+            (targets, bytes)
+        });
+        if let Some(index) = indices
+            .iter()
+            .find(|it| targets.iter().all(|to| to.0 != **it))
+        {
+            round.obstacle = format!(
+                "no drive can take fragment {} of blob {}: it needs an online drive of the same class with \
+                 free space that holds none of the blob's {} fragments",
+                index.0,
+                location.blob,
+                location.placement.layout.width()
+            );
+        }
+        if !targets.is_empty() {
+            self.crew.push(Job::new(location, targets));
+        }
+    }
+
+    fn note(&self, round: &mut Round, outcome: Outcome) {
+        round.has_moved |= outcome.is_stale || outcome.written() > 0;
+        round.chunks.avoid(&outcome.refused);
+        self.handle.change(|all| {
+            for from in outcome.written_from.iter().flatten() {
+                // The last fragment is left to a count, which alone may call the drive drained.
+                if let Some(one) = all.get_mut(from).filter(|it| it.left.fragments > 1) {
+                    one.left.fragments -= 1;
+                    one.left.bytes = one.left.bytes.saturating_sub(outcome.fragment_bytes);
+                }
+            }
+        });
+        if let Some(error) = outcome.error {
+            round.obstacle = error;
+        }
+    }
 }
 
 /// What stands in the way of a drive that no readable placement names; empty when nothing does.
@@ -339,11 +325,15 @@ fn unreadable(placements: u64) -> String {
 #[async_trait]
 impl Worker for Drainer {
     fn name(&self) -> &'static str {
-        "drain"
+        NAME
     }
 
     fn lease(&self) -> &'static str {
         MOVING
+    }
+
+    fn set_pace(&mut self, percent: u8) {
+        self.crew.style.pace_percent = percent;
     }
 
     fn is_regional(&self) -> bool {
@@ -351,7 +341,7 @@ impl Worker for Drainer {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.mover.metadata)
+        Some(&mut self.crew.mover.metadata)
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
@@ -360,15 +350,21 @@ impl Worker for Drainer {
             self.handle
                 .change(|all| all.retain(|drive, _| wanted.contains(drive)));
             self.drives = wanted;
-            self.pass = Pass::begin();
+            self.pass = None;
+            self.crew.drop_queued();
             self.tell(Progress::Idle).await?;
         }
         if self.drives.is_empty() {
             return Ok(Progress::Idle);
         }
-        let progress = match std::mem::replace(&mut self.pass, Pass::begin()) {
-            Pass::Counting(walk, found) => self.count(walk, found).await?,
-            Pass::Moving(walk, queue, round) => self.go_on(walk, queue, round).await?,
+        let progress = match self.pass.take() {
+            Some(Pass::Counting(walk, found)) => self.count(*walk, found).await?,
+            Some(Pass::Moving(round)) => self.move_some(round).await?,
+            None => {
+                self.seen = self.crew.mover.store.drives();
+                self.count(SetWalk::new(self.filter()), BTreeMap::new())
+                    .await?
+            }
         };
         self.tell(progress).await?;
         Ok(progress)
@@ -378,6 +374,7 @@ impl Worker for Drainer {
     fn lease_lost(&mut self) {
         self.handle.change(BTreeMap::clear);
         self.drives.clear();
+        self.crew.reset();
         self.told = None;
     }
 
@@ -390,8 +387,8 @@ impl Worker for Drainer {
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
             let others = self.wanted().await.is_ok_and(|now| now != self.drives);
-            let is_stuck =
-                !self.drives.is_empty() && known(&self.mover.store.drives()) != known(&self.seen);
+            let is_stuck = !self.drives.is_empty()
+                && known(&self.crew.mover.store.drives()) != known(&self.seen);
             if others || is_stuck {
                 return;
             }
@@ -441,11 +438,8 @@ fn told_in(metadata: &Metadata) -> String {
     format!("draining@{}", metadata.region())
 }
 
-/// Placements of one step: a few milliseconds.
-const PAGE: usize = 500;
-/// Fragments at once: the drive that they all come from is the bottleneck.
-const AT_ONCE: usize = 4;
-/// How old that may be while there is work.
+const NAME: &str = "drain";
+/// How old the progress in the metadata may be while there is work.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How soon a drive that is to be emptied, or that can take something, is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

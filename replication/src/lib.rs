@@ -11,6 +11,7 @@ pub mod change_log;
 pub mod chore;
 pub mod clock_watch;
 pub mod config;
+mod crew;
 #[cfg(test)]
 mod cuts;
 pub mod drain;
@@ -44,6 +45,7 @@ pub use change_log::{CHANGE_LOG_BOUNDS, LogTrimmer};
 pub use chore::Chore;
 pub use clock_watch::ClockWatch;
 pub use config::{ConfigError, WorkerConfig};
+pub use crew::MoveWorker;
 pub use drain::{DrainHandle, Drainer, Draining, told_draining};
 pub use inventory::{Inventory, InventoryReport, Patience};
 pub use lease::{Leases, Terms};

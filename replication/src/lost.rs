@@ -1,13 +1,13 @@
 //! Makes debts of what lost drives hold.
 //!
 //! A drive that could not be read for a stated time, whatever the reason (pulled out, wiped, faulty),
-//! is taken for lost: all placements are walked, and each fragment on it becomes a debt, which the
+//! is taken for lost: its placement sets are walked, and each fragment on it becomes a debt, which the
 //! repair settles elsewhere; or where it was, without a copy, if the drive is back by then. The time
 //! is counted by this process: after a restart it begins anew. The walk is repeated while a drive is
 //! lost, because writes that were under way when it went may be published after a walk has passed.
 //! A zone in which no node answers is waited for longer: a zone is cut off more often than it burns.
 //! A drive that is to be emptied and can't be read is taken for lost at once: an operator wants it out.
-//! A drive that an operator removed is lost from that moment on, until this process has ended a walk
+//! A drive that an operator removed is lost from that moment on, until a walk of this process finds nothing new
 //! that began when all transactions of that moment were over: later ones owe by themselves what they
 //! would place there. (Time decides nothing here: a process may have been down for days in between.)
 
@@ -20,10 +20,12 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::{DriveDuty, Running};
 use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::walk::PlacementWalk;
-use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex, FragmentStore};
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter};
+use holdfast_metadata::repair::OwedBlob;
+use holdfast_types::{Drive, DriveId, FragmentIndex, FragmentStore};
 use tokio::time::Instant;
 
+use crate::moves::Selection;
 use crate::worker::{Progress, WorkError, Worker};
 
 /// The worker that notices lost drives.
@@ -42,14 +44,17 @@ pub struct LostDrives {
     /// The drives of the walk under way, or of the last one.
     lost: BTreeSet<DriveId>,
     walk: Option<Walk>,
-    /// How long the last walk took, and when it ended.
-    last: Option<(Duration, Instant)>,
+    /// When the same drives are walked again.
+    again: Instant,
     found: u64,
 }
 
 struct Walk {
     began: Instant,
-    placements: PlacementWalk,
+    selection: Selection,
+    /// Whether a set had a fragment on a lost drive without a debt, and whether debts were then reported.
+    has_found: bool,
+    has_reported: bool,
     /// Removed drives of which it finds all that there will ever be.
     finds_all: BTreeSet<DriveId>,
 }
@@ -68,7 +73,7 @@ impl LostDrives {
             searched: BTreeSet::new(),
             lost: BTreeSet::new(),
             walk: None,
-            last: None,
+            again: Instant::now(),
             found: 0,
         }
     }
@@ -102,7 +107,7 @@ impl LostDrives {
         Ok(lost)
     }
 
-    async fn begin(&self) -> Result<Walk, WorkError> {
+    async fn begin(&self, lost: &BTreeSet<DriveId>) -> Result<Walk, WorkError> {
         let mut finds_all = BTreeSet::new();
         if !self.removed.is_empty() {
             let now = self.metadata.running().await?;
@@ -114,12 +119,25 @@ impl LostDrives {
         }
         Ok(Walk {
             began: Instant::now(),
-            placements: PlacementWalk::of_newest(),
+            selection: Selection::new(SetFilter::OnDrives(lost.iter().copied().collect())),
+            has_found: false,
+            has_reported: false,
             finds_all,
         })
     }
 
-    async fn end(&mut self, walk: Walk) -> Result<(), WorkError> {
+    /// A blob that is repaired during a walk may change its set and be missed. So only a walk that finds nothing shows
+    /// that nothing is left.
+    async fn end(&mut self, walk: Walk) -> Result<Progress, WorkError> {
+        let pause = walk.began.elapsed() * 10;
+        if walk.has_reported {
+            self.again = Instant::now();
+            return Ok(Progress::Busy);
+        }
+        if walk.has_found || !walk.selection.sets.is_complete() {
+            self.again = Instant::now() + pause.min(AGAIN);
+            return Ok(Progress::Idle);
+        }
         for drive in walk.finds_all {
             // Reservations that came while it was being removed: nobody can delete there.
             self.metadata.forget_strays_of(drive).await?;
@@ -127,8 +145,8 @@ impl LostDrives {
             self.lost.remove(&drive);
             self.searched.insert(drive);
         }
-        self.last = Some((walk.began.elapsed(), Instant::now()));
-        Ok(())
+        self.again = Instant::now() + pause.max(AGAIN);
+        Ok(Progress::Idle)
     }
 
     fn unreadable(&mut self) -> BTreeSet<DriveId> {
@@ -162,23 +180,45 @@ impl LostDrives {
 
     /// Whether a walk is due: other drives are lost than last time, or it was a while ago.
     fn is_due(&self, lost: &BTreeSet<DriveId>) -> bool {
-        let long_ago = self
-            .last
-            .is_none_or(|(took, ended)| ended.elapsed() >= AGAIN.max(took * 10));
+        let long_ago = Instant::now() >= self.again;
         !lost.is_empty() && (*lost != self.lost || long_ago)
     }
 
-    fn debts_of(&self, placed: &BlobLocation) -> Vec<Debt> {
-        let placement = &placed.placement;
-        (0u8..)
-            .zip(&placement.drives)
-            .filter(|(_, drive)| drive.is_some_and(|drive| self.lost.contains(&drive)))
-            .map(|(index, drive)| Debt {
-                fragment: placed.fragment_id(FragmentIndex(index)),
-                drive: *drive,
+    /// The debts that a blob lacks for its fragments on lost drives.
+    fn debts_of(&self, placed: &OwedBlob) -> Vec<Debt> {
+        let is_known = |index: FragmentIndex| placed.owed.iter().any(|debt| debt.index == index);
+        (placed.blob.fragments())
+            .filter(|(drive, id)| self.lost.contains(drive) && !is_known(id.index))
+            .map(|(drive, fragment)| Debt {
+                fragment,
+                drive: Some(drive),
                 kind: DebtKind::Missing,
             })
             .collect()
+    }
+
+    /// Reports the debts of a page of blobs, those with the fewest spares first.
+    async fn step(&mut self, walk: &mut Walk) -> Result<(), WorkError> {
+        let (lost, found, has_found) = (&self.lost, &mut self.found, &mut walk.has_found);
+        let rank = |set: &PlacementSet| {
+            let drives = set.sample.placement.drives.iter().flatten();
+            *found += set.blobs * drives.filter(|it| lost.contains(it)).count() as u64;
+            let lacks_debts = set.intact_drives().any(|it| lost.contains(&it));
+            *has_found |= lacks_debts;
+            lacks_debts.then(|| set.spares(|it| !lost.contains(&it)))
+        };
+        let page = walk.selection.next(&self.metadata, rank).await?;
+        let debts: Vec<Debt> = page.iter().flat_map(|it| self.debts_of(it)).collect();
+        for debts in debts.chunks(DEBTS_AT_ONCE) {
+            let debts = debts.to_vec();
+            self.metadata.report_debts(ReportDebts { debts }).await?;
+            walk.has_reported = true;
+        }
+        if !debts.is_empty() {
+            // So that the debts can't outrun the index, which gives the repair its order.
+            self.metadata.update_placement_index().await?;
+        }
+        Ok(())
     }
 }
 
@@ -208,33 +248,21 @@ impl Worker for LostDrives {
                 }
                 return Ok(Progress::Idle);
             }
-            let walk = self.begin().await?;
+            let walk = self.begin(&lost).await?;
             self.lost = lost;
             self.found = 0;
             self.walk = Some(walk);
         }
-        let Some(walk) = &self.walk else {
+        // A walk whose step fails starts over. It passes the sets that have their debts.
+        let Some(mut walk) = self.walk.take() else {
             return Ok(Progress::Idle);
         };
-        let Some(page) = self
-            .metadata
-            .next_placements(&walk.placements, PAGE)
-            .await?
-        else {
-            if let Some(walk) = self.walk.take() {
-                self.end(walk).await?;
-            }
-            return Ok(Progress::Idle);
-        };
-        let placed = page.placed.iter();
-        let debts: Vec<Debt> = placed.flat_map(|one| self.debts_of(one)).collect();
-        self.found += debts.len() as u64;
-        if !debts.is_empty() {
-            self.metadata.report_debts(ReportDebts { debts }).await?;
+        self.again = Instant::now();
+        self.step(&mut walk).await?;
+        if walk.selection.is_at_end() {
+            return self.end(walk).await;
         }
-        if let Some(walk) = &mut self.walk {
-            walk.placements.pass(&page);
-        }
+        self.walk = Some(walk);
         Ok(Progress::Busy)
     }
 
@@ -275,8 +303,8 @@ impl std::fmt::Debug for LostDrives {
     }
 }
 
-/// Placements of one step: with a debt for each, some ten milliseconds of the metadata's writer.
-const PAGE: usize = 200;
+/// Debts of one transaction, each of which locks its blob.
+const DEBTS_AT_ONCE: usize = 256;
 /// How soon a lost drive is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Between two walks while a drive is lost; ten times as long as one took, if that is more.

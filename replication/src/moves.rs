@@ -1,54 +1,139 @@
-//! Moves one fragment of a live blob to another drive: reserve, copy, settle.
+//! Repairs and moves fragments of live blobs, a batch at a time: plan, reserve, write, settle.
 //!
-//! The order is the repair's: the target is a recorded stray before the first byte is written there,
-//! and one transaction puts it into the placement if that still says what was read. The fragment
-//! that was there stays, as a stray, until the grace is over and the new one was seen there: so
-//! whatever dies between two steps, the placement names a drive that has the fragment whole.
+//! Each target is a recorded stray before the first byte is written there, and one transaction puts the targets into
+//! the placements if these are still as they were read. The old fragment stays as a stray until the grace is over and
+//! the new one was seen. So whatever dies between two steps, each placement names drives that have its fragments.
 
+mod chunks;
+mod plan;
+mod selection;
+mod write;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use holdfast_erasure::{Blobs, CopyError, FragmentCheck, Rebuilt};
+use futures::future::join_all;
+use holdfast_erasure::Blobs;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
+use holdfast_metadata::model::Debt;
+use holdfast_metadata::repair::{
+    OwedBlob, Reservation, ReserveTargets, SettleDebts, Settled, Settlement,
+};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentStore};
+use holdfast_types::{
+    BlobId, BlobLocation, DriveId, DriveState, FragmentIndex, FragmentStore, Generation,
+};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 
-/// A fragment that shall go from one drive to another.
-#[derive(Debug, Clone)]
-pub(crate) struct Move {
-    pub(crate) location: BlobLocation,
-    pub(crate) index: FragmentIndex,
-    pub(crate) from: DriveId,
-    pub(crate) to: DriveId,
+pub(crate) use self::chunks::{Chunks, Targets, chunk_bytes, is_large_cluster};
+pub(crate) use self::selection::Selection;
+
+/// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete could hit what
+/// another process has just put there, so only the holder deletes, and drives remember the generation under which
+/// they were written to.
+pub const MOVING: &str = "moving";
+
+/// Bytes in flight in one task. Over a network more are needed to keep the links busy.
+const LOCAL_WINDOW_BYTES: usize = 32 << 20;
+const REMOTE_WINDOW_BYTES: usize = 128 << 20;
+/// What one blob counts in the window. A larger one is read in runs of at most this size.
+const MOST_BLOB_BYTES: u64 = 8 << 20;
+/// A small blob counts this much, which bounds the number of requests in flight.
+const LEAST_BLOB_BYTES: u64 = 2 << 20;
+
+/// A batch of jobs, which any process of the region can run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Task {
+    pub(crate) style: Style,
+    pub(crate) jobs: Vec<Job>,
 }
 
-impl Move {
-    pub(crate) fn bytes(&self) -> u64 {
-        let layout = self.location.placement.layout;
-        layout.fragment_len(self.location.len)
+/// How the jobs of a task are done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Style {
+    pub(crate) kind: Kind,
+    /// The share of the time that a process works at such tasks.
+    pub(crate) pace_percent: u8,
+    /// See [`Blobs::yielding`].
+    pub(crate) rest_factor: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    /// Ends the blob's debts. The job's targets are only suggestions.
+    Repair,
+    /// Copies fragments to the job's targets, unless the placement has changed.
+    Move,
+}
+
+/// The work on one placement.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) blob: BlobId,
+    pub(crate) generation: Generation,
+    pub(crate) len: u64,
+    /// The placement's drives when the targets were chosen.
+    pub(crate) drives: Vec<Option<DriveId>>,
+    pub(crate) targets: Targets,
+}
+
+impl Job {
+    pub(crate) fn new(location: BlobLocation, targets: Targets) -> Self {
+        Self {
+            blob: location.blob,
+            generation: location.placement.generation,
+            len: location.len,
+            drives: location.placement.drives,
+            targets,
+        }
     }
 }
 
-/// What became of a [`Move`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Moved {
-    /// It is there now, and the placement says so.
-    Done,
-    /// The blob is gone, or somebody else has moved the fragment.
-    Changed,
-    /// It is not whole where it is: it is owed now, and the repair makes it anew elsewhere.
-    Owed,
-    /// Not now, and why.
-    Blocked(String),
+/// The result of a [`Job`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    /// For each fragment that was written and settled, the drive that the placement named before.
+    pub(crate) written_from: Vec<Option<DriveId>>,
+    /// The length of one fragment.
+    pub(crate) fragment_bytes: u64,
+    /// Debts that ended without a copy.
+    pub(crate) found_intact: u64,
+    /// Fragments that could not be repaired or moved, and why.
+    pub(crate) blocked: u64,
+    pub(crate) error: Option<String>,
+    /// The targets that took no fragment.
+    pub(crate) refused: Vec<DriveId>,
+    /// Whether the blob was deleted or its placement changed meanwhile.
+    pub(crate) is_stale: bool,
 }
 
-/// The lease of all workers that move fragments: repair, drain, rebalance and spread. A late delete of one
-/// could hit what another has just put there, so one process at a time moves anything, and drives remember
-/// the generation under which they were written to.
-pub const MOVING: &str = "moving";
+impl Outcome {
+    pub(crate) fn written(&self) -> u64 {
+        self.written_from.len() as u64
+    }
 
-/// Moves fragments. Cheap to clone.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.written() * self.fragment_bytes
+    }
+
+    fn block(&mut self, target: Option<DriveId>, error: String) {
+        self.blocked += 1;
+        self.refused.extend(target);
+        self.error = Some(error);
+    }
+}
+
+/// Whether a process may delete fragments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It holds the lease, and may.
+    Holder,
+    /// It runs a task for the holder. A job that needs a delete is blocked.
+    Helper,
+}
+
+/// Runs tasks. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Mover {
     pub(crate) metadata: Metadata,
@@ -56,110 +141,186 @@ pub(crate) struct Mover {
     pub(crate) store: Arc<dyn FragmentStore>,
 }
 
+/// What the jobs of one task share.
+struct Run<'a> {
+    metadata: &'a Metadata,
+    blobs: Blobs,
+    states: HashMap<DriveId, DriveState>,
+    role: Role,
+    window: Semaphore,
+}
+
+/// A job on its way.
+struct Work {
+    placed: OwedBlob,
+    steps: Vec<Step>,
+    /// Fragments that were to be copied and turned out to be missing or corrupt.
+    debts: Vec<Debt>,
+    outcome: Outcome,
+}
+
+/// One fragment of a job.
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    index: FragmentIndex,
+    from: Option<DriveId>,
+    to: DriveId,
+    action: Action,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// It is intact on the target already.
+    Keep,
+    Copy,
+    Rebuild,
+    /// The target has a corrupt one, which must be deleted first.
+    Replace,
+}
+
 impl Mover {
-    pub(crate) async fn run(&self, one: &Move) -> Result<Moved, MetadataError> {
-        let placement = &one.location.placement;
-        let reserve = ReserveTargets {
-            blob: one.location.blob,
-            region: placement.region.clone(),
-            generation: placement.generation,
-            targets: vec![(one.index, one.to)],
+    /// Runs a task; the outcomes are in the order of its jobs.
+    pub(crate) async fn run(&self, task: &Task, role: Role) -> Result<Vec<Outcome>, MetadataError> {
+        let blobs = self.blobs.under(self.metadata.term()?);
+        let drives = self.store.known_drives();
+        let run = Run {
+            metadata: &self.metadata,
+            blobs: blobs.yielding(task.style.rest_factor),
+            states: drives.iter().map(|it| (it.id, it.state)).collect(),
+            role,
+            window: Semaphore::new(match self.store.is_remote() {
+                true => REMOTE_WINDOW_BYTES,
+                false => LOCAL_WINDOW_BYTES,
+            }),
         };
-        match self.metadata.reserve_targets(reserve).await? {
-            Reservation::Gone => return Ok(Moved::Changed),
-            Reservation::Made(made) if made != [true] => {
-                return Ok(Moved::Blocked(format!(
-                    "drive {} already holds a fragment of blob {}",
-                    one.to, one.location.blob
-                )));
-            }
-            Reservation::Made(_) => {}
-        }
-        if let Some(otherwise) = self.write(one).await? {
-            return Ok(otherwise);
-        }
-        let settle = SettleDebts {
-            blob: one.location.blob,
-            region: placement.region.clone(),
-            generation: placement.generation,
-            settled: vec![Settled {
-                index: one.index,
-                from: Some(one.from),
-                to: one.to,
-            }],
+        let ids: Vec<BlobId> = task.jobs.iter().map(|job| job.blob).collect();
+        let placed = self.metadata.placed_blobs(&ids).await?.into_iter();
+        let key = |it: &OwedBlob| (it.blob.blob, it.blob.placement.generation);
+        let mut placed: HashMap<_, _> = placed.map(|it| (key(&it), it)).collect();
+        let plans = task.jobs.iter().map(|job| {
+            let placed = placed.remove(&(job.blob, job.generation));
+            run.in_window(job.len, run.plan(task.style.kind, job, placed))
+        });
+        let mut all: Vec<Option<Work>> = join_all(plans).await;
+        let mut works: Vec<&mut Work> = all.iter_mut().flatten().collect();
+        run.reserve(&mut works).await?;
+        let writes = works.iter_mut().map(|work| {
+            let len = work.placed.blob.len;
+            run.in_window(len, run.write(work))
+        });
+        join_all(writes).await;
+        run.settle(&mut works).await?;
+        let stale = || Outcome {
+            is_stale: true,
+            ..Outcome::default()
         };
-        Ok(match self.metadata.settle_debts(settle).await? {
-            Settlement::Made(made) if made == [true] => Moved::Done,
-            Settlement::Made(_) | Settlement::Gone => Moved::Changed,
-        })
+        let outcome = |work: Option<Work>| work.map_or_else(stale, |it| it.outcome);
+        Ok(all.into_iter().map(outcome).collect())
+    }
+}
+
+impl Run<'_> {
+    async fn in_window<T>(&self, blob_len: u64, work: impl Future<Output = T>) -> T {
+        let bytes = blob_len.clamp(LEAST_BLOB_BYTES, MOST_BLOB_BYTES) as u32;
+        let _permit = self.window.acquire_many(bytes).await;
+        work.await
     }
 
-    /// Makes it durable on its new drive; what came instead, if it is not.
-    async fn write(&self, one: &Move) -> Result<Option<Moved>, MetadataError> {
-        let blobs = self.blobs.under(self.metadata.term()?);
-        let copied = blobs
-            .copy_fragment(&one.location, one.index, one.from, one.to)
-            .await;
-        let outcome = match copied {
-            Ok(outcome) => outcome,
-            Err(CopyError::Source(FragmentCheck::Missing)) => {
-                return self.owe(one, DebtKind::Missing).await.map(Some);
-            }
-            Err(CopyError::Source(FragmentCheck::Corrupt(_))) => {
-                return self.owe(one, DebtKind::Corrupt).await.map(Some);
-            }
-            // The drive can't be read: the others can.
-            Err(CopyError::Source(_)) => {
-                let targets = [(one.index, one.to)];
-                match blobs.rebuild(one.location.clone(), &targets).await {
-                    Ok(outcomes) => match outcomes.into_iter().next() {
-                        Some(outcome) => outcome,
-                        None => return Ok(Some(Moved::Changed)),
-                    },
-                    Err(error) => return Ok(Some(blocked(one, &error))),
+    /// Records the new drives before anything is written there, and drops the steps that are refused.
+    async fn reserve(&self, works: &mut [&mut Work]) -> Result<(), MetadataError> {
+        let mut works: Vec<&mut Work> = works.iter_mut().map(|it| &mut **it).collect();
+        works.retain(|work| work.steps.iter().any(Step::changes_drive));
+        if works.is_empty() {
+            return Ok(());
+        }
+        let requests = works.iter().map(|work| work.reservation()).collect();
+        let answers = self.metadata.reserve_all(requests).await?;
+        for (work, answer) in works.into_iter().zip(answers) {
+            let Reservation::Made(made) = answer else {
+                work.steps.clear();
+                work.outcome = Outcome::default();
+                work.outcome.is_stale = true;
+                continue;
+            };
+            let (blob, mut made) = (work.placed.blob.blob, made.into_iter());
+            for step in std::mem::take(&mut work.steps) {
+                if !step.changes_drive() || made.next() == Some(true) {
+                    work.steps.push(step);
+                } else {
+                    let error = format!(
+                        "drive {} can't take a fragment of blob {blob}: it is not in use, or still has one",
+                        step.to
+                    );
+                    work.outcome.block(Some(step.to), error);
                 }
             }
-            Err(error) => return Ok(Some(blocked(one, &error))),
-        };
-        Ok(match outcome {
-            Rebuilt::Written => None,
-            Rebuilt::Failed(reason) => Some(Moved::Blocked(reason)),
-            Rebuilt::AlreadyThere => take_as_it_is(&blobs, one).await,
-        })
-    }
-
-    async fn owe(&self, one: &Move, kind: DebtKind) -> Result<Moved, MetadataError> {
-        let debt = Debt {
-            fragment: one.location.fragment_id(one.index),
-            drive: Some(one.from),
-            kind,
-        };
-        let report = ReportDebts { debts: vec![debt] };
-        self.metadata.report_debts(report).await?;
-        Ok(Moved::Owed)
-    }
-}
-
-/// An earlier attempt was cut after its write: whole, it is as good as written now. Rotten, it
-/// goes: it was reserved, and no placement names it.
-async fn take_as_it_is(blobs: &Blobs, one: &Move) -> Option<Moved> {
-    let check = blobs.check_fragment(&one.location, one.index, one.to);
-    match check.await {
-        FragmentCheck::Good => None,
-        FragmentCheck::Corrupt(what) => {
-            let id = one.location.fragment_id(one.index);
-            blobs.delete([(one.to, id)]).await;
-            Some(blocked(one, &what))
         }
-        other => Some(blocked(one, &format!("{other:?}"))),
+        Ok(())
+    }
+
+    /// Puts the durable fragments into their placements, and reports the damage that was found.
+    async fn settle(&self, works: &mut [&mut Work]) -> Result<(), MetadataError> {
+        let debts: Vec<Debt> = works.iter().flat_map(|it| it.debts.clone()).collect();
+        let mut works: Vec<&mut Work> = works.iter_mut().map(|it| &mut **it).collect();
+        works.retain(|work| !work.steps.is_empty());
+        if !works.is_empty() {
+            let requests = works.iter().map(|work| work.settlement()).collect();
+            let answers = self.metadata.settle_all(requests).await?;
+            for (work, answer) in works.into_iter().zip(answers) {
+                work.count(answer);
+            }
+        }
+        if !debts.is_empty() {
+            self.metadata.report_debts(ReportDebts { debts }).await?;
+        }
+        Ok(())
     }
 }
 
-fn blocked(one: &Move, why: &impl ToString) -> Moved {
-    Moved::Blocked(format!(
-        "fragment {} of blob {}: {}",
-        one.index.0,
-        one.location.blob,
-        why.to_string()
-    ))
+impl Step {
+    fn changes_drive(&self) -> bool {
+        self.from != Some(self.to)
+    }
+}
+
+impl Work {
+    fn reservation(&self) -> ReserveTargets {
+        let location = &self.placed.blob;
+        let steps = self.steps.iter().filter(|step| step.changes_drive());
+        ReserveTargets {
+            blob: location.blob,
+            region: location.placement.region.clone(),
+            generation: location.placement.generation,
+            targets: steps.map(|step| (step.index, step.to)).collect(),
+        }
+    }
+
+    fn settlement(&self) -> SettleDebts {
+        let location = &self.placed.blob;
+        let settled = self.steps.iter().map(|step| Settled {
+            index: step.index,
+            from: step.from,
+            to: step.to,
+        });
+        SettleDebts {
+            blob: location.blob,
+            region: location.placement.region.clone(),
+            generation: location.placement.generation,
+            settled: settled.collect(),
+        }
+    }
+
+    fn count(&mut self, settlement: Settlement) {
+        let Settlement::Made(made) = settlement else {
+            self.outcome.is_stale = true;
+            return;
+        };
+        for (step, is_made) in self.steps.iter().zip(made) {
+            match (is_made, step.action) {
+                (false, _) => self.outcome.is_stale = true,
+                (true, Action::Keep) => self.outcome.found_intact += 1,
+                (true, _) => self.outcome.written_from.push(step.from),
+            }
+        }
+    }
 }

@@ -1,24 +1,24 @@
 //! Moves fragments to drives that have less than their share, and no more than it takes.
 //!
 //! New blobs go where room is, so drives even out by themselves; after a drive was added that would
-//! take for ever. A *count* shows all placements to a [`DriveUsage`]; if a drive is far from its share, a
-//! *move* pass shows them to the [`BalancePlan`] that comes of it, and does what that says. The state is
-//! in the metadata: killed at any point, the next count finds what is left. It rests while anything
-//! is owed: repair comes first.
+//! take for ever. A *count* shows all placement sets to a [`DriveUsage`]; if a drive is far from its share, a
+//! *move* pass shows them to the [`BalancePlan`] that comes of it, and does what that says. In a large cluster the plan
+//! decides on whole sets, and only the members of those that move are read. The state is in the metadata: killed at any
+//! point, the next count finds what is left. It rests while there are debts: repair comes first.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::{StreamExt, stream};
-use holdfast_erasure::{BalancePlan, BetterPlace, Blobs, DriveUsage};
-use holdfast_metadata::walk::PlacementWalk;
-use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_erasure::{BalancePlan, Blobs, DriveUsage};
+use holdfast_metadata::Metadata;
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_types::{BlobLocation, Drive, DriveId, DriveState, FragmentStore};
 
-use crate::moves::{MOVING, Move, Moved, Mover};
+use crate::crew::{Crew, PAGES_PER_STEP};
+use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Selection, Targets, is_large_cluster};
 use crate::repair::RepairHandle;
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
@@ -54,7 +54,7 @@ impl RebalanceHandle {
 
 /// The worker that rebalances.
 pub struct Rebalancer {
-    mover: Mover,
+    crew: Crew,
     repair: RepairHandle,
     /// Less than this is not worth moving for.
     least_bytes: u64,
@@ -77,24 +77,58 @@ struct Known {
 
 enum Pass {
     Begin,
-    Counting(PlacementWalk, Box<DriveUsage>),
+    Counting(Box<Counting>),
     Moving(Box<Moving>),
 }
 
+struct Counting {
+    walk: SetWalk,
+    usage: DriveUsage,
+    blobs: u64,
+    /// Of all fragments.
+    bytes: u64,
+}
+
 struct Moving {
-    walk: PlacementWalk,
-    plan: BalancePlan,
-    queue: VecDeque<(BlobLocation, Vec<BetterPlace>)>,
+    selection: Selection,
+    decisions: Decisions,
     wanted_bytes: u64,
     moved_bytes: u64,
 }
 
-/// What became of the moves of one blob.
-#[derive(Default)]
-struct MovedBlob {
-    bytes: u64,
-    /// Drives that took nothing.
-    refused: Vec<DriveId>,
+/// The plan's moves, decided a chunk at a time.
+struct Decisions {
+    plan: BalancePlan,
+    chunks: Chunks,
+    /// Bytes of a chunk on each of its drives; 0: each blob is decided by itself.
+    chunk_bytes: u64,
+}
+
+impl Decisions {
+    /// Whether the members of a set must be read. A set that fits into a chunk is decided here.
+    fn concerns(&mut self, set: &PlacementSet) -> bool {
+        if set.bytes > self.chunk_bytes {
+            return true;
+        }
+        let targets = plan_moves(&mut self.plan, &set.sample, set.bytes);
+        if !targets.is_empty() {
+            self.chunks.begin(&set.sample, &[], &targets, set.bytes);
+        }
+        !targets.is_empty()
+    }
+
+    fn targets(&mut self, location: &BlobLocation) -> Targets {
+        // Smaller than for a whole set, because the set may end before the chunk is full.
+        let bytes =
+            (self.chunk_bytes / 8).max(location.placement.layout.fragment_len(location.len));
+        let plan = &mut self.plan;
+        (self.chunks).targets(location, &[], || (plan_moves(plan, location, bytes), bytes))
+    }
+}
+
+fn plan_moves(plan: &mut BalancePlan, location: &BlobLocation, bytes: u64) -> Targets {
+    let moves = plan.moves_of_bytes(location, bytes).into_iter();
+    moves.map(|it| (it.index, it.to)).collect()
 }
 
 impl Known {
@@ -129,11 +163,15 @@ impl Rebalancer {
     ) -> (Self, RebalanceHandle) {
         let handle = RebalanceHandle::default();
         let rebalancer = Self {
-            mover: Mover {
-                metadata,
-                blobs,
-                store,
-            },
+            crew: Crew::new(
+                Mover {
+                    metadata,
+                    blobs,
+                    store,
+                },
+                NAME,
+                Kind::Move,
+            ),
             repair,
             least_bytes,
             handle: handle.clone(),
@@ -151,20 +189,26 @@ impl Rebalancer {
         self.drives.all_stay && owed.all(|owed| owed.fragments == 0)
     }
 
-    async fn count(
-        &mut self,
-        mut walk: PlacementWalk,
-        mut usage: Box<DriveUsage>,
-    ) -> Result<Progress, WorkError> {
-        if let Some(page) = self.mover.metadata.next_placements(&walk, PAGE).await? {
-            page.placed.iter().for_each(|placed| usage.count(placed));
-            walk.pass(&page);
-            if page.placed.len() == PAGE && usage.waits_for_spread() {
-                self.rest = REST_FOR_SPREAD;
-                return Ok(Progress::Idle);
-            }
-            self.pass = Pass::Counting(walk, usage);
+    async fn count(&mut self, mut counting: Box<Counting>) -> Result<Progress, WorkError> {
+        let metadata = &self.crew.mover.metadata;
+        for set in metadata.next_sets(&mut counting.walk).await? {
+            counting.usage.count_bytes(&set.sample, set.bytes);
+            counting.blobs += set.blobs;
+            counting.bytes += set.bytes * u64::from(set.sample.placement.layout.width());
+        }
+        if !counting.walk.is_at_end() {
+            self.pass = Pass::Counting(counting);
             return Ok(Progress::Busy);
+        }
+        let Counting {
+            usage,
+            blobs,
+            bytes,
+            ..
+        } = *counting;
+        if blobs >= FEW_BLOBS && usage.waits_for_spread() {
+            self.rest = REST_FOR_SPREAD;
+            return Ok(Progress::Idle);
         }
         self.rest = if usage.waiting_bytes() > 0 {
             REST_FOR_SPREAD
@@ -181,59 +225,65 @@ impl Rebalancer {
         if wanted_bytes == 0 {
             return Ok(Progress::Idle);
         }
+        let chunk_bytes = match is_large_cluster(&self.drives.list) {
+            true => bytes / self.drives.list.len() as u64 / CHUNKS_PER_DRIVE,
+            false => 0,
+        };
         self.pass = Pass::Moving(Box::new(Moving {
-            walk: PlacementWalk::of_newest(),
-            plan,
-            queue: VecDeque::new(),
+            selection: Selection::new(SetFilter::All),
+            decisions: Decisions {
+                plan,
+                chunks: Chunks::default(),
+                chunk_bytes,
+            },
             wanted_bytes,
             moved_bytes: 0,
         }));
         Ok(Progress::Busy)
     }
 
-    async fn go_on(&mut self, mut moving: Box<Moving>) -> Result<Progress, WorkError> {
-        if moving.queue.is_empty() {
-            let next = self.mover.metadata.next_placements(&moving.walk, PAGE);
-            let Some(page) = next.await? else {
-                // The next count says what is left, unless it would find the same again.
-                if moving.has_helped() {
-                    return Ok(Progress::Busy);
-                }
-                self.handle.change(|status| status.wanted_bytes = 0);
-                return Ok(Progress::Idle);
-            };
-            moving.walk.pass(&page);
-            for placed in page.placed {
-                let moves = moving.plan.moves(&placed);
-                if !moves.is_empty() {
-                    moving.queue.push_back((placed, moves));
+    async fn move_some(&mut self, mut moving: Box<Moving>) -> Result<Progress, WorkError> {
+        let Moving {
+            selection,
+            decisions,
+            ..
+        } = &mut *moving;
+        for _ in 0..PAGES_PER_STEP {
+            if selection.is_at_end() || !self.crew.wants_jobs() {
+                break;
+            }
+            let concerns = |set: &PlacementSet| decisions.concerns(set).then_some(0);
+            let page = selection.next(&self.crew.mover.metadata, concerns).await?;
+            for placed in page {
+                let targets = decisions.targets(&placed.blob);
+                if !targets.is_empty() {
+                    self.crew.push(Job::new(placed.blob, targets));
                 }
             }
         }
-        let next: Vec<_> = moving
-            .queue
-            .drain(..moving.queue.len().min(AT_ONCE))
-            .collect();
-        let outcomes: Vec<_> = stream::iter(next)
-            .map(|(placed, moves)| move_blob(&self.mover, placed, moves))
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for outcome in outcomes {
-            let MovedBlob { bytes, refused } = outcome?;
+        for mut outcome in self.crew.step().await? {
+            let bytes = outcome.bytes();
             moving.moved_bytes += bytes;
             self.handle.change(|status| {
                 status.moved_bytes += bytes;
                 status.total_moved_bytes += bytes;
             });
-            for drive in refused {
-                if !self.drives.takes(drive) {
-                    moving.plan.close(drive);
-                }
+            outcome.refused.retain(|drive| !self.drives.takes(*drive));
+            moving.decisions.chunks.avoid(&outcome.refused);
+            for drive in outcome.refused {
+                moving.decisions.plan.close(drive);
             }
         }
-        self.pass = Pass::Moving(moving);
-        Ok(Progress::Busy)
+        if !moving.selection.is_at_end() || !self.crew.is_idle() {
+            self.pass = Pass::Moving(moving);
+            return Ok(Progress::Busy);
+        }
+        // The next count says what is left, unless it would find the same again.
+        if moving.has_helped() {
+            return Ok(Progress::Busy);
+        }
+        self.handle.change(|status| status.wanted_bytes = 0);
+        Ok(Progress::Idle)
     }
 }
 
@@ -244,35 +294,6 @@ impl Moving {
     }
 }
 
-async fn move_blob(
-    mover: &Mover,
-    location: BlobLocation,
-    moves: Vec<BetterPlace>,
-) -> Result<MovedBlob, MetadataError> {
-    let mut done = MovedBlob::default();
-    // Somebody else may have moved something of it since the page was read.
-    let generation = location.placement.generation;
-    let now = mover.metadata.placement(location.blob, generation).await?;
-    if now.as_ref() != Some(&location) {
-        return Ok(done);
-    }
-    for BetterPlace { index, from, to } in moves {
-        let one = Move {
-            location: location.clone(),
-            index,
-            from,
-            to,
-        };
-        match mover.run(&one).await? {
-            Moved::Done => done.bytes += one.bytes(),
-            Moved::Changed => break,
-            Moved::Owed => {}
-            Moved::Blocked(_) => done.refused.push(to),
-        }
-    }
-    Ok(done)
-}
-
 const fn has_share(state: DriveState) -> bool {
     matches!(state, DriveState::Online | DriveState::ReadOnly)
 }
@@ -280,7 +301,7 @@ const fn has_share(state: DriveState) -> bool {
 #[async_trait]
 impl Worker for Rebalancer {
     fn name(&self) -> &'static str {
-        "rebalance"
+        NAME
     }
 
     fn lease(&self) -> &'static str {
@@ -292,11 +313,11 @@ impl Worker for Rebalancer {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.mover.metadata)
+        Some(&mut self.crew.mover.metadata)
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let are_others = self.drives.look(&*self.mover.store);
+        let are_others = self.drives.look(&*self.crew.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {
             // It goes on where it was: in a large store something is always owed for a while.
@@ -306,12 +327,17 @@ impl Worker for Rebalancer {
             return Ok(Progress::Idle);
         }
         match pass {
-            Pass::Counting(walk, usage) if !are_others => self.count(walk, usage).await,
-            Pass::Moving(moving) if !are_others => self.go_on(moving).await,
+            Pass::Counting(counting) if !are_others => self.count(counting).await,
+            Pass::Moving(moving) if !are_others => self.move_some(moving).await,
             _ => {
-                let usage = DriveUsage::of(&self.drives.list);
-                self.count(PlacementWalk::of_newest(), Box::new(usage))
-                    .await
+                self.crew.drop_queued();
+                let counting = Counting {
+                    walk: SetWalk::new(SetFilter::All),
+                    usage: DriveUsage::of(&self.drives.list),
+                    blobs: 0,
+                    bytes: 0,
+                };
+                self.count(Box::new(counting)).await
             }
         }
     }
@@ -319,6 +345,11 @@ impl Worker for Rebalancer {
     /// Another process moves fragments from now on: what was counted is old.
     fn lease_lost(&mut self) {
         self.pass = Pass::Begin;
+        self.crew.reset();
+    }
+
+    fn set_pace(&mut self, percent: u8) {
+        self.crew.style.pace_percent = percent;
     }
 
     /// Until drives have come or gone, nothing is owed any more, or a long while has passed.
@@ -327,7 +358,7 @@ impl Worker for Rebalancer {
         let was_settled = self.is_settled();
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
-            if self.drives.look(&*self.mover.store) || (!was_settled && self.is_settled()) {
+            if self.drives.look(&*self.crew.mover.store) || (!was_settled && self.is_settled()) {
                 return;
             }
         }
@@ -366,10 +397,11 @@ impl fmt::Debug for Rebalancer {
     }
 }
 
-/// Placements of one step: a few milliseconds.
-const PAGE: usize = 500;
-/// Blobs at once.
-const AT_ONCE: usize = 4;
+const NAME: &str = "rebalance";
+/// A chunk is this part of a drive's mean load: a drive ends within 2 % of its share, and most sets fit into one.
+const CHUNKS_PER_DRIVE: u64 = 50;
+/// With fewer blobs, the share that is misplaced says too little to wait for `spread`.
+const FEW_BLOBS: u64 = 500;
 /// A pass that moves less than this part of what is wanted, a tenth, is not followed by another at once.
 const HELPS: u64 = 10;
 /// How soon a drive that came, or a repair that ended, is noticed.

@@ -1,14 +1,13 @@
-//! Brings every blob back to all its fragments, in order of risk.
+//! Brings every blob back to all its fragments, those that can lose the fewest more first.
 //!
-//! A round: walk all debts and keep the most urgent (`plan.rs`), repair those, several at a time
-//! (`one.rs`), then delete the strays that repairs left. The state is in the metadata alone: killed
-//! at any point, the next start finds the same debts, and what was written in between is either
-//! settled, found whole, or a recorded stray. A debt that can't be repaired now stays, and is tried
-//! again when a drive's state changes or the next round comes.
+//! A round counts the backlog (`count.rs`), walks the placement sets with debts in order of urgency and repairs their
+//! members, then deletes strays (`strays.rs`). A long round starts over every few seconds, so that a new urgent debt
+//! does not wait. That costs little, because repaired sets are gone. The state is in the metadata alone: after a crash
+//! at any point the same debts are found, and what was written is settled, found intact, or a recorded stray.
 
-mod one;
-mod plan;
+mod count;
 mod status;
+mod strays;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -16,60 +15,83 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
-use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::{OwedBlob, Stray, StrayVerdict};
-use holdfast_types::mark::Mark;
-use holdfast_types::{Clock, DriveId, DriveState, FragmentStore, StoreError};
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter};
+use holdfast_metadata::repair::OwedBlob;
+use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
-use self::one::{Repair, Repaired};
-use self::plan::{InVain, Plan, QUEUE_LEN};
+use self::count::Count;
+use self::strays::StrayPass;
+use crate::crew::{Crew, PAGES_PER_STEP};
 use crate::marks::Marks;
-use crate::moves::MOVING;
+use crate::moves::{
+    Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
+};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
 pub use self::status::{Owed, RepairHandle, RepairStatus};
 
 /// The worker that repairs.
 pub struct Repairer {
-    metadata: Metadata,
-    blobs: Blobs,
-    store: Arc<dyn FragmentStore>,
+    crew: Crew,
     clock: Arc<dyn Clock>,
     handle: RepairHandle,
-    /// The drives as they were when this round began.
+    /// The drives as they were at the last step.
     states: HashMap<DriveId, DriveState>,
-    phase: Phase,
-    round: Round,
-    in_vain: InVain,
-    queue_len: usize,
-    walk_took: Duration,
-    /// See [`Blobs::yielding`].
-    rest_factor: u32,
+    round: Option<Round>,
+    /// A long count or pass over the strays continues beside the repairs, a page in each step.
+    count: Option<Count>,
+    strays: Option<StrayPass>,
+    next_count: Instant,
+    next_strays: Instant,
+    chunks: Chunks,
+    /// Until the next round.
+    pause: Duration,
     marks: Option<Marks>,
 }
 
-enum Phase {
-    Walking(Box<Plan>, Instant),
-    /// The most urgent is last.
-    Repairing(Vec<OwedBlob>),
-    Sweeping(Vec<DriveId>, Option<Stray>),
-}
-
-/// What this round has come to.
-#[derive(Debug, Default)]
+/// A round that is under way.
 struct Round {
+    selection: Selection,
+    began: Instant,
+    /// When it starts over.
+    restart: Instant,
+    /// The time since the last start that went into blobs that could not be repaired.
+    in_vain: Duration,
+    has_swept: bool,
     settled: u64,
     blocked: u64,
     error: Option<String>,
-    last_step: Option<Instant>,
+    last_written: Option<Instant>,
+}
+
+impl Round {
+    fn new() -> Self {
+        Self {
+            selection: Selection::new(SetFilter::Damaged),
+            began: Instant::now(),
+            restart: Instant::now() + RESTART_AFTER,
+            in_vain: Duration::ZERO,
+            has_swept: false,
+            settled: 0,
+            blocked: 0,
+            error: None,
+            last_written: None,
+        }
+    }
+
+    /// Blobs that can't be repaired are tried again after each start. So the next start comes later the more time they
+    /// took, and the walk gets past them.
+    fn start_over(&mut self) {
+        self.selection = Selection::new(SetFilter::Damaged);
+        self.restart = Instant::now() + RESTART_AFTER + std::mem::take(&mut self.in_vain) * 4;
+        self.blocked = 0;
+    }
 }
 
 impl Repairer {
-    /// A repair of what is owed in the region that `metadata` answers for.
+    /// A repair of the debts in the region that `metadata` answers for.
     #[must_use]
     pub fn new(
         metadata: Metadata,
@@ -78,19 +100,23 @@ impl Repairer {
         clock: Arc<dyn Clock>,
     ) -> (Self, RepairHandle) {
         let handle = RepairHandle::default();
-        let repairer = Self {
+        let mover = Mover {
             metadata,
             blobs,
             store,
+        };
+        let repairer = Self {
+            crew: Crew::new(mover, NAME, Kind::Repair),
             clock,
             handle: handle.clone(),
             states: HashMap::new(),
-            phase: Phase::begin(QUEUE_LEN),
-            round: Round::default(),
-            in_vain: InVain::default(),
-            queue_len: QUEUE_LEN,
-            walk_took: Duration::ZERO,
-            rest_factor: 0,
+            round: None,
+            count: None,
+            strays: None,
+            next_count: Instant::now(),
+            next_strays: Instant::now(),
+            chunks: Chunks::default(),
+            pause: PAUSE,
             marks: None,
         };
         (repairer, handle)
@@ -104,31 +130,32 @@ impl Repairer {
     }
 
     fn states_now(&self) -> HashMap<DriveId, DriveState> {
-        let drives = self.store.drives().into_iter();
-        drives.map(|drive| (drive.id, drive.state)).collect()
+        let drives = self.crew.mover.store.known_drives();
+        drives.iter().map(|drive| (drive.id, drive.state)).collect()
     }
 
-    /// One page of the walk.
-    async fn walk(&mut self, mut plan: Box<Plan>, began: Instant) -> Result<Phase, WorkError> {
-        let page = self.metadata.owed_page(plan.after, PAGE).await?;
-        if !page.is_empty() {
-            for owed in page {
-                plan.take(owed, &self.states, &self.in_vain);
-            }
-            return Ok(Phase::Walking(plan, began));
+    /// Only a drive that comes or goes changes what is urgent. One that fills up goes back and forth between two states.
+    fn notice_drives(&mut self) {
+        let now = self.states_now();
+        if now != self.states && can_be_read(&now) != can_be_read(&self.states) {
+            (self.round, self.count) = (None, None);
+            self.next_count = Instant::now();
+            self.crew.drop_queued();
         }
-        if plan.untried == 0 {
-            // All were tried: each gets its turn again.
-            self.in_vain.clear();
-        }
-        let (now_ms, found) = (self.clock.now_ms(), plan.by_spares.clone());
-        // One page is read in no time: if it took longer, the database was away.
-        let is_long = found.values().map(|owed| owed.fragments).sum::<u64>() > PAGE as u64;
-        self.walk_took = if is_long {
-            began.elapsed()
-        } else {
-            Duration::ZERO
+        self.states = now;
+    }
+
+    async fn step_count(&mut self) -> Result<(), WorkError> {
+        let Some(mut count) = self.count.take() else {
+            return Ok(());
         };
+        let (metadata, states) = (&self.crew.mover.metadata, &self.states);
+        if !count.step(metadata, |it| is_readable(states, it)).await? {
+            self.count = Some(count);
+            return Ok(());
+        }
+        self.next_count = Instant::now() + count.pause();
+        let (now_ms, found) = (self.clock.now_ms(), count.by_spares);
         if self.handle.status().by_spares != found {
             self.handle.debts_changed();
         }
@@ -137,172 +164,171 @@ impl Repairer {
             status.remaining_bytes = found.values().map(|owed| owed.bytes).sum();
             status.by_spares = found;
         });
-        Ok(Phase::Repairing(plan.into_queue()))
+        Ok(())
     }
 
-    /// The next few blobs, side by side.
-    async fn repair(&mut self, queue: &mut Vec<OwedBlob>) -> Result<(), WorkError> {
+    fn begin_count(&mut self) {
+        if self.count.is_none() && Instant::now() >= self.next_count {
+            self.count = Some(Count::new());
+        }
+    }
+
+    async fn step_strays(&mut self) -> Result<(), WorkError> {
+        let Some(pass) = &mut self.strays else {
+            return Ok(());
+        };
+        if pass.step(&self.crew.mover, self.marks.as_ref()).await? {
+            self.next_strays = Instant::now() + pass.pause();
+            self.strays = None;
+        }
+        Ok(())
+    }
+
+    async fn begin_strays(&mut self) -> Result<(), WorkError> {
+        if self.strays.is_none() && Instant::now() >= self.next_strays {
+            let mut drives = self.crew.mover.metadata.drives_with_strays().await?;
+            drives.retain(|drive| is_readable(&self.states, *drive));
+            self.strays = (!drives.is_empty()).then(|| StrayPass::over(drives));
+        }
+        Ok(())
+    }
+
+    /// Queues the next blobs, and repairs a task of them.
+    async fn repair(&mut self, round: &mut Round) -> Result<(), WorkError> {
         let began = Instant::now();
-        let next = queue.split_off(queue.len().saturating_sub(AT_ONCE));
+        let drives = self.crew.mover.store.known_drives();
+        for _ in 0..PAGES_PER_STEP {
+            if round.selection.is_at_end() || !self.crew.wants_jobs() {
+                break;
+            }
+            let (metadata, states) = (&self.crew.mover.metadata, &self.states);
+            let rank = |set: &PlacementSet| match set.spares(|it| is_readable(states, it)) {
+                // Only another region or a drive that returns can help these.
+                ..0 => Some(i16::MAX),
+                spares => Some(spares),
+            };
+            for placed in round.selection.next(metadata, rank).await? {
+                self.queue(placed, &drives);
+            }
+        }
         // While one more lost drive would lose an object, the repair comes before clients.
         let is_urgent = self.handle.status().by_spares.contains_key(&0);
-        let rest_factor = if is_urgent { 0 } else { self.rest_factor };
-        let blobs = self
-            .blobs
-            .under(self.metadata.term()?)
-            .yielding(rest_factor);
-        let repair = Repair {
-            metadata: &self.metadata,
-            blobs: &blobs,
-            states: &self.states,
+        let pace = u32::from(self.crew.style.pace_percent);
+        self.crew.style.rest_factor = match is_urgent {
+            true => 0,
+            false => REST_FACTOR_AT_HALF_PACE * (100 - pace) / pace,
         };
-        let repair = &repair;
-        let outcomes: Vec<_> = stream::iter(next.into_iter().rev())
-            .map(|owed| async move { (owed.blob.blob, repair.run(&owed).await) })
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        let mut bytes = 0;
-        for (blob, outcome) in outcomes {
-            // One that the metadata can't speak of must not be the first of every round.
-            let is_owed = outcome.as_ref().map_or(true, |done| done.blocked > 0);
-            self.in_vain.tried(blob, is_owed);
-            let done = outcome?;
-            bytes += done.bytes;
-            self.note(done);
-        }
-        // The rest before this step is a part of what it takes.
-        let since = self
-            .round
-            .last_step
-            .replace(Instant::now())
-            .unwrap_or(began);
-        self.note_rate(bytes, since.elapsed());
+        let outcomes = self.crew.step().await?;
+        self.note(round, &outcomes, began);
         Ok(())
     }
 
-    fn note_rate(&self, bytes: u64, took: Duration) {
-        if bytes == 0 {
+    fn queue(&mut self, placed: OwedBlob, drives: &[Drive]) {
+        let (location, debts) = (placed.blob, placed.owed);
+        if debts.is_empty() {
             return;
         }
-        let now = bytes.saturating_mul(1000) / (took.as_millis() as u64).max(1);
+        let drive = |index: FragmentIndex| location.placement.drives[usize::from(index.0)];
+        let offline = debts.iter().filter(|debt| {
+            let drive = drive(debt.index).or(debt.meant);
+            drive.is_none_or(|it| !is_readable(&self.states, it))
+        });
+        let offline: Vec<FragmentIndex> = offline.map(|debt| debt.index).collect();
+        let mut targets = Vec::new();
+        if is_large_cluster(drives) && !offline.is_empty() {
+            targets = self.chunks.targets(&location, &offline, || {
+                let not: Vec<DriveId> = debts.iter().filter_map(|debt| debt.meant).collect();
+                let blobs = &self.crew.mover.blobs;
+                let targets = blobs.choose_targets(&location, &offline, &not);
+                let bytes = chunk_bytes(drives, &targets);
+                (targets, bytes)
+            });
+        }
+        self.crew.push(Job::new(location, targets));
+    }
+
+    fn note(&mut self, round: &mut Round, outcomes: &[Outcome], began: Instant) {
+        let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
+        let (written, bytes) = (sum(Outcome::written), sum(Outcome::bytes));
+        let found_intact = sum(|it| it.found_intact);
+        let failed = sum(|it| u64::from(it.error.is_some()));
+        let error = outcomes.iter().rev().find_map(|it| it.error.clone());
+        let refused = outcomes.iter().flat_map(|it| it.refused.iter().copied());
+        self.chunks.avoid(&refused.collect::<Vec<_>>());
+        round.settled += written + found_intact;
+        round.blocked += sum(|it| it.blocked);
+        round.in_vain += began.elapsed() * failed as u32 / outcomes.len().max(1) as u32;
+        // The rest before this step is a part of what it takes.
+        let rate = (bytes > 0).then(|| {
+            let since = round.last_written.replace(Instant::now()).unwrap_or(began);
+            bytes.saturating_mul(1000) / (since.elapsed().as_millis() as u64).max(1)
+        });
         self.handle.change(|status| {
-            status.bytes_per_second = match status.bytes_per_second {
-                0 => now,
+            status.repaired_fragments += written;
+            status.repaired_bytes += bytes;
+            status.found_well += found_intact;
+            status.remaining_bytes = status.remaining_bytes.saturating_sub(bytes);
+            status.failures += failed;
+            if let Some(error) = &error {
+                status.last_error.clone_from(error);
+            }
+            status.bytes_per_second = match (status.bytes_per_second, rate) {
+                (before, None) => before,
+                (0, Some(now)) => now,
                 // A few steps' mean, so that one slow blob does not change the forecast.
-                before => (before.saturating_mul(7).saturating_add(now)) / 8,
+                (before, Some(now)) => before.saturating_mul(7).saturating_add(now) / 8,
             };
         });
+        round.error = error.or(round.error.take());
     }
 
-    fn note(&mut self, done: Repaired) {
-        self.round.settled += done.written + done.found_well;
-        self.round.blocked += done.blocked;
-        if done.error.is_some() {
-            self.round.error.clone_from(&done.error);
-        }
-        self.handle.change(|status| {
-            status.repaired_fragments += done.written;
-            status.repaired_bytes += done.bytes;
-            status.found_well += done.found_well;
-            status.remaining_bytes = status.remaining_bytes.saturating_sub(done.bytes);
-            if let Some(error) = done.error {
-                status.failures += 1;
-                status.last_error = error;
+    /// One step of a round; whether the round is over.
+    async fn step(&mut self, round: &mut Round) -> Result<bool, WorkError> {
+        self.step_count().await?;
+        self.step_strays().await?;
+        if !round.selection.is_at_end() || !self.crew.is_idle() {
+            if Instant::now() >= round.restart {
+                self.handle
+                    .change(|it| it.blocked = it.blocked.max(round.blocked));
+                round.start_over();
+                self.crew.drop_queued();
+                self.begin_count();
+                self.begin_strays().await?;
             }
-        });
-    }
-
-    /// A page of the strays of one drive.
-    async fn sweep(
-        &self,
-        mut drives: Vec<DriveId>,
-        after: Option<Stray>,
-    ) -> Result<Option<Phase>, WorkError> {
-        let Some(&drive) = drives.last() else {
-            return Ok(None);
-        };
-        let due = self
-            .metadata
-            .due_strays(drive, after.as_ref(), STRAYS)
-            .await?;
-        let mark = match &self.marks {
-            Some(marks) if !due.is_empty() => marks.of(drive).await,
-            _ => Ok(None),
-        };
-        let (Some(last), Ok(mark)) = (due.last().cloned(), mark) else {
-            drives.pop();
-            return Ok(Some(Phase::Sweeping(drives, None)));
-        };
-        let outcomes: Vec<Result<(), WorkError>> = stream::iter(due)
-            .map(|stray| self.sweep_one(stray, mark))
-            .buffer_unordered(STRAYS_AT_ONCE)
-            .collect()
-            .await;
-        outcomes.into_iter().collect::<Result<(), WorkError>>()?;
-        Ok(Some(Phase::Sweeping(drives, Some(last))))
-    }
-
-    async fn sweep_one(&self, stray: Stray, mark: Option<Mark>) -> Result<(), WorkError> {
-        if !self.is_surplus(&stray).await?
-            || self
-                .metadata
-                .judge_marked_stray(stray.clone(), mark)
-                .await?
-                != StrayVerdict::Doomed
-        {
-            return Ok(());
+            self.repair(round).await?;
+            return Ok(false);
         }
-        let blobs = self.blobs.under(self.metadata.term()?);
-        let deletion = blobs.delete([(stray.drive, stray.fragment.clone())]).await;
-        if deletion.unreached.is_empty() {
-            self.metadata.forget_stray(stray).await?;
+        if !std::mem::replace(&mut round.has_swept, true) {
+            self.begin_strays().await?;
         }
-        Ok(())
-    }
-
-    /// Whether the drive that should have the fragment says that it has: else this may be the last
-    /// one, whatever the placement says. Where nothing needs it, it is surplus anyway.
-    async fn is_surplus(&self, Stray { drive, fragment }: &Stray) -> Result<bool, WorkError> {
-        let placed = self.metadata.placement(fragment.blob, fragment.generation);
-        let home = placed.await?.and_then(|placed| {
-            let drives = placed.placement.drives;
-            drives.get(usize::from(fragment.index.0)).copied().flatten()
-        });
-        let Some(home) = home.filter(|home| home != drive) else {
-            return Ok(true);
-        };
-        let kind = match self.store.stat(home, fragment).await {
-            Ok(_) => return Ok(true),
-            Err(StoreError::NotFound { .. }) => DebtKind::Missing,
-            Err(StoreError::Corrupt { .. }) => DebtKind::Corrupt,
-            // Nobody knows now.
-            Err(_) => return Ok(false),
-        };
-        let debt = Debt {
-            fragment: fragment.clone(),
-            drive: Some(home),
-            kind,
-        };
-        let report = ReportDebts { debts: vec![debt] };
-        self.metadata.report_debts(report).await?;
-        Ok(false)
+        // If these take long, they continue beside the next round.
+        let is_all_done = self.count.is_none() && self.strays.is_none();
+        Ok(is_all_done || Instant::now() >= round.restart)
     }
 
     /// The end of a round: another one at once if this one has done something.
-    fn end_round(&mut self) -> Progress {
-        let round = std::mem::take(&mut self.round);
+    fn end_round(&mut self, round: Round) -> Progress {
+        self.pause = match round.blocked > MANY_BLOCKED {
+            true => round.began.elapsed().clamp(PAUSE, LONGEST_PAUSE),
+            false => PAUSE,
+        };
         self.handle.change(|status| {
             status.blocked = round.blocked;
             status.last_error = round.error.unwrap_or_default();
         });
         if round.settled > 0 {
+            self.next_count = Instant::now();
             self.handle.debts_changed();
-            Progress::Busy
-        } else {
-            Progress::Idle
+        }
+        match round.settled > 0 || self.count.is_some() || self.strays.is_some() {
+            true => Progress::Busy,
+            false => Progress::Idle,
         }
     }
+}
+
+fn is_readable(states: &HashMap<DriveId, DriveState>, drive: DriveId) -> bool {
+    states.get(&drive).is_some_and(|state| state.readable())
 }
 
 fn can_be_read(states: &HashMap<DriveId, DriveState>) -> HashSet<DriveId> {
@@ -310,26 +336,18 @@ fn can_be_read(states: &HashMap<DriveId, DriveState>) -> HashSet<DriveId> {
     readable.map(|(drive, _)| *drive).collect()
 }
 
-impl Phase {
-    fn begin(queue_len: usize) -> Self {
-        Self::Walking(Box::new(Plan::new(queue_len)), Instant::now())
-    }
-}
-
 #[async_trait]
 impl Worker for Repairer {
     fn name(&self) -> &'static str {
-        "repair"
+        NAME
     }
 
     fn lease(&self) -> &'static str {
         MOVING
     }
 
-    /// Beside busy clients, rebuilds also rest within a step: the rest between steps does nothing for their latency.
     fn set_pace(&mut self, percent: u8) {
-        let pace = u32::from(percent.clamp(1, 100));
-        self.rest_factor = 2 * AT_ONCE as u32 * (100 - pace) / pace;
+        self.crew.style.pace_percent = percent.clamp(1, 100);
     }
 
     fn is_regional(&self) -> bool {
@@ -337,44 +355,34 @@ impl Worker for Repairer {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.metadata)
+        Some(&mut self.crew.mover.metadata)
+    }
+
+    fn lease_lost(&mut self) {
+        (self.round, self.count, self.strays) = (None, None, None);
+        self.crew.reset();
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let now = self.states_now();
-        if now != self.states {
-            // Where things can go has changed; what is urgent, only if a drive came or went: one that
-            // fills up goes back and forth, and no walk would ever end.
-            let is_other = can_be_read(&now) != can_be_read(&self.states);
-            self.states = now;
-            self.in_vain.clear();
-            if is_other {
-                self.phase = Phase::begin(self.queue_len);
-            }
+        self.notice_drives();
+        let Some(mut round) = self.round.take() else {
+            self.begin_count();
+            self.step_count().await?;
+            self.round = Some(Round::new());
+            return Ok(Progress::Busy);
+        };
+        let step = self.step(&mut round).await;
+        if matches!(step, Ok(true)) {
+            return Ok(self.end_round(round));
         }
-        let phase = std::mem::replace(&mut self.phase, Phase::begin(self.queue_len));
-        match phase {
-            Phase::Walking(plan, began) => self.phase = self.walk(plan, began).await?,
-            Phase::Repairing(mut queue) if !queue.is_empty() => {
-                self.repair(&mut queue).await?;
-                self.phase = Phase::Repairing(queue);
-            }
-            Phase::Repairing(_) => {
-                let drives = can_be_read(&self.states).into_iter().collect();
-                self.phase = Phase::Sweeping(drives, None);
-            }
-            Phase::Sweeping(drives, after) => match self.sweep(drives, after).await? {
-                Some(phase) => self.phase = phase,
-                None => return Ok(self.end_round()),
-            },
-        }
-        Ok(Progress::Busy)
+        // After an error the round continues behind the failed task, which must not be the first of every round.
+        self.round = Some(round);
+        step.map(|_| Progress::Busy)
     }
 
     /// Until a drive came or went, or a while has passed.
     async fn wait(&mut self) {
-        let pause = PAUSE.max(self.walk_took * 10);
-        let until = tokio::time::Instant::now() + pause;
+        let until = tokio::time::Instant::now() + self.pause;
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
             if can_be_read(&self.states_now()) != can_be_read(&self.states) {
@@ -383,7 +391,7 @@ impl Worker for Repairer {
         }
     }
 
-    /// Bytes of this round: what was owed when it was counted.
+    /// Bytes of the backlog when it was last counted.
     fn advance(&self) -> Option<Advance> {
         let status = self.handle.status();
         let total: u64 = status.by_spares.values().map(|owed| owed.bytes).sum();
@@ -414,15 +422,16 @@ impl fmt::Debug for Repairer {
     }
 }
 
-/// Debts of one step of the walk: a few milliseconds.
-const PAGE: usize = 500;
-/// Blobs at once: their drives are busy, and the memory of their stripes is small.
-const AT_ONCE: usize = 4;
-/// Strays of one step.
-const STRAYS: usize = 64;
-const STRAYS_AT_ONCE: usize = 16;
-/// Between two rounds that had nothing to do; ten times as long as a walk took, if that is more.
+const NAME: &str = "repair";
+/// How long a new urgent debt waits behind a backlog that is being repaired.
+const RESTART_AFTER: Duration = Duration::from_secs(10);
+/// Beside busy clients rebuilds also rest within a task, because the rest between two does nothing for their latency.
+/// Four large blobs are rebuilt at once, so each rests twice four times as long as it works.
+const REST_FACTOR_AT_HALF_PACE: u32 = 8;
+/// Between two rounds that repaired nothing. With many blocked fragments it is as long as the round took.
 const PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MANY_BLOCKED: u64 = 2000;
 /// How soon a drive that went or came is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A step may take seconds (a big blob), and is to be followed by a rest of its share.

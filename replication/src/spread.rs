@@ -1,26 +1,24 @@
 //! Spreads blobs that lie too close together over zones and nodes.
 //!
 //! What was written or repaired while a zone was away lies in the others, and so does what a gateway
-//! wrote that did not know of a new zone yet. The census counts such blobs on its way and says between
-//! which ids they are. This worker reads those placements and moves what would lie better elsewhere
-//! ([`Spread`]). Nothing has to be remembered over a crash, because the placements say it themselves,
-//! and while no blob lies badly no placement is read for this.
+//! wrote that did not know of a new zone yet. The census counts such blobs. This worker then finds their placement
+//! sets, and moves what would lie better elsewhere ([`Spread`]). Nothing has to be remembered over a crash, because the
+//! placements say it themselves, and while no blob is misplaced nothing is read for this.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::{StreamExt, stream};
-use holdfast_erasure::{BetterPlace, Blobs, Spread};
-use holdfast_metadata::walk::PlacementWalk;
+use holdfast_erasure::{Blobs, Spread};
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobId, BlobLocation, FragmentStore};
+use holdfast_types::{Drive, FragmentStore};
 use tokio::sync::watch;
 
-use crate::census::{Misplaced, Risk};
-use crate::moves::{MOVING, Move, Moved, Mover};
+use crate::census::Risk;
+use crate::crew::{Crew, PAGES_PER_STEP};
+use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, Targets, chunk_bytes};
 use crate::repair::RepairHandle;
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
@@ -44,48 +42,38 @@ impl SpreadHandle {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, moved: &SpreadBlob) {
+    fn add(&self, moved: &Outcome) {
         let mut status = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        status.moved_fragments += moved.fragments;
-        status.moved_bytes += moved.bytes;
+        status.moved_fragments += moved.written();
+        status.moved_bytes += moved.bytes();
     }
 }
 
 /// The worker that spreads.
 pub struct Spreader {
-    mover: Mover,
+    crew: Crew,
     /// Told when much has moved, so that the census counts again.
     repair: RepairHandle,
     risk: watch::Receiver<Option<Risk>>,
     handle: SpreadHandle,
     pass: Option<Pass>,
-    /// Which count the last pass went by, and which of what was written lately.
+    /// Which count the last pass went by.
     counted_ms: u64,
-    lately_ms: u64,
     /// What stood in the way of the last pass; empty when nothing did.
     obstacle: String,
     /// Whether the last pass has moved nothing.
     is_in_vain: bool,
 }
 
-/// The blobs between the first and the last that lay badly when they were counted.
+/// A pass over the misplaced sets.
 struct Pass {
-    walk: PlacementWalk,
-    last: BlobId,
-    queue: VecDeque<BlobLocation>,
+    selection: Selection,
+    chunks: Chunks,
     /// Blobs that were dealt with, and how many were counted.
     done: u64,
     counted: u64,
     moved: u64,
     obstacle: String,
-}
-
-/// What became of one blob.
-#[derive(Debug, Default)]
-struct SpreadBlob {
-    fragments: u64,
-    bytes: u64,
-    obstacle: Option<String>,
 }
 
 impl Spreader {
@@ -100,17 +88,20 @@ impl Spreader {
     ) -> (Self, SpreadHandle) {
         let handle = SpreadHandle::default();
         let spreader = Self {
-            mover: Mover {
-                metadata,
-                blobs,
-                store,
-            },
+            crew: Crew::new(
+                Mover {
+                    metadata,
+                    blobs,
+                    store,
+                },
+                NAME,
+                Kind::Move,
+            ),
             repair,
             risk,
             handle: handle.clone(),
             pass: None,
             counted_ms: 0,
-            lately_ms: 0,
             obstacle: String::new(),
             is_in_vain: false,
         };
@@ -120,27 +111,56 @@ impl Spreader {
     /// A pass over what was counted since the last one, if there is something to move.
     fn begin(&mut self) -> Option<Pass> {
         let risk = self.risk.borrow_and_update().clone()?;
-        let misplaced = self.not_seen(&risk)?;
-        (self.counted_ms, self.lately_ms) = (risk.as_of_ms, risk.lately_as_of_ms);
-        let (first, last) = misplaced.between?;
+        if !has_work(&risk, self.counted_ms) {
+            return None;
+        }
+        self.counted_ms = risk.as_of_ms;
         Some(Pass {
-            walk: PlacementWalk::of_newest_from(first),
-            last,
-            queue: VecDeque::new(),
+            selection: Selection::new(SetFilter::All),
+            chunks: Chunks::default(),
             done: 0,
-            counted: misplaced.movable,
+            counted: risk.misplaced.movable,
             moved: 0,
             obstacle: String::new(),
         })
     }
 
-    /// What was counted since the last pass, if anything was.
-    fn not_seen(&self, risk: &Risk) -> Option<Misplaced> {
-        if risk.as_of_ms > self.counted_ms {
-            Some(risk.misplaced)
-        } else {
-            (risk.lately_as_of_ms > self.lately_ms).then_some(risk.misplaced_lately)
+    /// Queues the next misplaced blobs, and moves a task of them.
+    async fn move_some(
+        &mut self,
+        pass: &mut Pass,
+        spread: &Spread,
+        drives: &[Drive],
+    ) -> Result<(), MetadataError> {
+        for _ in 0..PAGES_PER_STEP {
+            if pass.selection.is_at_end() || !self.crew.wants_jobs() {
+                break;
+            }
+            let is_misplaced =
+                |set: &PlacementSet| (!spread.moves(&set.sample).is_empty()).then_some(0);
+            let page = pass.selection.next(&self.crew.mover.metadata, is_misplaced);
+            for placed in page.await? {
+                let targets = pass.chunks.targets(&placed.blob, &[], || {
+                    let moves = spread.moves(&placed.blob).into_iter();
+                    let targets: Targets = moves.map(|it| (it.index, it.to)).collect();
+                    let bytes = chunk_bytes(drives, &targets);
+                    (targets, bytes)
+                });
+                if !targets.is_empty() {
+                    self.crew.push(Job::new(placed.blob, targets));
+                }
+            }
         }
+        for outcome in self.crew.step().await? {
+            self.handle.add(&outcome);
+            pass.done += 1;
+            pass.moved += outcome.written();
+            pass.chunks.avoid(&outcome.refused);
+            if let Some(obstacle) = outcome.error {
+                pass.obstacle = obstacle;
+            }
+        }
+        Ok(())
     }
 
     fn end(&mut self, pass: Pass) {
@@ -152,82 +172,15 @@ impl Spreader {
     }
 }
 
-impl Pass {
-    /// Reads the next page; whether there was one.
-    async fn read(&mut self, metadata: &Metadata, spread: &Spread) -> Result<bool, MetadataError> {
-        if self.walk.is_past(self.last) {
-            return Ok(false);
-        }
-        let Some(page) = metadata.next_placements(&self.walk, PAGE).await? else {
-            return Ok(false);
-        };
-        self.walk.pass(&page);
-        let placed = page.placed.into_iter();
-        self.queue = placed.filter(|one| !spread.moves(one).is_empty()).collect();
-        Ok(true)
-    }
-
-    /// Moves what would lie better of the next few blobs.
-    async fn move_some(
-        &mut self,
-        mover: &Mover,
-        spread: &Spread,
-        handle: &SpreadHandle,
-    ) -> Result<(), MetadataError> {
-        let next: Vec<_> = self.queue.drain(..self.queue.len().min(AT_ONCE)).collect();
-        let outcomes: Vec<_> = stream::iter(next)
-            .map(|placed| spread_blob(mover, spread, placed))
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for outcome in outcomes {
-            let moved = outcome?;
-            handle.add(&moved);
-            self.done += 1;
-            self.moved += moved.fragments;
-            if let Some(obstacle) = moved.obstacle {
-                self.obstacle = obstacle;
-            }
-        }
-        Ok(())
-    }
-}
-
-async fn spread_blob(
-    mover: &Mover,
-    spread: &Spread,
-    placed: BlobLocation,
-) -> Result<SpreadBlob, MetadataError> {
-    let mut done = SpreadBlob::default();
-    // Somebody else may have moved something of it since the page was read.
-    let generation = placed.placement.generation;
-    let Some(location) = mover.metadata.placement(placed.blob, generation).await? else {
-        return Ok(done);
-    };
-    for BetterPlace { index, from, to } in spread.moves(&location) {
-        let one = Move {
-            location: location.clone(),
-            index,
-            from,
-            to,
-        };
-        match mover.run(&one).await? {
-            Moved::Done => {
-                done.fragments += 1;
-                done.bytes += one.bytes();
-            }
-            Moved::Changed => break,
-            Moved::Owed => {}
-            Moved::Blocked(reason) => done.obstacle = Some(reason),
-        }
-    }
-    Ok(done)
+/// Whether a count is newer than `counted_ms`, and has found blobs that can move.
+const fn has_work(risk: &Risk, counted_ms: u64) -> bool {
+    risk.as_of_ms > counted_ms && risk.misplaced.movable > 0
 }
 
 #[async_trait]
 impl Worker for Spreader {
     fn name(&self) -> &'static str {
-        "spread"
+        NAME
     }
 
     fn lease(&self) -> &'static str {
@@ -239,23 +192,34 @@ impl Worker for Spreader {
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.mover.metadata)
+        Some(&mut self.crew.mover.metadata)
+    }
+
+    fn lease_lost(&mut self) {
+        self.pass = None;
+        self.crew.reset();
+    }
+
+    fn set_pace(&mut self, percent: u8) {
+        self.crew.style.pace_percent = percent;
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let Some(spread) = Spread::over(&self.mover.store.drives()) else {
+        let drives = self.crew.mover.store.drives();
+        let Some(spread) = Spread::over(&drives) else {
             self.pass = None;
             return Ok(Progress::Idle);
         };
         let Some(mut pass) = self.pass.take().or_else(|| self.begin()) else {
             return Ok(Progress::Idle);
         };
-        if pass.queue.is_empty() && !pass.read(&self.mover.metadata, &spread).await? {
+        // A step that fails ends the pass: the next count finds what it has left.
+        let step = self.move_some(&mut pass, &spread, &drives).await;
+        step.inspect_err(|_| self.crew.drop_queued())?;
+        if pass.selection.is_at_end() && self.crew.is_idle() {
             self.end(pass);
             return Ok(Progress::Idle);
         }
-        // A step that fails ends the pass: the next count finds what it has left.
-        pass.move_some(&self.mover, &spread, &self.handle).await?;
         self.pass = Some(pass);
         Ok(Progress::Busy)
     }
@@ -266,10 +230,8 @@ impl Worker for Spreader {
             tokio::time::sleep(AGAIN).await;
         }
         let mut risk = self.risk.clone();
-        let is_due = |risk: &Option<Risk>| {
-            let misplaced = risk.as_ref().and_then(|risk| self.not_seen(risk));
-            misplaced.is_some_and(|misplaced| misplaced.between.is_some())
-        };
+        let counted_ms = self.counted_ms;
+        let is_due = |risk: &Option<Risk>| risk.as_ref().is_some_and(|it| has_work(it, counted_ms));
         if risk.wait_for(is_due).await.is_err() {
             // Nobody counts any more.
             std::future::pending::<()>().await;
@@ -297,7 +259,7 @@ impl Worker for Spreader {
     fn advance(&self) -> Option<Advance> {
         self.pass.as_ref().map(|pass| Advance {
             done: pass.done,
-            total: pass.counted.max(pass.done + pass.queue.len() as u64),
+            total: pass.counted.max(pass.done),
             unit: "blobs",
         })
     }
@@ -313,10 +275,7 @@ impl fmt::Debug for Spreader {
     }
 }
 
-/// Placements of one step: a few milliseconds.
-const PAGE: usize = 500;
-/// Blobs at once.
-const AT_ONCE: usize = 4;
+const NAME: &str = "spread";
 /// Between a count and the first move: drives of a zone come back one after another, and what the first
 /// one took would have to move again.
 const SETTLE: Duration = Duration::from_secs(10);

@@ -1,16 +1,15 @@
 //! What it would mean that a drive does not come back: which blobs have a fragment there, and how
 //! many more fragments they could lose then.
 //!
-//! Asked before an operator gives a drive up. All placements are read, a page at a time.
+//! Asked before an operator gives a drive up.
 
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::walk::PlacementWalk;
-use holdfast_types::{Drive, DriveId, FragmentIndex};
+use holdfast_metadata::placement_index::{SetFilter, SetWalk};
+use holdfast_types::{Drive, DriveId};
 use serde::{Deserialize, Serialize};
 
-use crate::census::DebtPages;
 use crate::worker::WorkError;
 
 /// What depends on a drive, as the admin API tells it too.
@@ -47,33 +46,27 @@ pub async fn stake(
         .iter()
         .filter(|other| other.id != drive && other.state.readable());
     let readable: HashSet<DriveId> = others.map(|other| other.id).collect();
-    let mut found = Stake::default();
-    let mut debts = DebtPages::default();
-    let mut walk = PlacementWalk::of_newest();
-    while let Some(page) = metadata.next_placements(&walk, PAGE).await? {
-        walk.pass(&page);
-        let bad = debts.up_to(page.end(), metadata).await?;
-        for placed in &page.whole()? {
-            let placement = &placed.placement;
-            let here = placement.drives.iter().filter(|one| **one == Some(drive));
-            let here = here.count() as u64;
-            if here == 0 {
-                continue;
+    // A walk that may have missed a blob must not let an operator give up its last spare.
+    for _ in 0..ATTEMPTS {
+        let mut found = Stake::default();
+        let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
+        while !walk.is_at_end() {
+            for set in metadata.next_sets(&mut walk).await? {
+                found.fragments += set.blobs;
+                found.bytes += set.bytes;
+                let spares = set.spares(|it| readable.contains(&it));
+                *found.blobs_by_spares.entry(spares).or_default() += set.blobs;
             }
-            found.fragments += here;
-            found.bytes += here * placement.layout.fragment_len(placed.len);
-            let in_reach = (0u8..).zip(&placement.drives).filter(|(index, drive)| {
-                let is_bad =
-                    bad.contains(&(placed.blob, placement.generation, FragmentIndex(*index)));
-                drive.is_some_and(|drive| readable.contains(&drive)) && !is_bad
-            });
-            let in_reach = i16::try_from(in_reach.count()).unwrap_or(i16::MAX);
-            let spares = in_reach - i16::from(placement.layout.k());
-            *found.blobs_by_spares.entry(spares).or_default() += 1;
+        }
+        walk.require_readable()?;
+        if walk.is_complete() {
+            return Ok(found);
         }
     }
-    Ok(found)
+    Err(WorkError::Waiting(format!(
+        "placements changed during each count of drive {drive}: pause the worker `placement-index` \
+         and try again, then resume it"
+    )))
 }
 
-/// Placements of one page.
-const PAGE: usize = 500;
+const ATTEMPTS: usize = 5;

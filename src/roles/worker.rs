@@ -9,7 +9,7 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_replication::{
     Census, Chore, DrainHandle, Drainer, EventFacts, Haste, Inventory, InventoryReport, Leases,
-    Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, Notifier, ParityReport,
+    Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MoveWorker, Notifier, ParityReport,
     ParitySampler, Patience, RebalanceHandle, Rebalancer, ReencodeHandle, Reencoder, RepairHandle,
     Repairer, Rewrapper, Risk, SampleReport, Sampler, SpreadHandle, Spreader, Sweeper,
     WebhookBoard, WorkerConfig, Workers,
@@ -149,6 +149,10 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
     workers.start(repairer.with_marks(ground.marks.clone()));
+    if !metadata.is_embedded() && fragments.is_remote() {
+        let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));
+        workers.start(helper.beside(workers));
+    }
     let zone_gone_after = Duration::from_secs(config.zone_gone_seconds);
     let lost = LostDrives::new(metadata.clone(), fragments, gone_after);
     workers.start(lost.with_zones(zone_gone_after));
@@ -210,6 +214,7 @@ fn start_chores(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) {
     workers.start(Chore::expire_uploads(metadata.clone()));
     workers.start(Chore::expire_outcomes(metadata.clone()));
     workers.start(Chore::fold_usage(metadata.clone()));
+    workers.start(Chore::index_placements(metadata.clone()));
     workers.start(Chore::review_fallbacks(metadata.clone()));
     workers.start(LogTrimmer::new(metadata.clone()));
     workers.start(Rewrapper::new(metadata.clone(), ground.keyring.clone()));

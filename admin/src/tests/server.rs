@@ -211,8 +211,6 @@ impl Server {
             at_risk_by_spares: [(1, 4)].into(),
             unknown: 0,
             misplaced: Misplaced::default(),
-            misplaced_lately: Misplaced::default(),
-            lately_as_of_ms: 1,
             relied_on: [].into(),
         };
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));

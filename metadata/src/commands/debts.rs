@@ -1,36 +1,35 @@
-//! Debts that readers report.
+//! Debts that readers and workers report.
+
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 
 use crate::command::ReportDebts;
 use crate::commands::Apply;
 use crate::error::MetadataError;
-use crate::model::Debt;
 use crate::sql::Tx;
 use crate::tables::{debts, placements};
 
+/// Records each debt whose blob is live and whose placement still says what the reporter saw: a
+/// fragment that has moved since is no debt. Both stay locked until the debt is there, or the sweeper
+/// could not remove it.
 #[async_trait]
 impl Apply for ReportDebts {
     type Outcome = ();
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let mut reported: Vec<&Debt> = self.debts.iter().collect();
-        reported.sort_by(|a, b| a.fragment.cmp(&b.fragment));
-        for debt in reported {
-            report(tx, debt).await?;
-        }
-        Ok(())
-    }
-}
+    const MAY_CHANGE_SETTINGS: bool = false;
 
-/// Records one debt if the blob is live and its placement still says what the reader saw: a
-/// fragment that has moved since is no debt. Both stay so until the debt is there, or who sweeps the
-/// blob could not forget it.
-async fn report(tx: &mut Tx<'_>, debt: &Debt) -> Result<(), MetadataError> {
-    let fragment = &debt.fragment;
-    let drive = tx.drives().stored_number(debt.drive)?;
-    if placements::lock_drive_of(tx, fragment).await? != Some(drive) {
-        return Ok(());
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let blobs = self.debts.iter().map(|it| it.fragment.blob).collect();
+        let locked = placements::lock_all(tx, blobs).await?;
+        let mut valid = BTreeMap::new();
+        for debt in &self.debts {
+            let (id, drive) = (&debt.fragment, tx.drives().stored_number(debt.drive)?);
+            let drives = locked.drives(id.blob, &id.region, id.generation);
+            if drives.and_then(|it| placements::number_at(it, id.index)) == Some(drive) {
+                valid.entry(id).or_insert((drive, debt.kind));
+            }
+        }
+        debts::insert_all(tx, &valid).await
     }
-    debts::insert_once(tx, fragment, drive, debt.kind).await
 }

@@ -10,6 +10,7 @@ use crate::error::MetadataError;
 use crate::lease::{Fence, LeaseAnswer, TakeLease};
 use crate::queries::leases::{LeaseRow, read_lease};
 use crate::sql::{Statement, Tx, values};
+use crate::tables::move_tasks;
 
 /// The lease of this name, as [`read_lease`] takes it.
 macro_rules! lease_row {
@@ -190,6 +191,7 @@ impl Apply for RaiseLease {
 pub(crate) struct LeaseTerm {
     name: String,
     generation: u64,
+    task: Option<u64>,
 }
 
 impl LeaseTerm {
@@ -197,7 +199,11 @@ impl LeaseTerm {
     pub(crate) fn of(fence: &Fence) -> Result<Self, MetadataError> {
         let name = fence.name().to_owned();
         match fence.generation() {
-            Some(generation) => Ok(Self { name, generation }),
+            Some(generation) => Ok(Self {
+                name,
+                generation,
+                task: fence.task(),
+            }),
             None => Err(MetadataError::LeaseLost(name)),
         }
     }
@@ -215,7 +221,12 @@ impl LeaseTerm {
             let lock = Lock::lease(&self.name).share();
             let row = locks::fetch_under(tx, lock, generation).await?;
             let now = row.map(|row| row.number(0)).transpose()?;
-            if now != Some(self.generation) {
+            let is_held = match self.task {
+                _ if now != Some(self.generation) => false,
+                Some(task) => move_tasks::hold(tx, task).await?,
+                None => true,
+            };
+            if !is_held {
                 return Err(MetadataError::LeaseLost(self.name.clone()));
             }
             Ok(())

@@ -1,7 +1,10 @@
-//! A repair asks for a drive before it writes there, and settles debts when it has.
+//! A repair asks for drives before it writes there, and settles debts when it has. Each command takes a batch of
+//! blobs, and sends the same few statements whatever its size.
 //!
-//! Both lock the blob's row first, as the sweeper does: a blob that is declared dead in between
+//! Both lock the blobs' rows first, as the sweeper does: a blob that is declared dead in between
 //! takes its debts with it, and what was written for it is a recorded stray.
+
+use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -10,157 +13,194 @@ use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 use crate::commands::Apply;
 use crate::commands::duty;
 use crate::drive_numbers::NUMBER_LEN;
-use crate::drives::DriveDuty;
 use crate::error::MetadataError;
-use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settled, Settlement};
-use crate::sql::{Tx, values};
-use crate::tables::placements::numbers;
-use crate::tables::{blobs, copies, debts, placements, strays};
+use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
+use crate::sql::{ListSql, Tx, values};
+use crate::tables::placements::{Locked, number_at, numbers};
+use crate::tables::{BLOB, blob_list, copies, debts, placements, strays};
 
-#[async_trait]
-impl Apply for ReserveTargets {
-    type Outcome = Reservation;
+/// See [`ReserveTargets`].
+pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Reservation, MetadataError> {
-        let found = locked_placement(tx, &self.blob, &self.region, self.generation).await?;
-        let Some(drives) = found else {
-            debts::forget_stale(tx, &self.blob, &self.region).await?;
-            return Ok(Reservation::Gone);
-        };
-        let not_before_ms = tx.garbage_not_before_ms();
-        let mut made = Vec::with_capacity(self.targets.len());
-        for &(index, drive) in &self.targets {
-            let number = tx.drives().stored_number(Some(drive))?;
-            if numbers(&drives).any(|(_, taken)| taken == number) || !is_in_use(tx, number).await? {
-                made.push(false);
-                continue;
-            }
-            let fragment = FragmentId {
-                blob: self.blob,
-                region: self.region.clone(),
-                generation: self.generation,
-                index,
-            };
-            made.push(strays::reserve(tx, number, &fragment, not_before_ms).await?);
-        }
-        Ok(Reservation::Made(made))
-    }
-}
+/// See [`SettleDebts`].
+pub(crate) struct SettleAll(pub(crate) Vec<SettleDebts>);
 
-#[async_trait]
-impl Apply for SettleDebts {
-    type Outcome = Settlement;
+/// A fragment on the drive with this number.
+type OnDrive = (u32, FragmentId);
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Settlement, MetadataError> {
-        let found = locked_placement(tx, &self.blob, &self.region, self.generation).await?;
-        let Some(mut drives) = found else {
-            debts::forget_stale(tx, &self.blob, &self.region).await?;
-            return Ok(Settlement::Gone);
-        };
-        let before = drives.clone();
-        let removed = self.removed(tx).await?;
-        let mut made = Vec::with_capacity(self.settled.len());
-        for settled in &self.settled {
-            let is_made = !removed.contains(&tx.drives().stored_number(Some(settled.to))?)
-                && self.settle(tx, settled, &mut drives).await?;
-            made.push(is_made);
-        }
-        if drives != before {
-            placements::set_drives(tx, &self.blob, &self.region, self.generation, &drives).await?;
-        }
-        if tx.has_regions() {
-            copies::revive(tx, &self.blob).await?;
-        }
-        Ok(Settlement::Made(made))
-    }
-}
-
-impl SettleDebts {
-    /// The drives that it would settle on and that were removed meanwhile: the fragments stay owed.
-    async fn removed(&self, tx: &mut Tx<'_>) -> Result<Vec<u32>, MetadataError> {
-        let targets = self.settled.iter().map(|settled| settled.to);
-        let numbers = targets
-            .map(|drive| tx.drives().stored_number(Some(drive)))
-            .collect::<Result<Vec<u32>, _>>()?;
-        duty::removed_of(tx, numbers).await
-    }
-
-    async fn settle(
-        &self,
-        tx: &mut Tx<'_>,
-        settled: &Settled,
-        drives: &mut [u8],
-    ) -> Result<bool, MetadataError> {
-        let from = tx.drives().stored_number(settled.from)?;
-        let to = tx.drives().stored_number(Some(settled.to))?;
-        let fragment = self.fragment(settled.index);
-        if placements::number_at(drives, settled.index) != Some(from) {
-            return Ok(false);
-        }
-        if to != from {
-            if numbers(drives).any(|(_, taken)| taken == to)
-                || !self.take_reservation(tx, &fragment, to).await?
-            {
-                return Ok(false);
-            }
-            let at = usize::from(settled.index.0);
-            drives[at * NUMBER_LEN..(at + 1) * NUMBER_LEN].copy_from_slice(&to.to_be_bytes());
-            if from != 0 {
-                strays::leave(tx, from, &fragment).await?;
-            }
-        }
-        if let Some(meant) = debts::meant_for(tx, &fragment).await? {
-            // A late writer may still put it where it was meant to be.
-            if meant != 0 && meant != to && meant != from {
-                strays::leave(tx, meant, &fragment).await?;
-            }
-            debts::settle(tx, &fragment).await?;
-        }
-        Ok(true)
-    }
-
-    /// Whether the drive was reserved and is not doomed; the reservation ends.
-    async fn take_reservation(
-        &self,
-        tx: &mut Tx<'_>,
-        fragment: &FragmentId,
-        drive: u32,
-    ) -> Result<bool, MetadataError> {
-        let taken = strays::take_reservation(tx, drive, fragment).await?;
-        Ok(taken || mutant::active(Mutant::IgnoreDoom))
-    }
-
-    fn fragment(&self, index: FragmentIndex) -> FragmentId {
-        FragmentId {
-            blob: self.blob,
-            region: self.region.clone(),
-            generation: self.generation,
-            index,
-        }
-    }
-}
-
-/// Whether a drive takes fragments: one that is drained or removed does not.
-async fn is_in_use(tx: &mut Tx<'_>, drive: u32) -> Result<bool, MetadataError> {
-    let duty = tx
-        .fetch_one(
-            "SELECT duty FROM drives WHERE drive_number = $1",
-            values![drive],
-        )
-        .await?;
-    let duty = duty.map(|row| row.text(0)).transpose()?;
-    Ok(duty.as_deref() == Some(DriveDuty::InUse.as_str()))
-}
-
-/// The packed drives of a live blob's placement, with the blob's row locked.
-async fn locked_placement(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
+fn fragment(
+    blob: BlobId,
     region: &Region,
     generation: Generation,
-) -> Result<Option<Vec<u8>>, MetadataError> {
-    if !blobs::lock_live(tx, blob).await? {
-        return Ok(None);
+    index: FragmentIndex,
+) -> FragmentId {
+    FragmentId {
+        blob,
+        region: region.clone(),
+        generation,
+        index,
     }
-    placements::drives_of(tx, blob, region, generation).await
+}
+
+#[async_trait]
+impl Apply for ReserveAll {
+    type Outcome = Vec<Reservation>;
+
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Reservation>, MetadataError> {
+        let locked = placements::lock_all(tx, self.0.iter().map(|it| it.blob).collect()).await?;
+        let mut requests: Vec<Option<Vec<OnDrive>>> = Vec::with_capacity(self.0.len());
+        let mut allowed = BTreeSet::new();
+        for one in &self.0 {
+            let Some(drives) = locked.drives(one.blob, &one.region, one.generation) else {
+                debts::forget_stale(tx, &one.blob, &one.region).await?;
+                requests.push(None);
+                continue;
+            };
+            let mut targets = Vec::with_capacity(one.targets.len());
+            for &(index, drive) in &one.targets {
+                let number = tx.drives().stored_number(Some(drive))?;
+                let target = (
+                    number,
+                    fragment(one.blob, &one.region, one.generation, index),
+                );
+                if numbers(drives).all(|(_, taken)| taken != number) {
+                    allowed.insert(target.clone());
+                }
+                targets.push(target);
+            }
+            requests.push(Some(targets));
+        }
+        let reserved = strays::reserve_all(tx, &allowed).await?;
+        let answer = |targets: Option<Vec<OnDrive>>| match targets {
+            Some(all) => Reservation::Made(all.iter().map(|it| reserved.contains(it)).collect()),
+            None => Reservation::Gone,
+        };
+        Ok(requests.into_iter().map(answer).collect())
+    }
+}
+
+/// One fragment to settle, with the numbers of its drives.
+struct Change {
+    fragment: FragmentId,
+    from: u32,
+    to: u32,
+    is_made: bool,
+}
+
+#[async_trait]
+impl Apply for SettleAll {
+    type Outcome = Vec<Settlement>;
+
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Settlement>, MetadataError> {
+        let blobs: Vec<BlobId> = self.0.iter().map(|it| it.blob).collect();
+        let mut locked = placements::lock_all(tx, blobs.clone()).await?;
+        let (mut changes, mut counts) = (Vec::new(), Vec::with_capacity(self.0.len()));
+        for one in &self.0 {
+            if locked
+                .drives(one.blob, &one.region, one.generation)
+                .is_none()
+            {
+                debts::forget_stale(tx, &one.blob, &one.region).await?;
+                counts.push(None);
+                continue;
+            }
+            for settled in &one.settled {
+                changes.push(Change {
+                    fragment: fragment(one.blob, &one.region, one.generation, settled.index),
+                    from: tx.drives().stored_number(settled.from)?,
+                    to: tx.drives().stored_number(Some(settled.to))?,
+                    is_made: false,
+                });
+            }
+            counts.push(Some(one.settled.len()));
+        }
+        decide(tx, &locked, &mut changes).await?;
+        let made: Vec<&Change> = changes.iter().filter(|it| it.is_made).collect();
+        make(tx, &mut locked, &made).await?;
+        if tx.has_regions() {
+            revive(tx, &blobs).await?;
+        }
+        let mut made = changes.iter().map(|it| it.is_made);
+        let answer = |count: Option<usize>| match count {
+            Some(count) => Settlement::Made(made.by_ref().take(count).collect()),
+            None => Settlement::Gone,
+        };
+        Ok(counts.into_iter().map(answer).collect())
+    }
+}
+
+/// Marks the changes that are made: the placement still names `from`, and `to` was not removed. A new drive must have no
+/// other fragment of the placement, and a reservation that is not doomed, which ends here.
+async fn decide(
+    tx: &mut Tx<'_>,
+    locked: &Locked,
+    changes: &mut [Change],
+) -> Result<(), MetadataError> {
+    let targets: BTreeSet<u32> = changes.iter().map(|it| it.to).collect();
+    let removed = duty::removed_of(tx, targets).await?;
+    let (mut fragments, mut filled, mut moves) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for change in changes.iter_mut() {
+        let (id, to) = (&change.fragment, change.to);
+        let drives = locked.drives(id.blob, &id.region, id.generation);
+        let drives = drives.unwrap_or_default();
+        change.is_made = !removed.contains(&to)
+            && number_at(drives, id.index) == Some(change.from)
+            && (to == change.from || numbers(drives).all(|(_, taken)| taken != to))
+            && filled.insert((id.blob, id.region.clone(), id.generation, to))
+            && fragments.insert(id.clone());
+        if change.is_made && to != change.from {
+            moves.insert((to, id.clone()));
+        }
+    }
+    let taken = strays::take_reservations(tx, &moves).await?;
+    for change in changes.iter_mut().filter(|it| it.to != it.from) {
+        change.is_made &= taken.contains(&(change.to, change.fragment.clone()))
+            || mutant::active(Mutant::IgnoreDoom);
+    }
+    Ok(())
+}
+
+/// Puts the new drives into the placements, ends the debts, and records what may be left behind as strays.
+async fn make(
+    tx: &mut Tx<'_>,
+    locked: &mut Locked,
+    changes: &[&Change],
+) -> Result<(), MetadataError> {
+    let mut left = BTreeSet::new();
+    for change in changes.iter().filter(|it| it.to != it.from) {
+        let at = usize::from(change.fragment.index.0) * NUMBER_LEN;
+        locked.change(&change.fragment, |drives| {
+            drives[at..at + NUMBER_LEN].copy_from_slice(&change.to.to_be_bytes());
+        });
+        left.insert((change.from, change.fragment.clone()));
+    }
+    locked.save(tx).await?;
+    let fragments: Vec<&FragmentId> = changes.iter().map(|it| &it.fragment).collect();
+    let meant = debts::settle_all(tx, &fragments).await?;
+    for change in changes {
+        // A late writer may still put it where it was meant to be.
+        if let Some(&meant) = meant.get(&change.fragment).filter(|it| **it != change.to) {
+            left.insert((meant, change.fragment.clone()));
+        }
+    }
+    left.retain(|(drive, _)| *drive != 0);
+    strays::leave_all(tx, &left).await
+}
+
+static LOST: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id FROM lost_blobs WHERE blob_id {IN_LIST}",
+);
+
+async fn revive(tx: &mut Tx<'_>, blobs: &[BlobId]) -> Result<(), MetadataError> {
+    let (sql, blobs) = (LOST.text(tx.dialect()), blob_list(blobs)?);
+    for row in tx.fetch(sql, values![&blobs]).await? {
+        copies::revive(tx, &row.blob(0)?).await?;
+    }
+    Ok(())
 }

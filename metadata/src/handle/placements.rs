@@ -4,6 +4,7 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::drives::PlacedOn;
+use crate::placement_index::{SetFilter, SetWalk};
 use crate::tables::placements;
 use crate::walk::{PlacementPage, PlacementWalk};
 
@@ -63,7 +64,7 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<BlobLocation>> {
         let mut walk = PlacementWalk::of_newest();
-        walk.after = after.map(|blob| (blob, Generation(0)));
+        walk.after = after;
         match self.next_placements(&walk, limit).await? {
             Some(page) => page.whole(),
             None => Ok(Vec::new()),
@@ -91,27 +92,24 @@ impl Metadata {
         .await
     }
 
-    /// How many fragments of live blobs placements name a drive for. Reads all placements, a page
-    /// at a time: seconds for a million blobs.
+    /// How many fragments of live blobs are on a drive. Zero is exact: no placement names the drive.
     ///
     /// # Errors
     /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read: it may name the drive.
     pub async fn placed_on(&self, drive: DriveId) -> Result<PlacedOn> {
-        let mut found = PlacedOn::default();
-        let mut walk = PlacementWalk::of_all_generations();
-        while let Some(page) = self.next_placements(&walk, PAGE).await? {
-            walk.pass(&page);
-            for placed in page.whole()? {
-                let placement = &placed.placement;
-                let here = placement.drives.iter().filter(|one| **one == Some(drive));
-                let fragments = here.count() as u64;
-                found.fragments += fragments;
-                found.bytes += fragments * placement.layout.fragment_len(placed.len);
+        loop {
+            let mut found = PlacedOn::default();
+            let mut walk = SetWalk::new(SetFilter::OnDrives(vec![drive]));
+            while !walk.is_at_end() {
+                for set in self.next_sets(&mut walk).await? {
+                    found.fragments += set.blobs;
+                    found.bytes += set.bytes;
+                }
+            }
+            walk.require_readable()?;
+            if found.fragments > 0 || walk.is_complete() {
+                return Ok(found);
             }
         }
-        Ok(found)
     }
 }
-
-/// Placements of one page.
-const PAGE: usize = 1000;

@@ -4,6 +4,7 @@ use holdfast_types::mark::Mark;
 use holdfast_types::{BlobId, DriveId};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
+use crate::commands::repair::{ReserveAll, SettleAll};
 use crate::commands::strays::{ForgetStray, JudgeStray};
 use crate::queries::housekeeping;
 use crate::repair::{
@@ -51,9 +52,19 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn reserve_targets(&self, reserve: ReserveTargets) -> Result<Reservation> {
-        self.number_drives(reserve.targets.iter().map(|target| Some(target.1)))
-            .await?;
-        self.run(reserve).await
+        let answer = self.reserve_all(vec![reserve]).await?.pop();
+        Ok(answer.unwrap_or(Reservation::Gone))
+    }
+
+    /// The same for several blobs in one transaction; the answers are in their order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn reserve_all(&self, all: Vec<ReserveTargets>) -> Result<Vec<Reservation>> {
+        let targets = all.iter().flat_map(|it| &it.targets);
+        let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
+        self.number_drives(drives.into_iter()).await?;
+        self.run(ReserveAll(all)).await
     }
 
     /// Puts fragments where they are now into the placement and ends their debts, in one
@@ -62,7 +73,29 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn settle_debts(&self, settle: SettleDebts) -> Result<Settlement> {
-        self.run(settle).await
+        let answer = self.settle_all(vec![settle]).await?.pop();
+        Ok(answer.unwrap_or(Settlement::Gone))
+    }
+
+    /// The same for several blobs in one transaction; the answers are in their order.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn settle_all(&self, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
+        self.run(SettleAll(all)).await
+    }
+
+    /// The drives that have strays, due or not.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn drives_with_strays(&self) -> Result<Vec<DriveId>> {
+        let drives = query!(self.reader, strays::drives())?;
+        self.named(|numbers| {
+            let drives = drives.iter().map(|number| numbers.drive(*number));
+            drives.filter_map(Result::transpose).collect()
+        })
+        .await
     }
 
     /// Strays on one drive that may be looked at now, in order, after one of them.

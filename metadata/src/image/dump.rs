@@ -155,9 +155,12 @@ async fn counters_of_sqlite(
     if schema.tables.iter().all(|table| table.identity.is_none()) {
         return Ok(Vec::new());
     }
-    sqlx::query_as("SELECT name, seq FROM main.sqlite_sequence ORDER BY name")
-        .fetch_all(connection)
-        .await
+    let mut counters: Vec<(String, i64)> =
+        sqlx::query_as("SELECT name, seq FROM main.sqlite_sequence ORDER BY name")
+            .fetch_all(connection)
+            .await?;
+    counters.retain(|(name, _)| schema.tables.iter().any(|table| table.name == *name));
+    Ok(counters)
 }
 
 async fn dump_postgres(

@@ -47,7 +47,9 @@ pub(crate) async fn load_counting(
     };
     check_schema(&header, &ours)?;
     for table in &ours.tables {
-        target.empty(table).await?;
+        target
+            .run(format!("DELETE FROM \"{}\"", table.name))
+            .await?;
     }
     let (sender, mut frames) = mpsc::channel(FRAMES);
     let reading = tokio::task::spawn_blocking(move || read(image, &sender));
@@ -74,6 +76,7 @@ pub(crate) async fn load_counting(
     if let Some((table, row)) = generation {
         target.insert(table, &[row]).await?;
     }
+    target.reset_derived(ours.version).await?;
     if let Target::Postgres(connection) = target {
         // A later schema step can't alter a table whose deferred triggers are pending.
         sqlx::raw_sql("SET CONSTRAINTS ALL IMMEDIATE")
@@ -105,7 +108,7 @@ fn read(mut image: ImageReader, frames: &mpsc::Sender<Result<Frame, ImageError>>
 }
 
 /// The tables of an image must be ours, column by column; an older one may lack a whole table. Release 0.4.0
-/// also copied the tables of other applications, which are left out.
+/// also copied the tables of other applications and the derived ones, which are left out.
 fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
     let other = |what: String| Err(ImageError::OtherSchema(what));
     let (theirs, version) = (&header.schema, ours.version);
@@ -119,6 +122,7 @@ fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
         match ours.tables.iter().find(|known| known.name == table.name) {
             Some(known) if known.columns == table.columns => {}
             Some(_) => return other(format!("table {} has different columns", table.name)),
+            None if own_tables::DERIVED.contains(&table.name.as_str()) => {}
             None if own_tables::as_of(theirs.version).contains(table.name.as_str()) => {
                 return other(format!("table {} no longer exists", table.name));
             }
@@ -143,8 +147,26 @@ fn names(columns: &[String]) -> String {
 }
 
 impl Target<'_> {
-    async fn empty(&mut self, table: &Table) -> Result<(), sqlx::Error> {
-        let sql = AssertSqlSafe(format!("DELETE FROM \"{}\"", table.name));
+    /// Empties the derived tables, and has the placement index built again in the background.
+    async fn reset_derived(&mut self, version: u64) -> Result<(), sqlx::Error> {
+        let tables = own_tables::derived_as_of(version);
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let empty = match self {
+            Self::Sqlite(_) => "DELETE FROM",
+            Self::Postgres(_) => "TRUNCATE",
+        };
+        for table in tables {
+            self.run(format!("{empty} {table}")).await?;
+        }
+        let state = "INSERT INTO placement_index (one, updates, backfill_after) \
+                     VALUES (1, 0, (SELECT substr(blob_id, 1, 0) FROM placements LIMIT 1))";
+        self.run(state.to_owned()).await
+    }
+
+    async fn run(&mut self, sql: String) -> Result<(), sqlx::Error> {
+        let sql = AssertSqlSafe(sql);
         match self {
             Self::Sqlite(connection) => sqlx::raw_sql(sql)
                 .execute(&mut **connection)

@@ -20,7 +20,7 @@ pub(crate) struct Table {
     pub(crate) identity: Option<String>,
 }
 
-/// All tables by name, and the version of the schema that they are of.
+/// All tables but the derived ones by name, and the version of the schema that they are of.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Schema {
@@ -28,6 +28,15 @@ pub(crate) struct Schema {
     pub(crate) version: u64,
     /// The tables.
     pub(crate) tables: Vec<Table>,
+}
+
+impl Schema {
+    /// The names of its tables, and of those that images leave out.
+    pub(crate) fn with_derived(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = own_tables::derived_as_of(self.version);
+        names.extend(self.tables.iter().map(|table| table.name.as_str()));
+        names
+    }
 }
 
 impl Table {
@@ -65,6 +74,9 @@ pub(crate) async fn schema_of_sqlite(
     .await?;
     let mut tables = Vec::with_capacity(names.len());
     for (name, sql) in names {
+        if own_tables::DERIVED.contains(&name.as_str()) {
+            continue;
+        }
         let rows = sqlx::query("SELECT name, pk FROM pragma_table_info($1) ORDER BY cid")
             .bind(&name)
             .fetch_all(&mut *connection)
@@ -133,7 +145,7 @@ pub(crate) async fn schema_of_postgres(
     let mut keys: Vec<Vec<(i64, String)>> = Vec::new();
     for row in rows {
         let name: String = row.try_get(0)?;
-        if !own.contains(name.as_str()) {
+        if !own.contains(name.as_str()) || own_tables::DERIVED.contains(&name.as_str()) {
             continue;
         }
         let column: String = row.try_get(1)?;

@@ -28,7 +28,7 @@ CREATE TABLE set_members (
     bytes BIGINT NOT NULL,
     PRIMARY KEY (blob_id, set_id, generation)
 ){CLUSTERED};
-CREATE INDEX set_members_by_set ON set_members (set_id, blob_id, generation);
+CREATE INDEX set_members_by_set ON set_members (set_id, blob_id);
 
 -- Blobs whose rows in `set_members` may be out of date. Only triggers insert here.
 CREATE TABLE changed_blobs (
@@ -43,5 +43,21 @@ CREATE TABLE placement_index (
     updates BIGINT NOT NULL,
     backfill_after {BYTES}
 );
+
+-- Creating them waits for all running writers, so every placement is either seen by the next statement or queued.
+{INDEX_TRIGGERS};
 INSERT INTO placement_index (one, updates, backfill_after)
     VALUES (1, 0, (SELECT substr(blob_id, 1, 0) FROM placements LIMIT 1));
+
+-- Batches of repairs and moves that the holder of `lease` offers to other processes. `jobs` and `outcome` are JSON.
+-- They matter only in that term of the lease, so they are in no backup or journal either.
+CREATE TABLE move_tasks (
+    task_number {IDENTITY},
+    region TEXT {BINARY} NOT NULL,
+    worker TEXT {BINARY} NOT NULL,
+    lease TEXT {BINARY} NOT NULL,
+    generation BIGINT NOT NULL,
+    jobs TEXT NOT NULL,
+    claimed_until_ms BIGINT NOT NULL DEFAULT 0,
+    outcome TEXT
+);

@@ -5,6 +5,7 @@
 //! that is newer than this binary may still be opened if it says that this binary can.
 
 mod generation;
+mod index_triggers;
 pub(crate) mod own_tables;
 
 use sqlx::AssertSqlSafe;
@@ -216,8 +217,8 @@ pub(crate) async fn make_anew_postgres(
     if found.version == version {
         return Ok(());
     }
-    for table in &found.tables {
-        let drop = format!("DROP TABLE \"{}\"", table.name);
+    for table in found.with_derived() {
+        let drop = format!("DROP TABLE \"{table}\"");
         sqlx::raw_sql(AssertSqlSafe(drop))
             .execute(&mut *connection)
             .await?;
@@ -321,6 +322,7 @@ fn text(step: &Step, dialect: Dialect) -> String {
     );
     step.sql
         .replace("{GENERATION}", &generation::statements(dialect))
+        .replace("{INDEX_TRIGGERS}", &index_triggers::statements(dialect))
         .replace("{IDENTITY}", identity)
         .replace("{BYTES}", dialect.pick("BLOB", "BYTEA"))
         .replace("{CLUSTERED}", dialect.pick(" WITHOUT ROWID", ""))
@@ -416,7 +418,7 @@ mod tests {
                         });
                 assert!(
                     statement.starts_with("CREATE TABLE")
-                        || statement == "{GENERATION}"
+                        || ["{GENERATION}", "{INDEX_TRIGGERS}"].contains(&statement)
                         || fills_new
                         || adds_column && is_optional,
                     "{}: {statement}",

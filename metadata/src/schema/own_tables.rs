@@ -11,6 +11,21 @@ use super::STEPS;
 /// The row of `meta` that lists the tables, separated by spaces.
 pub(crate) const RECORDED: &str = "tables";
 
+/// Tables that are rebuilt from the others or hold passing state. Images and journals leave them out.
+pub(crate) const DERIVED: [&str; 5] = [
+    "changed_blobs",
+    "move_tasks",
+    "placement_index",
+    "placement_sets",
+    "set_members",
+];
+
+/// The [`DERIVED`] tables of a database at `version`.
+pub(crate) fn derived_as_of(version: u64) -> Vec<&'static str> {
+    let all = as_of(version);
+    DERIVED.into_iter().filter(|it| all.contains(it)).collect()
+}
+
 /// The tables that the steps up to `version` create.
 pub(crate) fn as_of(version: u64) -> BTreeSet<&'static str> {
     let steps = STEPS.iter().filter(|step| step.version <= version);
@@ -53,8 +68,8 @@ mod tests {
             migrate_sqlite_to(&mut connection, step.version)
                 .await
                 .unwrap();
-            let tables = schema_of_sqlite(&mut connection).await.unwrap().tables;
-            let names: BTreeSet<&str> = tables.iter().map(|table| table.name.as_str()).collect();
+            let schema = schema_of_sqlite(&mut connection).await.unwrap();
+            let names: BTreeSet<&str> = schema.with_derived().into_iter().collect();
             assert_eq!(as_of(step.version), names, "{}", step.version);
         }
     }

@@ -9,6 +9,7 @@ mod batch;
 mod begin;
 mod checked;
 pub(crate) mod embedded;
+mod list;
 pub(crate) mod prepared;
 mod row;
 mod statement;
@@ -23,6 +24,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 pub(crate) use batch::{CountHandle, Counts, Fetched, Reads, RowsHandle, Writes};
 pub(crate) use checked::Purpose;
+pub(crate) use list::{Column, ListSql, list};
 pub(crate) use row::Row;
 pub(crate) use statement::Statement;
 pub(crate) use transactions::oldest_running;

@@ -8,14 +8,17 @@
 //!   debt that ends or is forgotten leaves a stray there.
 //! - While a fragment is owed, strays of its blob are kept: one may be the only one there is.
 
+use std::collections::BTreeMap;
+
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Placement, Region};
 
 use super::placements::{self, PackedBlob};
-use super::{place_after, read_fragment, strays};
+use super::{listed_fragment, place_after, read_fragment, strays};
 use crate::error::MetadataError;
 use crate::model::{Debt, DebtKind};
 use crate::repair::OwedFragment;
-use crate::sql::{Dialect, Row, Statement, Tx, values};
+use crate::sql::Column::{Bytes, Number, Text};
+use crate::sql::{Dialect, ListSql, Row, Statement, Tx, list, values};
 
 /// A debt with the number of its drive.
 pub(crate) type NumberedDebt = (Debt, u32);
@@ -91,30 +94,34 @@ pub(crate) fn insert_of_removed<'v>(
     Statement::new(sql, values![blob, region, generation, numbers, now_ms])
 }
 
-/// Records a debt that may have been reported before.
-pub(crate) async fn insert_once(
+static INSERT_ALL: ListSql = ListSql::new(
+    &[
+        Bytes("blob_id"),
+        Text("region"),
+        Number("generation"),
+        Number("fragment_index"),
+        Number("drive_number"),
+        Text("kind"),
+    ],
+    "INSERT INTO debts (blob_id, region, generation, fragment_index, drive_number, kind, created_ms) \
+     SELECT listed.*, $2 FROM listed WHERE true \
+     ON CONFLICT (blob_id, region, generation, fragment_index) DO NOTHING",
+);
+
+/// Records debts that may have been reported before, each with the number of its drive.
+pub(crate) async fn insert_all(
     tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-    drive: u32,
-    kind: DebtKind,
+    debts: &BTreeMap<&FragmentId, (u32, DebtKind)>,
 ) -> Result<(), MetadataError> {
-    let now_ms = tx.now_ms();
-    tx.execute(
-        "INSERT INTO debts (blob_id, region, generation, fragment_index, drive_number, kind, \
-         created_ms) VALUES ($1, $2, $3, $4, $5, $6, $7) \
-         ON CONFLICT (blob_id, region, generation, fragment_index) DO NOTHING",
-        values![
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0),
-            drive,
-            kind_text(kind),
-            now_ms
-        ],
-    )
-    .await?;
-    Ok(())
+    if debts.is_empty() {
+        return Ok(());
+    }
+    let rows = list(debts.iter().map(|(fragment, (drive, kind))| {
+        let (blob, region, generation, index) = listed_fragment(fragment);
+        (blob, region, generation, index, *drive, kind_text(*kind))
+    }))?;
+    let (sql, now_ms) = (INSERT_ALL.text(tx.dialect()), tx.now_ms());
+    tx.execute(sql, values![&rows, now_ms]).await.map(drop)
 }
 
 /// The number of the drive that an owed fragment was meant for (0: none); `None` if it is not owed.
@@ -156,20 +163,31 @@ pub(crate) async fn is_other_generation_owed(
     Ok(owed.is_some())
 }
 
-/// Ends the debt of a fragment that is where it should be.
-pub(crate) async fn settle(tx: &mut Tx<'_>, fragment: &FragmentId) -> Result<(), MetadataError> {
-    tx.execute(
-        "DELETE FROM debts WHERE blob_id = $1 AND region = $2 \
-         AND generation = $3 AND fragment_index = $4",
-        values![
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0)
-        ],
-    )
-    .await?;
-    Ok(())
+static SETTLE_ALL: ListSql = ListSql::new(
+    &[
+        Bytes("blob_id"),
+        Text("region"),
+        Number("generation"),
+        Number("fragment_index"),
+    ],
+    "DELETE FROM debts WHERE {ROW_IN_LIST debts} \
+     RETURNING blob_id, region, generation, fragment_index, drive_number",
+);
+
+/// Ends the debts of fragments that are where they should be. Returns those that had one, each with the number of the
+/// drive that it was meant for.
+pub(crate) async fn settle_all(
+    tx: &mut Tx<'_>,
+    fragments: &[&FragmentId],
+) -> Result<BTreeMap<FragmentId, u32>, MetadataError> {
+    if fragments.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let rows = list(fragments.iter().map(|it| listed_fragment(it)))?;
+    let sql = SETTLE_ALL.text(tx.dialect());
+    let rows = tx.fetch(sql, values![&rows]).await?;
+    let read = |row: &Row| Ok((read_fragment(row)?, row.small(4)?));
+    rows.iter().map(read).collect()
 }
 
 /// Ends the debts of a blob that is not live any more, or of a placement that is gone. Where a
@@ -246,8 +264,8 @@ pub(crate) async fn owed(
              JOIN placements ON placements.blob_id = debts.blob_id \
              AND placements.region = debts.region AND placements.generation = debts.generation \
              WHERE debts.blob_id > $1 AND debts.region = $2 AND blobs.state = 'live' \
-             AND placements.generation = (SELECT MAX(newest.generation) FROM placements AS newest \
-             WHERE newest.blob_id = placements.blob_id AND newest.region = placements.region) \
+             AND NOT EXISTS (SELECT 1 FROM placements AS newer WHERE newer.blob_id = placements.blob_id \
+             AND newer.region = placements.region AND newer.generation > placements.generation) \
              ORDER BY debts.blob_id, debts.fragment_index LIMIT $3",
             values![after, region.as_str(), limit],
         )

@@ -16,16 +16,31 @@ pub(crate) mod group_writes;
 pub(crate) mod heads;
 pub(crate) mod intact;
 pub(crate) mod layout_checks;
+pub(crate) mod move_tasks;
 pub(crate) mod objectives;
 pub(crate) mod placements;
 pub(crate) mod reencode_regions;
 pub(crate) mod searches;
 pub(crate) mod strays;
 
-use holdfast_types::{FragmentId, FragmentIndex, Generation, Region};
+use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
 use crate::error::MetadataError;
-use crate::sql::Row;
+use crate::sql::{Column, Row, list};
+
+/// The columns of a [`blob_list`].
+pub(crate) const BLOB: &[Column] = &[Column::Bytes("blob_id")];
+
+/// Blobs as the list of a [`crate::sql::ListSql`].
+pub(crate) fn blob_list(blobs: &[BlobId]) -> Result<String, MetadataError> {
+    list(blobs.iter().map(|blob| [hex::encode(blob.as_bytes())]))
+}
+
+/// Blob, region, generation and index of a fragment, for a row of a list.
+fn listed_fragment(id: &FragmentId) -> (String, &str, u32, u8) {
+    let blob = hex::encode(id.blob.as_bytes());
+    (blob, id.region.as_str(), id.generation.0, id.index.0)
+}
 
 /// A fragment from the first four columns of a row: blob, region, generation, index.
 fn read_fragment(row: &Row) -> Result<FragmentId, MetadataError> {

@@ -8,12 +8,15 @@
 //!   whether it was removed (`commands/duty.rs`), and owes the fragment or is refused.
 //! - A drive that a repair or a re-encode names was reserved before (`strays.rs`).
 
+use std::collections::{BTreeSet, HashMap};
+
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Placement, Region};
 
+use super::{BLOB, blob_list};
 use crate::drive_numbers::{NUMBER_LEN, PackedPlacement};
 use crate::error::MetadataError;
-use crate::sql::{Row, Statement, Tx, values};
-use crate::walk::{Generations, PlacementWalk};
+use crate::sql::{Column, ListSql, Row, Statement, Tx, list, values};
+use crate::walk::PlacementWalk;
 
 /// Whether a row of `$table` is for this region: its blob is here, or nowhere. `$all` is 1 where there is one
 /// region only, whose name is `$region`.
@@ -139,23 +142,6 @@ pub(crate) fn deletion<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v
     )
 }
 
-/// Puts other drives into a placement.
-pub(crate) async fn set_drives(
-    tx: &mut Tx<'_>,
-    blob: &BlobId,
-    region: &Region,
-    generation: Generation,
-    drives: &[u8],
-) -> Result<(), MetadataError> {
-    tx.execute(
-        "UPDATE placements SET drives = $4 \
-         WHERE blob_id = $1 AND region = $2 AND generation = $3",
-        values![blob, region.as_str(), generation.0, drives],
-    )
-    .await?;
-    Ok(())
-}
-
 /// Notes with a placement that a later generation was given out.
 pub(crate) async fn set_last_generation(
     tx: &mut Tx<'_>,
@@ -256,27 +242,97 @@ pub(crate) async fn drive_of(
     Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
 }
 
-/// The same for a live blob, which stays live, and its placement as it is, until the transaction ends.
-pub(crate) async fn lock_drive_of(
-    tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-) -> Result<Option<u32>, MetadataError> {
-    let row = tx
-        .fetch_one(
-            // The rows are locked in this order: as everywhere, the blob's first.
-            "SELECT placements.drives FROM blobs \
-             JOIN placements ON placements.blob_id = blobs.blob_id \
-             WHERE blobs.blob_id = $1 AND placements.region = $2 \
-             AND placements.generation = $3 AND blobs.state = 'live' FOR UPDATE",
-            values![
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0
-            ],
-        )
-        .await?;
-    let drives = row.map(|row| row.bytes(0)).transpose()?;
-    Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
+/// A placement's blob, region and generation.
+type Key = (BlobId, String, Generation);
+
+/// The placements of live blobs whose rows this transaction has locked.
+pub(crate) struct Locked {
+    /// The layout and the packed drives of each.
+    rows: HashMap<Key, (String, Vec<u8>)>,
+    changed: BTreeSet<Key>,
+}
+
+static LOCK_BLOBS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
+);
+
+static LOCK_PLACEMENTS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, region, generation, layout, drives FROM placements WHERE blob_id {IN_LIST} \
+     ORDER BY blob_id FOR UPDATE",
+);
+
+static SAVE: ListSql = ListSql::new(
+    &[
+        Column::Bytes("blob_id"),
+        Column::Text("region"),
+        Column::Number("generation"),
+        Column::Text("layout"),
+        Column::Bytes("drives"),
+    ],
+    // Every row exists. An upsert finds it by its key, which a join with the list might not.
+    "INSERT INTO placements (blob_id, region, generation, layout, drives) SELECT * FROM listed \
+     WHERE true ON CONFLICT (blob_id, region, generation) DO UPDATE SET drives = excluded.drives",
+);
+
+/// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are live.
+pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Locked, MetadataError> {
+    let (dialect, blobs, mut live) = (tx.dialect(), blob_list(&blobs)?, Vec::new());
+    for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&blobs]).await? {
+        if row.str(1)? == "live" {
+            live.push(row.blob(0)?);
+        }
+    }
+    let (live, mut rows) = (blob_list(&live)?, HashMap::new());
+    for row in tx
+        .fetch(LOCK_PLACEMENTS.text(dialect), values![&live])
+        .await?
+    {
+        let key = (row.blob(0)?, row.text(1)?, Generation(row.small(2)?));
+        rows.insert(key, (row.text(3)?, row.bytes(4)?));
+    }
+    let changed = BTreeSet::new();
+    Ok(Locked { rows, changed })
+}
+
+impl Locked {
+    /// The packed drives of a placement; `None` if it is gone or its blob is not live.
+    pub(crate) fn drives(
+        &self,
+        blob: BlobId,
+        region: &Region,
+        generation: Generation,
+    ) -> Option<&[u8]> {
+        let row = self
+            .rows
+            .get(&(blob, region.as_str().to_owned(), generation));
+        row.map(|(_, drives)| drives.as_slice())
+    }
+
+    /// Changes the packed drives of a fragment's placement, for [`Locked::save`].
+    pub(crate) fn change(&mut self, fragment: &FragmentId, change: impl FnOnce(&mut [u8])) {
+        let region = fragment.region.as_str().to_owned();
+        let key = (fragment.blob, region, fragment.generation);
+        if let Some((_, drives)) = self.rows.get_mut(&key) {
+            change(drives);
+            self.changed.insert(key);
+        }
+    }
+
+    /// Writes the changed placements.
+    pub(crate) async fn save(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        if self.changed.is_empty() {
+            return Ok(());
+        }
+        let rows = list(self.changed.iter().map(|key| {
+            let (layout, drives) = &self.rows[key];
+            let blob = hex::encode(key.0.as_bytes());
+            (blob, &key.1, key.2.0, layout, hex::encode(drives))
+        }))?;
+        let sql = SAVE.text(tx.dialect());
+        tx.execute(sql, values![&rows]).await.map(drop)
+    }
 }
 
 /// What a re-encode must know of the placement that it replaces.
@@ -335,36 +391,11 @@ async fn newest(
     .await
 }
 
-/// The same rows with past generations too, in the order of blob and generation. Without the separate `>=`,
-/// PostgreSQL scans the index from its beginning for every page.
-async fn all_generations(
-    tx: &mut Tx<'_>,
-    region: &Region,
-    after: Option<(BlobId, Generation)>,
-    limit: usize,
-) -> Result<Vec<Row>, MetadataError> {
-    let (blob, generation): (&[u8], i64) =
-        after.as_ref().map_or((&[], -1), |(blob, generation)| {
-            (blob.as_bytes(), i64::from(generation.0))
-        });
-    tx.fetch(
-        "SELECT placements.blob_id, blobs.len, placements.generation, placements.layout, \
-         placements.drives FROM placements \
-         JOIN blobs ON blobs.blob_id = placements.blob_id \
-         WHERE placements.region = $1 AND blobs.state = 'live' \
-         AND placements.blob_id >= $2 \
-         AND (placements.blob_id > $2 OR placements.generation > $3) \
-         ORDER BY placements.blob_id, placements.generation LIMIT $4",
-        values![region.as_str(), blob, generation, limit],
-    )
-    .await
-}
-
 /// A page of a walk, still packed: see [`crate::walk::PlacementPage`].
 pub(crate) struct PackedPage {
     pub(crate) placed: Vec<PackedBlob>,
     pub(crate) unreadable: Vec<BlobId>,
-    pub(crate) end: (BlobId, Generation),
+    pub(crate) end: BlobId,
 }
 
 /// The next page of a walk; `None` if it is over.
@@ -374,18 +405,14 @@ pub(crate) async fn next_page(
     walk: &PlacementWalk,
     limit: usize,
 ) -> Result<Option<PackedPage>, MetadataError> {
-    let rows = match walk.generations {
-        Generations::Newest => newest(tx, region, walk.after.map(|after| after.0), limit).await?,
-        Generations::All => all_generations(tx, region, walk.after, limit).await?,
-    };
+    let rows = newest(tx, region, walk.after, limit).await?;
     let Some(last) = rows.last() else {
         return Ok(None);
     };
     let mut page = PackedPage {
         placed: Vec::with_capacity(rows.len()),
         unreadable: Vec::new(),
-        // Behind a generation that can't be read comes the next blob.
-        end: (last.blob(0)?, Generation(last.small(2).unwrap_or(u32::MAX))),
+        end: last.blob(0)?,
     };
     for row in &rows {
         match read_blob(row, region) {

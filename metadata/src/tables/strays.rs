@@ -13,41 +13,83 @@
 //!   transaction that makes it surplus: nobody else would know of it.
 //! - What is on a removed drive is nobody's: nothing is noted there, and its rows go with it.
 
+use std::collections::BTreeSet;
+
 use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
-use super::{place_after, read_fragment};
+use super::{listed_fragment, place_after, read_fragment};
 use crate::error::MetadataError;
 use crate::repair::Stray;
-use crate::sql::{Dialect, Statement, Tx, values};
+use crate::sql::{Column, Dialect, ListSql, Row, Statement, Tx, list, values};
 
 /// Strays of a removed drive that one transaction forgets.
 const FORGOTTEN_AT_ONCE: u64 = 500;
 
-/// Reserves a drive for a fragment of a known placement; whether it could: a doomed one may be
-/// deleted at any moment.
-pub(crate) async fn reserve(
+/// Fragments, each with the number of a drive.
+type OnDrives = BTreeSet<(u32, FragmentId)>;
+
+const KEY: &[Column] = &[
+    Column::Number("drive_number"),
+    Column::Bytes("blob_id"),
+    Column::Text("region"),
+    Column::Number("generation"),
+    Column::Number("fragment_index"),
+];
+
+fn key_list(strays: &OnDrives) -> Result<String, MetadataError> {
+    list(strays.iter().map(|(drive, fragment)| {
+        let (blob, region, generation, index) = listed_fragment(fragment);
+        (*drive, blob, region, generation, index)
+    }))
+}
+
+fn read_keys(rows: &[Row]) -> Result<OnDrives, MetadataError> {
+    let read = |row: &Row| Ok((row.small(4)?, read_fragment(row)?));
+    rows.iter().map(read).collect()
+}
+
+static RESERVE_ALL: ListSql = ListSql::new(
+    KEY,
+    "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, not_before_ms, \
+     doomed) SELECT listed.*, $2, 0 FROM listed \
+     WHERE (SELECT duty FROM drives WHERE drives.drive_number = listed.drive_number) = 'in-use' \
+     ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
+     DO UPDATE SET not_before_ms = excluded.not_before_ms WHERE strays.doomed = 0 \
+     RETURNING blob_id, region, generation, fragment_index, drive_number",
+);
+
+/// Reserves drives for fragments of known placements, and returns the reservations that were made. None is made on a
+/// drive that is drained or removed, or where the fragment is doomed and may be deleted at any moment.
+pub(crate) async fn reserve_all(
     tx: &mut Tx<'_>,
-    drive: u32,
-    fragment: &FragmentId,
-    not_before_ms: u64,
-) -> Result<bool, MetadataError> {
-    let reserved = tx
-        .execute(
-            "INSERT INTO strays (drive_number, blob_id, region, generation, \
-             fragment_index, not_before_ms, doomed) VALUES ($1, $2, $3, $4, $5, $6, 0) \
-             ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
-             DO UPDATE SET not_before_ms = excluded.not_before_ms WHERE strays.doomed = 0",
-            values![
-                drive,
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0,
-                u32::from(fragment.index.0),
-                not_before_ms
-            ],
-        )
-        .await?;
-    Ok(reserved == 1)
+    wanted: &OnDrives,
+) -> Result<OnDrives, MetadataError> {
+    if wanted.is_empty() {
+        return Ok(OnDrives::new());
+    }
+    let (sql, wanted) = (RESERVE_ALL.text(tx.dialect()), key_list(wanted)?);
+    let not_before_ms = tx.garbage_not_before_ms();
+    let rows = tx.fetch(sql, values![&wanted, not_before_ms]).await?;
+    read_keys(&rows)
+}
+
+static TAKE_ALL: ListSql = ListSql::new(
+    KEY,
+    "DELETE FROM strays WHERE {ROW_IN_LIST strays} AND doomed = 0 \
+     RETURNING blob_id, region, generation, fragment_index, drive_number",
+);
+
+/// [`take_reservation`] for each; those that were taken.
+pub(crate) async fn take_reservations(
+    tx: &mut Tx<'_>,
+    wanted: &OnDrives,
+) -> Result<OnDrives, MetadataError> {
+    if wanted.is_empty() {
+        return Ok(OnDrives::new());
+    }
+    let (sql, wanted) = (TAKE_ALL.text(tx.dialect()), key_list(wanted)?);
+    let rows = tx.fetch(sql, values![&wanted]).await?;
+    read_keys(&rows)
 }
 
 /// Reserves a drive for a fragment of a generation that was never given before.
@@ -122,19 +164,28 @@ pub(crate) async fn note_found(
     Ok(noted == 1)
 }
 
-/// Notes a fragment that is, or may still come, where no placement names it any more. Readers that
-/// began before may be on their way to it, and a late writer at it, hence the grace.
-pub(crate) async fn leave(
-    tx: &mut Tx<'_>,
-    drive: u32,
-    fragment: &FragmentId,
-) -> Result<(), MetadataError> {
-    let note = leaving(drive, fragment, tx.garbage_not_before_ms());
-    tx.execute_all(&[note]).await?;
-    Ok(())
+static LEAVE_ALL: ListSql = ListSql::new(
+    KEY,
+    "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, not_before_ms, \
+     doomed) SELECT listed.*, $2, 0 FROM listed \
+     WHERE (SELECT duty FROM drives WHERE drives.drive_number = listed.drive_number) <> 'removed' \
+     ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) DO NOTHING",
+);
+
+/// Notes fragments that are, or may still come, where no placement names them any more. Readers that
+/// began before may be on their way to them, and a late writer at them, hence the grace.
+pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &OnDrives) -> Result<(), MetadataError> {
+    if left.is_empty() {
+        return Ok(());
+    }
+    let (sql, left) = (LEAVE_ALL.text(tx.dialect()), key_list(left)?);
+    let not_before_ms = tx.garbage_not_before_ms();
+    tx.execute(sql, values![&left, not_before_ms])
+        .await
+        .map(drop)
 }
 
-/// The same as a statement.
+/// The same for one fragment, as a statement.
 pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
@@ -419,6 +470,14 @@ pub(crate) async fn is_noted(
         )
         .await?;
     Ok(stray.is_some())
+}
+
+/// The numbers of the drives that have any stray.
+pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>, MetadataError> {
+    let sql = "SELECT drive_number FROM drives WHERE (SELECT doomed FROM strays \
+               WHERE strays.drive_number = drives.drive_number LIMIT 1) IS NOT NULL";
+    let rows = tx.fetch(sql, values![]).await?;
+    rows.iter().map(|row| row.small(0)).collect()
 }
 
 /// Strays on one drive that are doomed or whose time is not after `due_ms`, in order, after one of

@@ -354,20 +354,16 @@ fn a_walk_passes_placements_that_cannot_be_read_and_says_so() {
         let damaged = sqlx::raw_sql(damage).execute(&mut connection).await;
         assert_eq!(damaged.unwrap().rows_affected(), 4);
         connection.close().await.unwrap();
-        for mut walk in [
-            PlacementWalk::of_newest(),
-            PlacementWalk::of_all_generations(),
-        ] {
-            let (mut found, mut hidden) = (Vec::new(), Vec::new());
-            while let Some(page) = world.metadata.next_placements(&walk, 2).await.unwrap() {
-                walk.pass(&page);
-                hidden.extend(page.unreadable);
-                found.extend(page.placed);
-            }
-            assert_eq!(found, [all[0].clone(), all[5].clone()]);
-            let behind: Vec<BlobId> = all[1..5].iter().map(|placed| placed.blob).collect();
-            assert_eq!((hidden, walk.unreadable()), (behind, 4));
+        let mut walk = PlacementWalk::of_newest();
+        let (mut found, mut hidden) = (Vec::new(), Vec::new());
+        while let Some(page) = world.metadata.next_placements(&walk, 2).await.unwrap() {
+            walk.pass(&page);
+            hidden.extend(page.unreadable);
+            found.extend(page.placed);
         }
+        assert_eq!(found, [all[0].clone(), all[5].clone()]);
+        let behind: Vec<BlobId> = all[1..5].iter().map(|placed| placed.blob).collect();
+        assert_eq!((hidden, walk.unreadable()), (behind, 4));
         // Whether a drive is empty can't be known.
         let counted = world.metadata.placed_on(world.drives[0]).await;
         assert!(matches!(counted, Err(MetadataError::Corrupt(_))));

@@ -1,10 +1,11 @@
 //! Counts over real metadata and drives in memory.
 
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::DebtKind;
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_types::FragmentIndex;
 
 use super::*;
-use crate::testing::{World, rounds};
+use crate::testing::World;
 use holdfast_storage_node::memory::MemoryStore;
 
 struct Counting {
@@ -148,7 +149,7 @@ async fn blobs_whose_placement_cannot_be_read_are_told_and_the_others_counted() 
 }
 
 #[tokio::test]
-async fn what_was_written_lately_is_noticed_long_before_the_next_pass() {
+async fn a_write_that_missed_a_zone_is_counted_as_misplaced() {
     let template = MemoryStore::with_drives(1, 1).drives().remove(0);
     let drives = ["a1", "a2", "b1", "b2", "c1", "c2"]
         .into_iter()
@@ -171,25 +172,13 @@ async fn what_was_written_lately_is_noticed_long_before_the_next_pass() {
     let whole = counting.pass().await;
     assert_eq!(whole.misplaced, Misplaced::default());
     set_zone_c(DriveState::NotResponding);
-    let late = world.put("without c").await;
+    world.put("without c").await;
     set_zone_c(DriveState::Online);
 
-    counting.census.last_took = Duration::from_secs(3600);
-    tokio::time::pause();
-    let pause = tokio::time::timeout(Duration::from_secs(40), counting.census.wait());
-    assert!(pause.await.is_ok(), "the next pass comes in ten hours");
-    tokio::time::resume();
-    rounds(&mut counting.census).await;
-    let risk = counting.result.borrow().clone().unwrap();
-    assert_eq!((risk.blobs, risk.as_of_ms), (1, whole.as_of_ms));
-    assert_eq!(
-        (risk.misplaced.movable, risk.misplaced.between),
-        (1, Some((late, late)))
-    );
-    assert_eq!(risk.misplaced_lately, risk.misplaced);
-    assert_eq!(
-        counting.pass().await.blobs,
-        2,
-        "then the whole is due again"
-    );
+    let risk = counting.pass().await;
+    let late = Misplaced {
+        blobs: 1,
+        movable: 1,
+    };
+    assert_eq!((risk.blobs, risk.misplaced), (2, late));
 }

@@ -13,7 +13,7 @@ use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{BlobId, BlobLocation, Clock, Drive, DriveState, Generation};
 
 use super::*;
-use crate::moves::{Move, Moved, Mover};
+use crate::moves::{Job, Kind, Mover, Role, Style, Task};
 use crate::repair::Repairer;
 use crate::testing::{HOUR_MS, World, rounds};
 
@@ -222,7 +222,7 @@ async fn a_repair_never_settles_on_a_drive_that_was_removed() {
 #[tokio::test]
 async fn a_move_to_a_drive_that_was_removed_changes_nothing() {
     let world = world_of_seven().await;
-    let (location, from, to) = placed(&world).await;
+    let (location, _, to) = placed(&world).await;
     remove(&world, to).await;
     search(&world).await;
     let mover = Mover {
@@ -230,14 +230,16 @@ async fn a_move_to_a_drive_that_was_removed_changes_nothing() {
         blobs: world.blobs.clone(),
         store: Arc::new(world.store.clone()),
     };
-    let one = Move {
-        location,
-        index: FragmentIndex(0),
-        from,
-        to,
+    let task = Task {
+        style: Style {
+            kind: Kind::Move,
+            pace_percent: 100,
+            rest_factor: 0,
+        },
+        jobs: vec![Job::new(location, vec![(FragmentIndex(0), to)])],
     };
-    let moved = mover.run(&one).await.unwrap();
-    assert!(matches!(moved, Moved::Blocked(_)), "{moved:?}");
+    let moved = mover.run(&task, Role::Holder).await.unwrap().remove(0);
+    assert_eq!((moved.written(), moved.refused), (0, vec![to]));
     assert_eq!(debts(&world).await, 0);
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     assert_made_whole(&world, to).await;

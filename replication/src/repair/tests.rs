@@ -83,12 +83,12 @@ async fn assert_whole(world: &World, blob: BlobId) {
     }
 }
 
-/// Blobs that can't be helped are more than a round takes, and urgent.
+/// Blobs that can't be repaired fill more than a task, and their debts are older.
 #[tokio::test]
 async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     let world = World::new().await;
     let mut beyond_help = Vec::new();
-    for number in 0..3 {
+    for number in 0..5 {
         let blob = world.put(&format!("lost {number}")).await;
         for index in 0..3 {
             let drive = report(&world, blob, index, DebtKind::Missing).await;
@@ -100,7 +100,6 @@ async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     let drive = report(&world, blob, 1, DebtKind::Missing).await;
     world.store.lose(drive, &fragment(&world, blob, 1));
     let (mut repair, handle) = repairer(&world);
-    repair.queue_len = 2;
     rounds(&mut repair).await;
     assert_whole(&world, blob).await;
     assert_eq!(handle.status().repaired_fragments, 1);
@@ -328,17 +327,35 @@ async fn what_was_repaired_is_counted_again_soon() {
     assert!(nothing_new.is_err(), "nothing has changed since");
 }
 
-/// A walk of one page takes no time of its own. If it took long the database was away, and what is owed does
-/// not wait ten times as long for it.
 #[tokio::test]
-async fn after_the_database_was_away_the_next_round_comes_soon() {
-    let world = World::new().await;
-    let (mut repair, _) = repairer(&world);
-    let long_ago = Instant::now().checked_sub(Duration::from_secs(100));
-    repair.phase = Phase::Walking(Box::new(Plan::new(QUEUE_LEN)), long_ago.unwrap());
-    repair.states = repair.states_now();
-    rounds(&mut repair).await;
-    tokio::time::pause();
-    let pause = tokio::time::timeout(PAUSE + LOOK_EVERY * 2, repair.wait()).await;
-    assert!(pause.is_ok(), "it waits longer than after any other round");
+async fn the_blobs_that_can_lose_least_are_repaired_first() {
+    for is_indexed in [false, true] {
+        let world = World::new().await;
+        let mut urgent = Vec::new();
+        for number in 0..12 {
+            let blob = world.put(&format!("film {number}")).await;
+            for index in 0..if number < 8 { 1 } else { 2 } {
+                let drive = report(&world, blob, index, DebtKind::Missing).await;
+                world.store.lose(drive, &fragment(&world, blob, index));
+            }
+            urgent.extend((number >= 8).then_some(blob));
+        }
+        if is_indexed {
+            assert!(!world.metadata.update_placement_index().await.unwrap());
+        }
+        let (mut repair, handle) = repairer(&world);
+        while handle.status().repaired_fragments == 0 {
+            repair.work().await.unwrap();
+        }
+        let counted = handle.status().by_spares;
+        let counted: Vec<_> = counted
+            .iter()
+            .map(|(at, it)| (*at, it.blobs, it.bytes))
+            .collect();
+        assert_eq!(counted, [(0, 4, 200_000), (1, 8, 200_000)]);
+        assert_eq!(debts(&world).await, 8, "the first task has four blobs");
+        for blob in urgent {
+            assert_whole(&world, blob).await;
+        }
+    }
 }

@@ -141,7 +141,7 @@ async fn what_was_written_without_a_zone_is_spread_when_it_is_back() {
     field.set_zone("c", DriveState::NotResponding);
     field.put("without", 10).await;
     let found = field.count().await;
-    assert_eq!((found.blobs, found.movable, found.between), (10, 0, None));
+    assert_eq!((found.blobs, found.movable), (10, 0));
     rounds(&mut field.spreader).await;
     assert_eq!(field.handle.status(), Spreading::default());
     assert_eq!(

@@ -104,20 +104,16 @@ pub(super) async fn listings(meter: &mut Meter, [wide, deep]: &[Bucket; 2]) {
 }
 
 pub(super) async fn maintenance(meter: &mut Meter, buckets: &[Bucket; 2]) {
-    for (name, mut placements) in [
-        ("newest placements", PlacementWalk::of_newest()),
-        ("all placements", PlacementWalk::of_all_generations()),
-    ] {
-        let walk = async |metadata: &Metadata| {
-            let mut count = 0;
-            while let Some(page) = metadata.next_placements(&placements, PAGE).await.unwrap() {
-                placements.pass(&page);
-                count += page.placed.len();
-            }
-            count
-        };
-        meter.walk(name, 10, walk).await;
-    }
+    let mut placements = PlacementWalk::of_newest();
+    let walk = async |metadata: &Metadata| {
+        let mut count = 0;
+        while let Some(page) = metadata.next_placements(&placements, PAGE).await.unwrap() {
+            placements.pass(&page);
+            count += page.placed.len();
+        }
+        count
+    };
+    meter.walk("placements", 10, walk).await;
     let page = async |metadata: &Metadata, last: Option<&BlobLocation>| {
         let after = last.map(|it| it.blob);
         metadata.placements_page(after, PAGE).await.unwrap()

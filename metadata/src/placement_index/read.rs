@@ -1,0 +1,217 @@
+//! The queries behind the walks over sets and members.
+
+use holdfast_types::{BlobId, Region};
+
+use crate::error::MetadataError;
+use crate::sql::Column::{Bytes, Number};
+use crate::sql::{Dialect, ListSql, Row, Tx, list, values};
+use crate::tables::{BLOB, blob_list};
+
+/// How far the index is.
+pub(crate) struct IndexState {
+    pub(crate) updates: u64,
+    /// The placements after this blob are from before the triggers, and still to be indexed.
+    pub(crate) backfill_after: Option<BlobId>,
+    /// The first and last change number in the queue.
+    pub(crate) queue: Option<(i64, i64)>,
+}
+
+pub(crate) async fn state(tx: &mut Tx<'_>) -> Result<IndexState, MetadataError> {
+    let sql = "SELECT updates, backfill_after, (SELECT MIN(change_number) FROM changed_blobs), \
+               (SELECT MAX(change_number) FROM changed_blobs) FROM placement_index";
+    let row = tx.fetch_one(sql, values![]).await?;
+    let row = row.ok_or(MetadataError::NotFound("placement index"))?;
+    Ok(IndexState {
+        updates: row.number(0)?,
+        backfill_after: (row.optional_bytes(1)?)
+            .map(|_| row.blob(1).unwrap_or(BlobId::from_bytes([0; 16]))),
+        queue: row.optional_signed(2)?.zip(row.optional_signed(3)?),
+    })
+}
+
+/// The queued blobs with a change number above `after` and up to `last`, each with that number.
+pub(crate) async fn queued(
+    tx: &mut Tx<'_>,
+    after: i64,
+    last: i64,
+    limit: usize,
+) -> Result<Vec<(i64, Option<BlobId>)>, MetadataError> {
+    let sql = "SELECT change_number, blob_id FROM changed_blobs \
+               WHERE change_number > $1 AND change_number <= $2 ORDER BY change_number LIMIT $3";
+    let rows = tx.fetch(sql, values![after, last, limit]).await?;
+    let read = |row: &Row| Ok((row.signed(0)?, row.blob(1).ok()));
+    rows.iter().map(read).collect()
+}
+
+static MEMBERSHIPS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT set_id, bytes FROM set_members WHERE blob_id {IN_LIST}",
+);
+
+/// The set and the bytes of each row that the index has for `blobs`.
+pub(crate) async fn memberships(
+    tx: &mut Tx<'_>,
+    blobs: &[BlobId],
+) -> Result<Vec<(i64, u64)>, MetadataError> {
+    let (sql, blobs) = (MEMBERSHIPS.text(tx.dialect()), blob_list(blobs)?);
+    let rows = tx.fetch(sql, values![&blobs]).await?;
+    let read = |row: &Row| Ok((row.signed(0)?, row.number(1)?));
+    rows.iter().map(read).collect()
+}
+
+/// A row of `placement_sets`.
+pub(crate) struct SetRow {
+    /// Urgency and id: where the next page begins.
+    pub(crate) position: (i64, i64),
+    pub(crate) layout: String,
+    pub(crate) drives: Vec<u8>,
+    pub(crate) damaged: u64,
+    pub(crate) blobs: u64,
+    pub(crate) bytes: u64,
+    pub(crate) oldest_ms: u64,
+    pub(crate) changed_in: u64,
+}
+
+macro_rules! select_sets {
+    ($($rest:expr),+) => {
+        concat!(
+            "SELECT urgency, set_id, layout, drives, damaged, blobs, bytes, oldest_ms, changed_in \
+             FROM placement_sets WHERE ",
+            $($rest),+
+        )
+    };
+}
+
+fn read_set(row: &Row) -> Result<SetRow, MetadataError> {
+    Ok(SetRow {
+        position: (row.optional_signed(0)?.unwrap_or(0), row.signed(1)?),
+        layout: row.text(2)?,
+        drives: row.bytes(3)?,
+        damaged: row.number(4)?,
+        blobs: row.number(5)?,
+        bytes: row.number(6)?,
+        oldest_ms: row.number(7)?,
+        changed_in: row.number(8)?,
+    })
+}
+
+/// A region's sets by id.
+pub(crate) async fn all_sets(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    after: i64,
+    limit: usize,
+) -> Result<Vec<SetRow>, MetadataError> {
+    let sql = select_sets!("set_id > $1 AND region = $2 ORDER BY set_id LIMIT $3");
+    let rows = tx
+        .fetch(sql, values![after, region.as_str(), limit])
+        .await?;
+    rows.iter().map(read_set).collect()
+}
+
+/// A region's sets with debts, by urgency and id.
+pub(crate) async fn damaged_sets(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    after: (i64, i64),
+    limit: usize,
+) -> Result<Vec<SetRow>, MetadataError> {
+    let sql = select_sets!(
+        "region = $1 AND urgency IS NOT NULL AND (urgency, set_id) > ($2, $3) \
+         ORDER BY urgency, set_id LIMIT $4"
+    );
+    let rows = tx
+        .fetch(sql, values![region.as_str(), after.0, after.1, limit])
+        .await?;
+    rows.iter().map(read_set).collect()
+}
+
+macro_rules! sets_on_drives {
+    ($position:literal) => {
+        ListSql::new(
+            &[Bytes("number")],
+            select_sets!(
+                "set_id > $2 AND region = $3 AND (layout = '?' OR EXISTS (SELECT 1 FROM listed WHERE ",
+                $position,
+                " > 0)) ORDER BY set_id LIMIT $4"
+            ),
+        )
+    };
+}
+static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number)");
+static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!("position(number IN drives)");
+
+/// A region's sets that may name one of the drives with these numbers, by id. The match is by bytes, so the caller
+/// checks each set again.
+pub(crate) async fn sets_on_drives(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    drives: &[u32],
+    after: i64,
+    limit: usize,
+) -> Result<Vec<SetRow>, MetadataError> {
+    let sql = match tx.dialect() {
+        Dialect::Sqlite => ON_DRIVES_SQLITE.text(Dialect::Sqlite),
+        Dialect::Postgres => ON_DRIVES_POSTGRES.text(Dialect::Postgres),
+    };
+    let drives = list(drives.iter().map(|it| [hex::encode(it.to_be_bytes())]))?;
+    let rows = tx
+        .fetch(sql, values![&drives, after, region.as_str(), limit])
+        .await?;
+    rows.iter().map(read_set).collect()
+}
+
+/// The blobs with a placement in a region, or only those with a debt there, by id.
+pub(crate) async fn scan(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    only_damaged: bool,
+    after: Option<BlobId>,
+    limit: usize,
+) -> Result<Vec<BlobId>, MetadataError> {
+    let sql = if only_damaged {
+        "SELECT blob_id FROM debts WHERE blob_id > $1 AND region = $2 \
+         AND LENGTH(blob_id) = 16 ORDER BY blob_id LIMIT $3"
+    } else {
+        "SELECT blob_id FROM placements WHERE blob_id > $1 AND region = $2 \
+         AND LENGTH(blob_id) = 16 ORDER BY blob_id LIMIT $3"
+    };
+    let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
+    let rows = tx
+        .fetch(sql, values![after, region.as_str(), limit])
+        .await?;
+    rows.iter().map(|row| row.blob(0)).collect()
+}
+
+/// The members of one set, by id.
+pub(crate) async fn members(
+    tx: &mut Tx<'_>,
+    set: i64,
+    after: Option<BlobId>,
+    limit: usize,
+) -> Result<Vec<BlobId>, MetadataError> {
+    // The row comparison keeps the planner from walking the primary key, which is in the same order.
+    let sql = "SELECT blob_id FROM set_members WHERE (set_id, blob_id) > ($1, $2) AND set_id <= $1 \
+               ORDER BY set_id, blob_id LIMIT $3";
+    let after: &[u8] = after.as_ref().map_or(&[], |blob| blob.as_bytes());
+    let rows = tx.fetch(sql, values![set, after, limit]).await?;
+    rows.iter().map(|row| row.blob(0)).collect()
+}
+
+static MEMBERS_OF_SEVERAL: ListSql = ListSql::new(
+    &[Number("set_id")],
+    "SELECT set_id, blob_id FROM set_members WHERE set_id {IN_LIST} LIMIT $2",
+);
+
+/// Members of several sets, each with its set, in any order.
+pub(crate) async fn members_of_several(
+    tx: &mut Tx<'_>,
+    sets: &[i64],
+    limit: usize,
+) -> Result<Vec<(i64, BlobId)>, MetadataError> {
+    let sets = list(sets.iter().map(|id| [*id]))?;
+    let sql = MEMBERS_OF_SEVERAL.text(tx.dialect());
+    let rows = tx.fetch(sql, values![&sets, limit]).await?;
+    let read = |row: &Row| Ok((row.signed(0)?, row.blob(1)?));
+    rows.iter().map(read).collect()
+}

@@ -1,0 +1,224 @@
+//! Shares a worker's repairs or moves with the other worker processes of its region (ADR 18).
+//!
+//! The holder of the lease plans, and queues jobs in its [`Crew`]. In each step it runs one task itself, and keeps
+//! enough tasks posted in the metadata that every [`MoveWorker`] finds its next one. It takes back what is not claimed,
+//! and runs again whatever another process could not finish, so no job depends on a helper.
+
+mod helper;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use holdfast_metadata::MetadataError;
+use holdfast_types::BlobId;
+
+pub use self::helper::MoveWorker;
+use crate::moves::{Job, Kind, Mover, Outcome, Role, Style, Task};
+
+/// Jobs of a task. It begins small, so that slow work shows progress early, and grows while tasks are quick.
+const FEWEST_JOBS: usize = 4;
+const MOST_JOBS: usize = 256;
+const QUICK_TASK: Duration = Duration::from_secs(2);
+const SLOW_TASK: Duration = Duration::from_secs(6);
+/// Large blobs end a task early, so that nothing waits long to be settled.
+const MOST_TASK_BYTES: u64 = 4 << 30;
+/// Pages of blobs that a worker reads in one step at most, to fill its crew's queue.
+pub(crate) const PAGES_PER_STEP: usize = 32;
+/// Tasks that wait for a helper at most.
+const MOST_WAITING: usize = 256;
+/// Between two checks of the posted tasks while there is nothing else to do.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The jobs of one worker, from when they are planned until their outcome is known.
+pub(crate) struct Crew {
+    pub(crate) mover: Mover,
+    pub(crate) style: Style,
+    worker: &'static str,
+    /// Whether other processes can see posted tasks.
+    is_shared: bool,
+    queue: VecDeque<Job>,
+    /// Jobs that came back, which only this process runs.
+    returned: VecDeque<Job>,
+    posted: BTreeMap<u64, Vec<Job>>,
+    /// The blobs of all these jobs.
+    blobs: HashSet<BlobId>,
+    task_len: usize,
+    /// Tasks that helpers were working on at the last check.
+    helping: usize,
+}
+
+impl Crew {
+    pub(crate) fn new(mover: Mover, worker: &'static str, kind: Kind) -> Self {
+        Self {
+            is_shared: !mover.metadata.is_embedded(),
+            mover,
+            style: Style {
+                kind,
+                pace_percent: 100,
+                rest_factor: 0,
+            },
+            worker,
+            queue: VecDeque::new(),
+            returned: VecDeque::new(),
+            posted: BTreeMap::new(),
+            blobs: HashSet::new(),
+            task_len: FEWEST_JOBS,
+            helping: 0,
+        }
+    }
+
+    /// Whether the next step could use more jobs.
+    pub(crate) fn wants_jobs(&self) -> bool {
+        self.queue.len() < self.task_len * (1 + self.wanted_waiting())
+    }
+
+    /// Queues a job, unless its blob has one.
+    pub(crate) fn push(&mut self, job: Job) {
+        if self.blobs.insert(job.blob) {
+            self.queue.push_back(job);
+        }
+    }
+
+    /// Whether the outcome of every job was returned.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.blobs.is_empty()
+    }
+
+    /// Drops the jobs that have not started.
+    pub(crate) fn drop_queued(&mut self) {
+        for job in self.queue.drain(..).chain(self.returned.drain(..)) {
+            self.blobs.remove(&job.blob);
+        }
+    }
+
+    /// Forgets all jobs. After the loss of the lease, its tasks can change nothing.
+    pub(crate) fn reset(&mut self) {
+        self.drop_queued();
+        self.posted.clear();
+        self.blobs.clear();
+        (self.task_len, self.helping) = (FEWEST_JOBS, 0);
+    }
+
+    /// Runs one task, and returns the outcomes that have become known. After an error the jobs of that task are dropped.
+    pub(crate) async fn step(&mut self) -> Result<Vec<Outcome>, MetadataError> {
+        let mut outcomes = Vec::new();
+        let waiting = self.collect(&mut outcomes).await?;
+        let jobs = match self.returned.is_empty() {
+            true => next_task(&mut self.queue, self.task_len),
+            false => next_task(&mut self.returned, self.task_len),
+        };
+        for job in &jobs {
+            self.blobs.remove(&job.blob);
+        }
+        self.post(waiting).await?;
+        if !jobs.is_empty() {
+            outcomes.extend(self.run(jobs).await?);
+        } else if outcomes.is_empty() && !self.posted.is_empty() {
+            tokio::time::sleep(POLL).await;
+        }
+        if self.is_idle() {
+            self.helping = 0;
+        }
+        Ok(outcomes)
+    }
+
+    async fn run(&mut self, jobs: Vec<Job>) -> Result<Vec<Outcome>, MetadataError> {
+        let (began, is_full) = (Instant::now(), jobs.len() >= self.task_len);
+        let style = self.style;
+        let outcomes = self.mover.run(&Task { style, jobs }, Role::Holder).await?;
+        // At a low pace a task is followed by a long rest, so it must be shorter.
+        let took = began.elapsed() * 100 / u32::from(style.pace_percent.clamp(1, 100));
+        if took > SLOW_TASK {
+            self.task_len = (self.task_len / 2).max(FEWEST_JOBS);
+        } else if took < QUICK_TASK && is_full {
+            self.task_len = (self.task_len * 2).min(MOST_JOBS);
+        }
+        Ok(outcomes)
+    }
+
+    /// Enough that no helper waits while this process runs a task of its own, and one for a helper that is new.
+    fn wanted_waiting(&self) -> usize {
+        let is_leased = matches!(self.mover.metadata.term(), Ok(Some(_)));
+        match self.is_shared && is_leased {
+            true => (2 * self.helping + 1).min(MOST_WAITING),
+            false => 0,
+        }
+    }
+
+    /// Takes the outcomes of finished tasks, and the jobs that came back. Returns how many tasks still wait.
+    async fn collect(&mut self, outcomes: &mut Vec<Outcome>) -> Result<usize, MetadataError> {
+        if self.posted.is_empty() {
+            return Ok(0);
+        }
+        let tasks = self.mover.metadata.collect_tasks(self.worker).await?;
+        self.helping = tasks.running.len() + tasks.finished.len();
+        for (number, text) in &tasks.finished {
+            let results: Vec<Outcome> = serde_json::from_str(text).unwrap_or_default();
+            let mut results = results.into_iter();
+            for job in self.posted.remove(number).unwrap_or_default() {
+                let result = results.next();
+                if result.as_ref().is_some_and(|it| it.blocked == 0) {
+                    self.blobs.remove(&job.blob);
+                } else {
+                    self.returned.push_back(job);
+                }
+                outcomes.extend(result.map(without_failures));
+            }
+        }
+        let is_gone = |number: &u64, _: &mut Vec<Job>| {
+            !tasks.running.contains(number) && !tasks.waiting.contains(number)
+        };
+        let gone = self.posted.extract_if(.., is_gone);
+        self.returned.extend(gone.flat_map(|(_, jobs)| jobs));
+        Ok(tasks.waiting.len())
+    }
+
+    async fn post(&mut self, waiting: usize) -> Result<(), MetadataError> {
+        let mut tasks = Vec::new();
+        while waiting + tasks.len() < self.wanted_waiting() && !self.queue.is_empty() {
+            let (style, jobs) = (self.style, next_task(&mut self.queue, self.task_len));
+            tasks.push(Task { style, jobs });
+        }
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let texts = tasks
+            .iter()
+            .map(|it| serde_json::to_string(it).unwrap_or_default());
+        let posted = self.mover.metadata.post_tasks(self.worker, texts.collect());
+        let jobs = tasks.into_iter().map(|task| task.jobs);
+        match posted.await {
+            Ok(numbers) => self.posted.extend(numbers.into_iter().zip(jobs)),
+            Err(error) => {
+                self.returned.extend(jobs.flatten());
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A helper's outcome without its failures, which this process tries again.
+fn without_failures(outcome: Outcome) -> Outcome {
+    Outcome {
+        blocked: 0,
+        error: None,
+        refused: Vec::new(),
+        ..outcome
+    }
+}
+
+fn next_task(jobs: &mut VecDeque<Job>, most: usize) -> Vec<Job> {
+    let (mut task, mut bytes) = (Vec::new(), 0);
+    while task.len() < most
+        && (bytes < MOST_TASK_BYTES || task.len() < FEWEST_JOBS)
+        && let Some(job) = jobs.pop_front()
+    {
+        bytes += job.len;
+        task.push(job);
+    }
+    task
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,170 @@
+//! The worker that runs the repairs and moves that another process has planned.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use holdfast_erasure::Blobs;
+use holdfast_metadata::move_tasks::CLAIM_MS;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::FragmentStore;
+
+use crate::moves::{MOVING, Mover, Outcome, Role, Task};
+use crate::runner::{WorkerTable, Workers};
+use crate::worker::{Progress, WorkError, Worker};
+
+/// Between two checks for tasks: shortly after one, and otherwise.
+const BUSY_POLL: Duration = Duration::from_millis(50);
+const IDLE_POLL: Duration = Duration::from_secs(1);
+const BUSY_FOR: Duration = Duration::from_secs(5);
+/// Three renewals of a claim may be lost before the claim is.
+const RENEW_EVERY: Duration = Duration::from_millis(CLAIM_MS / 4);
+/// The longest rest after a task, at a pace of one half.
+const LONGEST_REST: Duration = Duration::from_secs(10);
+
+/// Runs in every worker process of a cluster, without a lease.
+pub struct MoveWorker {
+    mover: Mover,
+    /// The workers of this process, if one of them may hold the lease.
+    beside: Option<WorkerTable>,
+    last_task: Option<Instant>,
+    /// The rest that the last task's pace calls for.
+    rest: Duration,
+    fragments: u64,
+    bytes: u64,
+}
+
+impl MoveWorker {
+    /// Takes tasks of the region that `metadata` answers for.
+    #[must_use]
+    pub fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
+        Self {
+            mover: Mover {
+                metadata,
+                blobs,
+                store,
+            },
+            beside: None,
+            last_task: None,
+            rest: Duration::ZERO,
+            fragments: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Has it take no tasks while `workers` hold the lease: they run tasks themselves, at the pace that was set.
+    #[must_use]
+    pub fn beside(mut self, workers: &Workers) -> Self {
+        self.beside = Some(workers.table());
+        self
+    }
+
+    fn holds_lease(&self) -> bool {
+        let workers = self.beside.iter().flat_map(WorkerTable::list);
+        let mut movers =
+            workers.filter(|it| ["repair", "drain", "rebalance", "spread"].contains(&it.name));
+        movers.any(|it| it.lease.is_some_and(|lease| lease.is_ours))
+    }
+
+    /// Claims and runs a task; `None` if there is none.
+    async fn run_next(&mut self) -> Result<Option<(Task, Vec<Outcome>)>, WorkError> {
+        let Some(claimed) = self.mover.metadata.claim_task().await? else {
+            return Ok(None);
+        };
+        let mover = Mover {
+            metadata: self.mover.metadata.under(&claimed.fence),
+            ..self.mover.clone()
+        };
+        let Ok(task) = serde_json::from_str::<Task>(&claimed.jobs) else {
+            mover.metadata.report_task(Some("[]".to_owned())).await?;
+            return Err(WorkError::Waiting(format!(
+                "can't read a task of the process with the lease `{MOVING}`, which may run a newer release"
+            )));
+        };
+        let outcomes = tokio::select! {
+            outcomes = mover.run(&task, Role::Helper) => outcomes?,
+            lost = keep_claim(&mover.metadata) => return Err(lost.into()),
+        };
+        let text = serde_json::to_string(&outcomes).unwrap_or_default();
+        mover.metadata.report_task(Some(text)).await?;
+        Ok(Some((task, outcomes)))
+    }
+}
+
+/// Renews a claim until it is lost.
+async fn keep_claim(metadata: &Metadata) -> MetadataError {
+    loop {
+        tokio::time::sleep(RENEW_EVERY).await;
+        if let Err(lost @ MetadataError::LeaseLost(_)) = metadata.report_task(None).await {
+            return lost;
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for MoveWorker {
+    fn name(&self) -> &'static str {
+        "move-tasks"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        None
+    }
+
+    /// Each task has the pace of the worker that posted it.
+    fn usual_pace(&self) -> u8 {
+        100
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        if self.holds_lease() {
+            return Ok(Progress::Idle);
+        }
+        let began = Instant::now();
+        let (task, outcomes) = match self.run_next().await {
+            Ok(Some(done)) => done,
+            Ok(None) | Err(WorkError::Metadata(MetadataError::LeaseLost(_))) => {
+                return Ok(Progress::Idle);
+            }
+            Err(error) => return Err(error),
+        };
+        self.last_task = Some(Instant::now());
+        self.fragments += outcomes.iter().map(Outcome::written).sum::<u64>();
+        self.bytes += outcomes.iter().map(Outcome::bytes).sum::<u64>();
+        // A process that is cut off from the nodes would otherwise take task after task, only to give each back.
+        if outcomes
+            .iter()
+            .all(|it| it.blocked > 0 && it.written() == 0)
+        {
+            self.rest = LONGEST_REST;
+            return Ok(Progress::Idle);
+        }
+        let pace = u32::from(task.style.pace_percent.clamp(1, 100));
+        self.rest = began.elapsed().min(LONGEST_REST) * (100 - pace) / pace;
+        Ok(match self.rest.is_zero() {
+            true => Progress::Busy,
+            false => Progress::Idle,
+        })
+    }
+
+    async fn wait(&mut self) {
+        let pause = match std::mem::take(&mut self.rest) {
+            rest if !rest.is_zero() => rest,
+            _ if self.last_task.is_some_and(|at| at.elapsed() < BUSY_FOR) => BUSY_POLL,
+            _ => IDLE_POLL,
+        };
+        tokio::time::sleep(pause).await;
+    }
+
+    fn doing(&self) -> String {
+        let (fragments, bytes) = (self.fragments, self.bytes);
+        format!("{fragments} fragments ({bytes} bytes) repaired or moved for other processes")
+    }
+}
+
+impl fmt::Debug for MoveWorker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MoveWorker").finish_non_exhaustive()
+    }
+}

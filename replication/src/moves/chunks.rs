@@ -1,0 +1,170 @@
+//! Keeps the blobs of a placement set together when they move.
+//!
+//! If each blob got a random target, every repair would split a set into hundreds, and the index would end up with a
+//! set for each blob. So a choice of targets holds for a *chunk*: the next so many bytes of blobs on the same drives.
+
+use std::collections::HashMap;
+
+use holdfast_types::{BlobLocation, Drive, DriveId, FragmentIndex};
+
+/// Which fragments go to which drives.
+pub(crate) type Targets = Vec<(FragmentIndex, DriveId)>;
+
+/// Up to so many drives can form only a few thousand sets, so each blob may move by itself.
+const FEW_DRIVES: usize = 16;
+/// A chunk takes this part of its target's free space.
+const CHUNKS_PER_TARGET: u64 = 64;
+/// More chunks are forgotten. That only splits a set that is being moved.
+const MOST_CHUNKS: usize = 20_000;
+
+/// Whether blobs must move in chunks among these drives.
+pub(crate) const fn is_large_cluster(drives: &[Drive]) -> bool {
+    drives.len() > FEW_DRIVES
+}
+
+/// How many bytes of fragments may go to each of `targets` before others are chosen.
+pub(crate) fn chunk_bytes(drives: &[Drive], targets: &Targets) -> u64 {
+    let is_target = |drive: &&Drive| targets.iter().any(|target| target.1 == drive.id);
+    let least_free = drives
+        .iter()
+        .filter(is_target)
+        .map(|it| it.free_bytes)
+        .min();
+    match least_free {
+        Some(free_bytes) if is_large_cluster(drives) => free_bytes / CHUNKS_PER_TARGET,
+        _ => 0,
+    }
+}
+
+/// The chunks that are being moved.
+#[derive(Debug, Default)]
+pub(crate) struct Chunks(HashMap<Key, Chunk>);
+
+/// A placement's drives in order, each with whether its fragment is marked.
+type Key = Vec<(Option<DriveId>, bool)>;
+
+#[derive(Debug)]
+struct Chunk {
+    /// The position in the key of each fragment that moves, and its target.
+    moves: Vec<(usize, DriveId)>,
+    bytes_left: u64,
+}
+
+impl Chunks {
+    /// The targets of a blob: those of the chunk that it fits into, or else those that `choose` gives, with the bytes of
+    /// the new chunk. Blobs share a chunk only if their `marked` fragments are on the same drives.
+    pub(crate) fn targets(
+        &mut self,
+        location: &BlobLocation,
+        marked: &[FragmentIndex],
+        choose: impl FnOnce() -> (Targets, u64),
+    ) -> Targets {
+        let bytes = location.placement.layout.fragment_len(location.len);
+        let (key, indices) = sorted(location, marked);
+        if let Some(chunk) = self.0.get_mut(&key).filter(|it| it.bytes_left >= bytes) {
+            chunk.bytes_left -= bytes;
+            return chunk
+                .moves
+                .iter()
+                .map(|&(at, to)| (indices[at], to))
+                .collect();
+        }
+        let (targets, chunk_bytes) = choose();
+        self.begin(
+            location,
+            marked,
+            &targets,
+            chunk_bytes.saturating_sub(bytes),
+        );
+        targets
+    }
+
+    /// Sends the next `bytes` of the blobs that lie like `location` where it would go.
+    pub(crate) fn begin(
+        &mut self,
+        location: &BlobLocation,
+        marked: &[FragmentIndex],
+        targets: &Targets,
+        bytes: u64,
+    ) {
+        let (key, indices) = sorted(location, marked);
+        if bytes == 0 {
+            self.0.remove(&key);
+            return;
+        }
+        if self.0.len() >= MOST_CHUNKS {
+            self.0.retain(|_, chunk| chunk.bytes_left > 0);
+            if self.0.len() >= MOST_CHUNKS / 2 {
+                self.0.clear();
+            }
+        }
+        let position = |index: FragmentIndex| indices.iter().position(|it| *it == index);
+        let moves = targets
+            .iter()
+            .filter_map(|&(index, to)| Some((position(index)?, to)));
+        let chunk = Chunk {
+            moves: moves.collect(),
+            bytes_left: bytes,
+        };
+        self.0.insert(key, chunk);
+    }
+
+    /// Ends the chunks that go to one of these drives.
+    pub(crate) fn avoid(&mut self, drives: &[DriveId]) {
+        if !drives.is_empty() {
+            let goes_there = |chunk: &Chunk| chunk.moves.iter().any(|it| drives.contains(&it.1));
+            self.0.retain(|_, chunk| !goes_there(chunk));
+        }
+    }
+}
+
+/// A placement's key, and the fragment at each position of it.
+fn sorted(location: &BlobLocation, marked: &[FragmentIndex]) -> (Key, Vec<FragmentIndex>) {
+    let indices = (0..=u8::MAX).map(FragmentIndex);
+    let drives = location.placement.drives.iter().zip(indices);
+    let mut all: Vec<_> = drives
+        .map(|(drive, index)| ((*drive, marked.contains(&index)), index))
+        .collect();
+    all.sort_unstable();
+    all.into_iter().unzip()
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{BlobId, Generation, Placement, Region};
+
+    use super::*;
+
+    fn location(drives: [DriveId; 3]) -> BlobLocation {
+        BlobLocation {
+            blob: BlobId::generate(),
+            len: 100,
+            placement: Placement {
+                region: Region::parse("here").unwrap(),
+                generation: Generation(0),
+                layout: "copies:3".parse().unwrap(),
+                drives: drives.map(Some).to_vec(),
+            },
+        }
+    }
+
+    #[test]
+    fn blobs_on_the_same_drives_move_alike_until_the_chunk_is_full() {
+        let [a, b, c, x, y] = [(); 5].map(|()| DriveId::generate());
+        let mut chunks = Chunks::default();
+        let mut targets = |drives: [DriveId; 3], new: DriveId| {
+            let index = FragmentIndex(drives.iter().position(|it| *it == b).unwrap() as u8);
+            let got = chunks.targets(&location(drives), &[], || (vec![(index, new)], 300));
+            assert_eq!(got[0].0, index, "the fragment on the same drive moves");
+            got[0].1
+        };
+        assert_eq!(targets([a, b, c], x), x);
+        assert_eq!(targets([b, c, a], y), x);
+        assert_eq!(targets([c, a, b], y), x);
+        assert_eq!(targets([a, b, c], y), y, "300 bytes are used up");
+        assert_eq!(targets([a, b, y], x), x, "another set");
+        chunks.avoid(&[y]);
+        let fresh = chunks.targets(&location([a, b, c]), &[], || (Vec::new(), 0));
+        assert_eq!(fresh, []);
+    }
+}

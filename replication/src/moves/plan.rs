@@ -1,0 +1,127 @@
+//! Decides what a job does with each fragment.
+//!
+//! A repair trusts no debt: where the fragment's drive can be read, the fragment is checked first, and an intact one is
+//! settled without a copy. A missing one is rebuilt on its own drive. A corrupt one goes to another drive, and is
+//! replaced where it lies only if there is none.
+
+use holdfast_erasure::FragmentCheck;
+use holdfast_metadata::repair::{OwedBlob, OwedFragment};
+use holdfast_types::{BlobLocation, DriveId, DriveState, FragmentIndex};
+
+use super::{Action, Job, Kind, Outcome, Run, Step, Work};
+
+/// The state of a fragment with a debt.
+enum Finding {
+    /// It is intact on this drive.
+    Intact(DriveId),
+    /// This drive should have it, and can take it.
+    Missing(DriveId),
+    /// It needs another drive. If there is none, the corrupt one on this drive can be replaced.
+    Elsewhere(Option<DriveId>),
+}
+
+impl Run<'_> {
+    /// The steps of a job whose placement is now `placed`; `None` if the job is out of date.
+    pub(super) async fn plan(
+        &self,
+        kind: Kind,
+        job: &Job,
+        placed: Option<OwedBlob>,
+    ) -> Option<Work> {
+        let placed = placed?;
+        let placement = &placed.blob.placement;
+        let is_unchanged = placement.drives == job.drives;
+        let targets: &[_] = if is_unchanged { &job.targets } else { &[] };
+        let mut outcome = Outcome {
+            fragment_bytes: placement.layout.fragment_len(placed.blob.len),
+            ..Outcome::default()
+        };
+        let steps = match kind {
+            Kind::Repair => self.plan_repair(&placed, targets, &mut outcome).await,
+            Kind::Move if is_unchanged => {
+                let copy = |&(index, to): &(FragmentIndex, DriveId)| {
+                    step(&placed.blob, index, to, Action::Copy)
+                };
+                targets.iter().map(copy).collect()
+            }
+            Kind::Move => return None,
+        };
+        Some(Work {
+            placed,
+            steps,
+            debts: Vec::new(),
+            outcome,
+        })
+    }
+
+    async fn plan_repair(
+        &self,
+        placed: &OwedBlob,
+        suggested: &[(FragmentIndex, DriveId)],
+        outcome: &mut Outcome,
+    ) -> Vec<Step> {
+        let location = &placed.blob;
+        let (mut steps, mut homeless) = (Vec::new(), Vec::new());
+        for debt in &placed.owed {
+            match self.check(location, debt).await {
+                Finding::Intact(to) => steps.push(step(location, debt.index, to, Action::Keep)),
+                Finding::Missing(to) => steps.push(step(location, debt.index, to, Action::Rebuild)),
+                Finding::Elsewhere(corrupt) => homeless.push((debt.index, corrupt)),
+            }
+        }
+        let mut not: Vec<DriveId> = placed.owed.iter().filter_map(|debt| debt.meant).collect();
+        not.extend(steps.iter().map(|step| step.to));
+        let indices: Vec<FragmentIndex> = homeless.iter().map(|it| it.0).collect();
+        let is_usable = |(index, to): &(FragmentIndex, DriveId)| {
+            indices.contains(index) && !not.contains(to) && self.state(*to) == DriveState::Online
+        };
+        let targets = match suggested.len() == indices.len() && suggested.iter().all(is_usable) {
+            true => suggested.to_vec(),
+            false => self.blobs.choose_targets(location, &indices, &not),
+        };
+        for (index, corrupt) in homeless {
+            match (targets.iter().find(|target| target.0 == index), corrupt) {
+                (Some(&(_, to)), _) => steps.push(step(location, index, to, Action::Rebuild)),
+                (None, Some(to)) => steps.push(step(location, index, to, Action::Replace)),
+                (None, None) => outcome.block(None, no_drive(location, index)),
+            }
+        }
+        steps
+    }
+
+    fn state(&self, drive: DriveId) -> DriveState {
+        let state = self.states.get(&drive).copied();
+        state.unwrap_or(DriveState::Missing)
+    }
+
+    async fn check(&self, location: &BlobLocation, debt: &OwedFragment) -> Finding {
+        let drive = location.placement.drives[usize::from(debt.index.0)].or(debt.meant);
+        let Some(drive) = drive.filter(|it| self.state(*it).readable()) else {
+            return Finding::Elsewhere(None);
+        };
+        let is_online = self.state(drive) == DriveState::Online;
+        match self.blobs.check_fragment(location, debt.index, drive).await {
+            FragmentCheck::Good => Finding::Intact(drive),
+            FragmentCheck::Missing if is_online => Finding::Missing(drive),
+            FragmentCheck::Corrupt(_) if is_online => Finding::Elsewhere(Some(drive)),
+            FragmentCheck::Missing | FragmentCheck::Corrupt(_) | FragmentCheck::Unreadable(_) => {
+                Finding::Elsewhere(None)
+            }
+        }
+    }
+}
+
+fn step(location: &BlobLocation, index: FragmentIndex, to: DriveId, action: Action) -> Step {
+    let from = location.placement.drives.get(usize::from(index.0));
+    Step {
+        index,
+        from: from.copied().flatten(),
+        to,
+        action,
+    }
+}
+
+pub(super) fn no_drive(location: &BlobLocation, index: FragmentIndex) -> String {
+    let blob = location.blob;
+    format!("no drive can take fragment {} of blob {blob}", index.0)
+}

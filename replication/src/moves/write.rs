@@ -1,0 +1,169 @@
+//! Makes the fragments of a job durable on their reserved drives.
+
+use holdfast_erasure::{CopyError, FragmentCheck, RebuildError, Rebuilt};
+use holdfast_metadata::model::{Debt, DebtKind};
+use holdfast_metadata::repair::OwedBlob;
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
+
+use super::plan::no_drive;
+use super::{Action, Role, Run, Step, Work};
+
+impl Run<'_> {
+    /// Does the steps of a job, and keeps only those whose fragment is durable.
+    pub(super) async fn write(&self, work: &mut Work) {
+        let mut to_rebuild = Vec::new();
+        for step in std::mem::take(&mut work.steps) {
+            match step.action {
+                Action::Keep => work.steps.push(step),
+                Action::Copy => to_rebuild.extend(self.copy(work, step).await),
+                Action::Rebuild => to_rebuild.push(step),
+                Action::Replace if self.delete_corrupt(&work.placed, step).await => {
+                    to_rebuild.push(step);
+                }
+                Action::Replace => {
+                    let error = no_drive(&work.placed.blob, step.index);
+                    work.outcome.block(None, error);
+                }
+            }
+        }
+        if to_rebuild.is_empty() {
+            return;
+        }
+        let targets: Vec<_> = to_rebuild.iter().map(|it| (it.index, it.to)).collect();
+        match self.rebuild(&work.placed.blob, &targets).await {
+            Ok(results) => {
+                for (step, result) in to_rebuild.into_iter().zip(results) {
+                    self.accept(work, step, result).await;
+                }
+            }
+            Err(error) => {
+                let error = format!("blob {}: {error}", work.placed.blob.blob);
+                for _ in to_rebuild {
+                    work.outcome.block(None, error.clone());
+                }
+            }
+        }
+    }
+
+    /// Copies a fragment. Returns the step if its drive can't be read, so that it must be rebuilt from the others.
+    async fn copy(&self, work: &mut Work, step: Step) -> Option<Step> {
+        let Some(from) = step.from else {
+            return Some(step);
+        };
+        let location = &work.placed.blob;
+        let copied = self
+            .blobs
+            .copy_fragment(location, step.index, from, step.to);
+        let kind = match copied.await {
+            Ok(result) => {
+                self.accept(work, step, result).await;
+                return None;
+            }
+            Err(CopyError::Source(FragmentCheck::Missing)) => DebtKind::Missing,
+            Err(CopyError::Source(FragmentCheck::Corrupt(_))) => DebtKind::Corrupt,
+            Err(CopyError::Source(_)) => return Some(step),
+            Err(error) => {
+                let error = format!(
+                    "fragment {} of blob {}: {error}",
+                    step.index.0, location.blob
+                );
+                work.outcome.block(Some(step.to), error);
+                return None;
+            }
+        };
+        work.debts.push(Debt {
+            fragment: location.fragment_id(step.index),
+            drive: Some(from),
+            kind,
+        });
+        None
+    }
+
+    /// Rebuilds fragments from the others of this region or, where too few are left, from another region.
+    async fn rebuild(
+        &self,
+        location: &BlobLocation,
+        targets: &[(FragmentIndex, DriveId)],
+    ) -> Result<Vec<Rebuilt>, String> {
+        let mut why = match self.blobs.rebuild(location.clone(), targets).await {
+            Err(error @ RebuildError::Unavailable { .. }) => error.to_string(),
+            result => return result.map_err(|error| error.to_string()),
+        };
+        let places = self.metadata.everywhere(location.blob).await;
+        let mut places = places.map_err(|error| error.to_string())?;
+        places.retain(|it| it.placement.region != location.placement.region);
+        self.blobs.sort_nearest_first(&mut places);
+        for from in places {
+            match self.blobs.rebuild_from(location, targets, from).await {
+                Ok(results) => return Ok(results),
+                Err(error) => why = format!("{why}; {error}"),
+            }
+        }
+        Err(why)
+    }
+
+    /// Deletes a corrupt fragment that is to be replaced; whether it is gone. It may hold good blocks, so it is deleted
+    /// only after `k` others were read through.
+    async fn delete_corrupt(&self, placed: &OwedBlob, step: Step) -> bool {
+        if self.role != Role::Holder || !self.others_are_intact(placed).await {
+            return false;
+        }
+        let id = placed.blob.fragment_id(step.index);
+        let deletion = self.blobs.delete([(step.to, id)]).await;
+        deletion.gone.iter().any(|gone| gone.0 == step.to)
+    }
+
+    async fn others_are_intact(&self, placed: &OwedBlob) -> bool {
+        if mutant::active(Mutant::ReplaceUnread) {
+            return true;
+        }
+        let (location, mut intact) = (&placed.blob, 0);
+        for (drive, id) in location.fragments() {
+            if placed.owed.iter().any(|debt| debt.index == id.index) {
+                continue;
+            }
+            let check = self.blobs.check_fragment(location, id.index, drive).await;
+            intact += u8::from(check == FragmentCheck::Good);
+            if intact == location.placement.layout.k() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Keeps a step if the result of its write means that the fragment is durable.
+    async fn accept(&self, work: &mut Work, step: Step, result: Rebuilt) {
+        let result = match result {
+            Rebuilt::Written => Ok(()),
+            Rebuilt::Failed(_) if mutant::active(Mutant::SettleUnwritten) => Ok(()),
+            Rebuilt::Failed(reason) => Err(reason),
+            Rebuilt::AlreadyThere => self.check_leftover(&work.placed.blob, step).await,
+        };
+        match result {
+            Ok(()) => work.steps.push(step),
+            Err(error) => work.outcome.block(Some(step.to), error),
+        }
+    }
+
+    /// An earlier attempt was interrupted after its write. An intact fragment is as good as a new one. A corrupt one is
+    /// deleted if no placement names it, and the next attempt writes it again.
+    async fn check_leftover(&self, location: &BlobLocation, step: Step) -> Result<(), String> {
+        match self
+            .blobs
+            .check_fragment(location, step.index, step.to)
+            .await
+        {
+            FragmentCheck::Good => return Ok(()),
+            FragmentCheck::Corrupt(_) if step.changes_drive() && self.role == Role::Holder => {
+                let id = location.fragment_id(step.index);
+                self.blobs.delete([(step.to, id)]).await;
+            }
+            _ => {}
+        }
+        Err(format!(
+            "drive {} has an unusable fragment {} of blob {}",
+            step.to, step.index.0, location.blob
+        ))
+    }
+}
