@@ -20,6 +20,7 @@ mod get;
 mod layouts;
 mod memory;
 mod near;
+mod pools;
 mod put;
 mod rebuild;
 mod slow_clients;

@@ -2,6 +2,7 @@
 //! nobody settles on one that was removed meanwhile, and orders outlive the process.
 
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::drives::{DriveDuty, PlacedOn, WorkerOrders};
 use holdfast_metadata::model::{Debt, DebtKind};
@@ -13,13 +14,14 @@ use holdfast_types::{
 };
 
 use super::invariants;
-use super::world::{World, region};
+use super::world::{World, policy, region};
 
 super::on_both! {
     a_drive_that_is_drained_gets_nothing_new,
     nobody_settles_on_a_drive_that_was_removed,
     what_a_write_left_elsewhere_is_a_stray,
     orders_are_remembered,
+    a_drive_keeps_its_class_whoever_reports_its_state,
 }
 
 const ALL: [DriveDuty; 2] = [DriveDuty::InUse, DriveDuty::Draining];
@@ -218,4 +220,52 @@ async fn orders_are_remembered(world: World) {
         world.metadata.worker_orders().await.unwrap(),
         [orders("repair", None, true), orders("scrub", Some(7), true)]
     );
+}
+
+async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
+    let (metadata, id) = (&world.metadata, DriveId::generate());
+    let nvme: DriveClass = "nvme".parse().unwrap();
+    let fast = Drive {
+        class: nvme.clone(),
+        ..described(id)
+    };
+    let recorded = async || {
+        let mut records = metadata.drive_records().await.unwrap().into_iter();
+        let drive = records.find(|it| it.id == id).unwrap().drive.unwrap();
+        assert!(metadata.drives().await.unwrap().contains(&drive));
+        drive
+    };
+
+    let older = ClusterProcess {
+        id: uuid::Uuid::now_v7(),
+        role: ProcessRole::Gateway,
+        name: "g1".to_owned(),
+        version: "0.6.0".to_owned(),
+        admin_address: String::new(),
+        region: None,
+        reaches: Vec::new(),
+        master_keys: None,
+    };
+    metadata.announce(older).await.unwrap();
+    let mut on_flash = policy("flash");
+    on_flash.class = nvme.clone();
+    for first_use in [
+        metadata.upsert_drives(vec![fast.clone()]).await,
+        metadata.set_drive_class(id, nvme).await,
+        metadata.create_policy(on_flash).await,
+    ] {
+        let is_refused = matches!(first_use, Err(MetadataError::OlderProcess { .. }));
+        assert!(is_refused, "{first_use:?}");
+    }
+    world.clock.advance_ms(120_000);
+
+    metadata.upsert_drives(vec![fast.clone()]).await.unwrap();
+    metadata.upsert_drives(vec![described(id)]).await.unwrap();
+    assert_eq!(recorded().await, fast);
+    metadata
+        .set_drive_class(id, DriveClass::DEFAULT)
+        .await
+        .unwrap();
+    metadata.upsert_drives(vec![fast]).await.unwrap();
+    assert_eq!(recorded().await, described(id));
 }

@@ -1,7 +1,7 @@
 //! Runs of `apply` against a cluster that is a few lists: it does what the requests say.
 
 use holdfast_admin::buckets::{BucketChange, BucketView};
-use holdfast_admin::drives::{AddDrive, DriveView};
+use holdfast_admin::drives::{AddDrive, DriveView, SetDriveClass};
 use holdfast_admin::nodes::{AddNode, NodeView};
 use holdfast_admin::policies::{PolicyChange, PolicyView};
 use holdfast_admin::regions::BucketRegions;
@@ -129,6 +129,9 @@ impl Lab {
                 cluster.nodes.retain(|it| it.name != *node);
             }
             ("POST", ["drives"]) => self.add_drive(&body(change)),
+            ("PUT", ["drives", id, "class"]) => {
+                self.drive(id).class = body::<SetDriveClass>(change).class;
+            }
             ("POST", ["drives", id, "drain"]) => self.drive(id).state = DriveState::Draining,
             ("POST", ["drives", id, "undrain"]) => self.drive(id).state = DriveState::Online,
             ("DELETE", ["drives", id]) => {
@@ -200,7 +203,7 @@ impl Lab {
         let drive = json!({
             "id": format!("{name}-{}", asked.path.replace('/', "")), "region": "us-east-1",
             "zone": zone, "node": name, "path": asked.path, "state": "online", "reason": "",
-            "capacity_bytes": 1, "free_bytes": 1,
+            "capacity_bytes": 1, "free_bytes": 1, "class": asked.class.clone().unwrap_or_default(),
         });
         self.0.drives.push(serde_json::from_value(drive).unwrap());
     }
@@ -255,6 +258,7 @@ fn policy(name: &str, layout: &str) -> PolicyView {
 fn set_policy(policy: &mut PolicyView, asked: PolicyChange) {
     policy.layout = asked.layout.unwrap_or(policy.layout.clone());
     policy.protect = asked.protect.unwrap_or(policy.protect);
+    policy.drive_class = asked.drive_class.unwrap_or(policy.drive_class.clone());
     if let Some(below) = asked.small_below_bytes {
         policy.copies_up_to_bytes = below - 1;
     }
@@ -528,4 +532,38 @@ fn a_bucket_is_confined_as_the_file_says() {
     lab.run(&anywhere, YES);
     assert!(lab.bucket("patients").regions.is_empty());
     assert!(ClusterFile::parse(&file(r#"regions = ["West!"]"#)).is_err());
+}
+
+#[test]
+fn drives_and_policies_get_their_classes_and_keep_those_set_by_hand() {
+    let file = |class: &str| {
+        format!(
+            "[[node]]\nname = 'n1'\ndrives = ['/d/1', '/d/2']\ndrive_class = '{class}'\n\
+             drive_classes = {{ '/d/1/' = 'nvme' }}\n\
+             [[policy]]\nname = 'default'\nlayout = '4+2'\ndrive_class = '{class}'"
+        )
+    };
+    let mut lab = Lab::new();
+    assert_eq!(
+        lab.run(&file("hdd"), PLAIN).done[1..],
+        [
+            "add drive /d/1 on node n1 in class nvme",
+            "add drive /d/2 on node n1 in class hdd",
+            "change policy default: drive_class hdd instead of default"
+        ]
+    );
+    assert_eq!(
+        lab.run(&file("smr"), PLAIN).done,
+        [
+            "change the class of drive /d/2 of node n1 from hdd to smr",
+            "change policy default: drive_class smr instead of hdd"
+        ]
+    );
+    lab.drive("n1-d1").class = "ssd".parse().unwrap();
+    let ran = lab.run(&file("smr"), PLAIN);
+    assert!(ran.done.is_empty() && left(&ran)[0].contains("set by hand to ssd"));
+    assert_eq!(lab.run(&file("smr"), YES).done.len(), 1);
+
+    let unlisted = ClusterFile::parse(&file("hdd").replace("'/d/1/'", "'/d/3'"));
+    assert!(unlisted.unwrap_err().to_string().contains("names `/d/3`"));
 }

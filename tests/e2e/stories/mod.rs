@@ -6,6 +6,7 @@ mod clock;
 mod cluster;
 mod copies;
 mod crowd;
+mod drive_classes;
 mod drive_set;
 mod drives;
 mod encryption;

@@ -6,9 +6,10 @@ use holdfast_metadata::lifecycle::{
 };
 use holdfast_metadata::model::{Attributes, LockState, OpId, Origin, Policy};
 use holdfast_metadata::reencode::JobKind;
-use holdfast_types::{FailureDomain, SizeRule};
+use holdfast_storage_node::memory::MemoryStore;
+use holdfast_types::{FailureDomain, FragmentStore as _, SizeRule};
 
-use super::{assert_clean, assert_reads, job, layout_of, reencoder, start};
+use super::{assert_clean, assert_reads, job, layout_of, placed, reencoder, start};
 use crate::lifecycle::Lifecycle;
 use crate::sweep::Sweeper;
 use crate::testing::{HOUR_MS, World, rounds};
@@ -84,6 +85,41 @@ async fn a_transition_moves_the_blob_to_the_policy_of_its_class() {
     assert_eq!(layout_of(&world, hot).await, "4+2");
     assert_eq!(world.metadata.pending_layout_checks().await.unwrap(), 0);
     assert_eq!(moved_by_a_job(&world).await, 0);
+    assert_reads(&world, cold).await;
+    assert_clean(&world, &[cold, hot]).await;
+}
+
+#[tokio::test]
+async fn a_blob_moves_to_another_drive_class_in_the_same_layout() {
+    let mut drives = MemoryStore::with_drives(12, 1).drives();
+    for drive in &mut drives[6..] {
+        drive.class = "hdd".parse().unwrap();
+    }
+    let world = World::over(MemoryStore::new(drives.clone())).await;
+    let on_disks = async |blob| {
+        let on = placed(&world, blob).await.placement.drives;
+        drives[6..]
+            .iter()
+            .filter(|it| on.contains(&Some(it.id)))
+            .count()
+    };
+    let mut glacier = policy("glacier", "4+2");
+    glacier.class = "hdd".parse().unwrap();
+    world.metadata.create_policy(glacier).await.unwrap();
+    let (cold, hot) = (world.put("old/a").await, world.put("new/a").await);
+    transition(&world, "old/", "GLACIER").await;
+    rounds(&mut reencoder(&world)).await;
+    assert_eq!((on_disks(cold).await, on_disks(hot).await), (6, 0));
+    assert_eq!(moved_by_a_job(&world).await, 0);
+
+    let mut default = world.metadata.policy("default").await.unwrap().unwrap();
+    default.generation += 1;
+    default.class = "hdd".parse().unwrap();
+    world.metadata.update_policy(default).await.unwrap();
+    assert_eq!(moved_by_a_job(&world).await, 1);
+    let planned = job(&world).await.progress.planned;
+    assert_eq!(Vec::from_iter(planned.keys()), ["4+2 -> 4+2 on hdd"]);
+    assert_eq!(on_disks(hot).await, 6);
     assert_reads(&world, cold).await;
     assert_clean(&world, &[cold, hot]).await;
 }
