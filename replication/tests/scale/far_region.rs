@@ -43,6 +43,7 @@ async fn freeing_a_blob_takes_no_more_round_trips_than_copying_it() {
     policy.regions = vec![PolicyRegion {
         region: west.clone(),
         layout: None,
+        class: None,
     }];
     metadata.update_policy(policy).await.unwrap();
     for number in 0..OBJECTS {

@@ -7,6 +7,7 @@
 mod cost;
 mod database;
 mod far_region;
+mod links;
 mod load;
 mod nodes;
 mod phases;

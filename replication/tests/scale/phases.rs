@@ -47,23 +47,18 @@ impl Store {
             .collect()
     }
 
-    pub(crate) async fn index(&mut self) {
+    async fn index(&mut self) {
         let objects = self.size.objects.into();
         self.measure("index", "objects", async |_, _| objects).await;
         self.database.vacuum().await;
     }
 
-    pub(crate) async fn lose(&mut self, phase: &'static str, drives: &[DriveId]) {
+    async fn lose(&mut self, phase: &'static str, drives: &[DriveId]) {
         self.measure(phase, "fragments", async |process, nodes| {
             drives
                 .iter()
                 .for_each(|drive| nodes.set_state(*drive, DriveState::Missing));
-            let mut lost = LostDrives::new(
-                process.metadata.clone(),
-                process.fragments.clone(),
-                Duration::ZERO,
-            );
-            process.run(&mut lost).await;
+            process.find_lost().await;
             nodes.fragments_on(drives)
         })
         .await;
@@ -223,6 +218,12 @@ impl Store {
 }
 
 impl Process {
+    pub(crate) async fn find_lost(&self) {
+        let (metadata, fragments) = (self.metadata.clone(), self.fragments.clone());
+        self.run(&mut LostDrives::new(metadata, fragments, Duration::ZERO))
+            .await;
+    }
+
     pub(crate) fn repairer(&self) -> (Repairer, RepairHandle) {
         Repairer::new(
             self.metadata.clone(),

@@ -114,7 +114,7 @@ impl Store {
 impl Process {
     /// What a chore does all the time in a real process.
     pub(crate) async fn update_index(&self) {
-        self.metadata.healthy().unwrap();
+        while self.metadata.update_placement_index().await.unwrap() {}
     }
 
     /// Steps a worker until it has nothing to do.
