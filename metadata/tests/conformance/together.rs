@@ -73,6 +73,7 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     DROP TABLE bandwidth_limits, reencode_regions; \
     DROP TABLE demand_copies, demand_totals, read_reports; \
     ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
+    ALTER TABLE drives DROP COLUMN class; \
     DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     DROP TABLE layout_checks; ALTER TABLE changes DROP COLUMN storage_class; \
     DROP TABLE accounts, iam_entities, iam_policy_versions, iam_members, iam_inline_policies, \
