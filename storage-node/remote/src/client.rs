@@ -32,7 +32,6 @@ use tokio::time::{Instant, timeout};
 use self::link::Link;
 use self::seen::{Seen, awaited_cluster, usable_view};
 use self::sent::Sent;
-use self::writer::RemoteWriter;
 use self::zones::{Zone, Zones};
 use crate::frame::Frames;
 use crate::message::{
@@ -392,12 +391,7 @@ impl FragmentStore for RemoteStore {
         if self.writes_slowly {
             headers.insert(SLOW_WRITE, 1.into());
         }
-        Ok(Box::new(RemoteWriter::new(
-            self.place(drive)?,
-            drive,
-            header,
-            headers,
-        )))
+        Ok(writer::create(self.place(drive)?, drive, header, headers))
     }
 
     async fn read(

@@ -1,4 +1,6 @@
 //! A fragment on its way to a node, as the body of one request.
+//!
+//! A long one is streamed. A short one is sent at its commit, in one piece: that wakes the node once instead of three times.
 
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::Place;
 use super::answered;
+use super::link::Link;
 use super::sent::Sent;
 use super::zones::Zone;
 use crate::frame::{COMMIT, checksum, write_len};
@@ -19,8 +22,88 @@ use crate::message::{describe, fragment_path, io_error};
 /// Blocks that wait for the network: one is sent, one is ready.
 const QUEUE: usize = 1;
 
-/// See the module. Dropped, it breaks the request off, and the node keeps nothing.
-pub(super) struct RemoteWriter {
+/// The longest fragment that is sent in one piece.
+const SHORT_BYTES: u64 = 32 << 10;
+
+/// Begins to write a fragment. Dropped, the writer breaks the request off, and the node keeps nothing.
+pub(super) fn create(
+    place: Place,
+    drive: DriveId,
+    header: FragmentHeader,
+    extra_headers: HeaderMap,
+) -> Box<dyn FragmentWriter> {
+    if header.len() > SHORT_BYTES || header.blocks() > 1 {
+        return Box::new(RemoteWriter::new(place, drive, header, extra_headers));
+    }
+    Box::new(ShortWriter {
+        place,
+        drive,
+        header,
+        extra_headers,
+        block: None,
+    })
+}
+
+/// Writes a fragment of one short block.
+struct ShortWriter {
+    place: Place,
+    drive: DriveId,
+    header: FragmentHeader,
+    extra_headers: HeaderMap,
+    block: Option<Bytes>,
+}
+
+#[async_trait]
+impl FragmentWriter for ShortWriter {
+    async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
+        check_block(&self.header, u64::from(self.block.is_some()), &block)?;
+        self.block = Some(block);
+        Ok(())
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), StoreError> {
+        let block = self.block.ok_or(INCOMPLETE)?;
+        let body = [&checksum(0, &block)[..], &block[..], &COMMIT[..]].concat();
+        self.place.zone.count_written(block.len());
+        let (link, sent) = (&self.place.link, Sent::Whole(body.into()));
+        put(link, self.drive, &self.header, self.extra_headers, sent).await
+    }
+}
+
+async fn put(
+    link: &Link,
+    drive: DriveId,
+    header: &FragmentHeader,
+    extra_headers: HeaderMap,
+    sent: Sent,
+) -> Result<(), StoreError> {
+    let path = fragment_path(drive, &header.id);
+    let describe = |headers: &mut HeaderMap| {
+        describe(header, headers);
+        headers.extend(extra_headers);
+    };
+    let answer = link.ask_long(Method::PUT, &path, describe, sent).await;
+    answered(answer, drive, &header.id).map(drop)
+}
+
+/// Refuses a block that is not the fragment's block `number`.
+fn check_block(header: &FragmentHeader, number: u64, block: &Bytes) -> Result<(), StoreError> {
+    if number == header.blocks() {
+        return Err(StoreError::Contract("too many blocks were written"));
+    }
+    if block.len() != header.block_len(number) as usize {
+        return Err(StoreError::Contract(
+            "a block of the wrong length was written",
+        ));
+    }
+    Ok(())
+}
+
+const INCOMPLETE: StoreError =
+    StoreError::Contract("a fragment was committed before its last block");
+
+/// Streams a fragment.
+struct RemoteWriter {
     drive: DriveId,
     header: FragmentHeader,
     /// The number of the next block.
@@ -31,7 +114,7 @@ pub(super) struct RemoteWriter {
 }
 
 impl RemoteWriter {
-    pub(super) fn new(
+    fn new(
         Place { link, zone }: Place,
         drive: DriveId,
         header: FragmentHeader,
@@ -40,15 +123,8 @@ impl RemoteWriter {
         let (pieces, made) = mpsc::channel(QUEUE);
         let sent = Sent::made(made, write_len(&header));
         let described = header.clone();
-        let answer = tokio::spawn(async move {
-            let path = fragment_path(drive, &described.id);
-            let describe = |headers: &mut HeaderMap| {
-                describe(&described, headers);
-                headers.extend(extra_headers);
-            };
-            let answer = link.ask_long(Method::PUT, &path, describe, sent).await;
-            answered(answer, drive, &described.id).map(drop)
-        });
+        let answer =
+            tokio::spawn(async move { put(&link, drive, &described, extra_headers, sent).await });
         Self {
             drive,
             header,
@@ -84,14 +160,7 @@ impl RemoteWriter {
 #[async_trait]
 impl FragmentWriter for RemoteWriter {
     async fn write_block(&mut self, block: Bytes) -> Result<(), StoreError> {
-        if self.next == self.header.blocks() {
-            return Err(StoreError::Contract("too many blocks were written"));
-        }
-        if block.len() != self.header.block_len(self.next) as usize {
-            return Err(StoreError::Contract(
-                "a block of the wrong length was written",
-            ));
-        }
+        check_block(&self.header, self.next, &block)?;
         let (checksum, len) = (checksum(self.next, &block), block.len());
         self.next += 1;
         self.send([checksum, block]).await?;
@@ -101,9 +170,7 @@ impl FragmentWriter for RemoteWriter {
 
     async fn commit(mut self: Box<Self>) -> Result<(), StoreError> {
         if self.next != self.header.blocks() {
-            return Err(StoreError::Contract(
-                "a fragment was committed before its last block",
-            ));
+            return Err(INCOMPLETE);
         }
         let commit = Bytes::from_static(COMMIT);
         self.send([commit, Bytes::new()]).await?;
