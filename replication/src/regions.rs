@@ -18,6 +18,7 @@ mod throttle;
 mod transfers;
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -86,16 +87,25 @@ impl Worker for Copier {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let was_idle = self.transfers.under_way() == 0;
+        let is_queued = AtomicBool::new(false);
         let queue = async {
             let searched = self.search.step(&self.metadata).await;
-            (
-                searched,
-                self.demand.step(&self.metadata, &self.blobs).await,
-            )
+            let demanded = self.demand.step(&self.metadata, &self.blobs).await;
+            is_queued.store(true, Ordering::Relaxed);
+            (searched, demanded)
         };
-        let copy = self
-            .transfers
-            .step(&self.metadata, &self.blobs, &mut self.done);
+        // Queueing takes seconds if the database is far. The lanes are refilled meanwhile.
+        let copy = async {
+            loop {
+                let step = self
+                    .transfers
+                    .step(&self.metadata, &self.blobs, &mut self.done);
+                match step.await {
+                    Ok(Progress::Busy) if !is_queued.load(Ordering::Relaxed) => {}
+                    copied => break copied,
+                }
+            }
+        };
         let ((searched, demanded), copied) = match was_idle {
             true => (queue.await, copy.await),
             false => tokio::join!(queue, copy),

@@ -70,7 +70,6 @@ fn on_demand(budgets: &[DemandUsageView]) -> String {
         "REGION", "POLICY", "COPIES", "PENDING", "USED", "BUDGET", "DROPPED",
     ]);
     for usage in budgets {
-        let about = if lag.is_estimate { "about " } else { "" };
         table.add_row([
             Cell::new(&usage.region),
             Cell::new(&usage.policy),
@@ -95,6 +94,7 @@ fn table(view: &ReplicationView) -> String {
         "OVERDUE",
     ]);
     for lag in &view.owed {
+        let about = if lag.is_estimate { "about " } else { "" };
         let until = lag.complete_until_ms.map_or_else(
             || "older objects may be missing".to_owned(),
             |until| format!("{} ago", since(until)),
