@@ -105,6 +105,8 @@ mod object_lock_model;
 mod objects;
 #[path = "conformance/paging.rs"]
 mod paging;
+#[path = "conformance/placement_index.rs"]
+mod placement_index;
 #[path = "conformance/policies.rs"]
 mod policies;
 #[path = "conformance/quotas.rs"]

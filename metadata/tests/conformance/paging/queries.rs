@@ -10,6 +10,7 @@ use holdfast_metadata::model::{
     WrappedRow,
 };
 use holdfast_metadata::notification::{DeadLetter, LogBounds};
+use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
 use holdfast_metadata::reencode::MetBlob;
 use holdfast_metadata::regions::{PendingVersion, Turn};
 use holdfast_metadata::repair::Stray;
@@ -104,6 +105,23 @@ pub(super) async fn listings(meter: &mut Meter, [wide, deep]: &[Bucket; 2]) {
 }
 
 pub(super) async fn maintenance(meter: &mut Meter, buckets: &[Bucket; 2]) {
+    let index = async |metadata: &Metadata| {
+        while metadata.update_placement_index().await.unwrap() {}
+        3 * ROWS
+    };
+    meter.walk("placement index", 15, index).await;
+    let members = async |metadata: &Metadata| {
+        let (mut walk, mut count) = (MemberWalk::default(), 0);
+        let sets = metadata
+            .next_sets(&mut SetWalk::new(SetFilter::Damaged))
+            .await;
+        sets.unwrap().into_iter().for_each(|set| walk.push(set, 0));
+        while !walk.is_empty() {
+            count += metadata.next_members(&mut walk, PAGE).await.unwrap().len();
+        }
+        count
+    };
+    meter.walk("members of damaged sets", 6, members).await;
     let mut placements = PlacementWalk::of_newest();
     let walk = async |metadata: &Metadata| {
         let mut count = 0;
