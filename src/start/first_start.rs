@@ -24,7 +24,7 @@ use holdfast_storage_node::{
     DriveIdentity, IdentityError, StoreConfig, format_drive, read_identity,
 };
 use holdfast_types::{
-    ClusterId, Drive, DriveId, DriveState, FailureDomain, Layout, Region, SizeRule,
+    ClusterId, Drive, DriveClass, DriveId, DriveState, FailureDomain, Layout, Region, SizeRule,
 };
 use serde::{Deserialize, Serialize};
 
@@ -532,7 +532,7 @@ pub(crate) fn cluster_of(data: &DataFolder) -> anyhow::Result<Option<ClusterId>>
 mod layout_text {
     //! A layout as people write it.
 
-    use holdfast_types::{DriveClass, Layout};
+    use holdfast_types::Layout;
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(super) fn serialize<S: Serializer>(

@@ -306,9 +306,10 @@ async fn a_deleted_object_is_passed_over_and_leaves_nothing() {
     let mut sweeper = Sweeper::new(world.metadata.clone(), world.blobs.clone(), region);
     while sweeper.work().await.unwrap() == Progress::Busy {}
     assert_eq!(world.fragments(blob).await, 0);
-    let target = Target {
+    let policy = world.metadata.policy("default").await.unwrap().unwrap();
+    let target = Scheme {
         layout: "copies:3".parse().unwrap(),
-        policy: world.metadata.policy("default").await.unwrap().unwrap(),
+        ..policy.scheme_in(&world.region, met.blob.len)
     };
     let one = Move {
         metadata: &world.metadata,
