@@ -50,6 +50,7 @@ impl Default for StorageNodeConfig {
             packed_bytes: _,
             scrub_period_seconds,
             direct_io,
+            index_changes: _,
         } = StoreConfig::default();
         Self {
             node,
@@ -109,6 +110,7 @@ impl StorageNodeConfig {
             packed_bytes: self.packed_bytes.unwrap_or(default_packed_bytes),
             scrub_period_seconds: self.scrub_period_seconds,
             direct_io: self.direct_io,
+            ..StoreConfig::default()
         }
     }
 }

@@ -52,6 +52,8 @@ counters! {
     bad_headers,
     /// Damaged regions that the scan of the segments found at the last opening.
     bad_records,
+    /// Bytes of memory that the index holds now, without the allocator's overhead.
+    index_bytes,
     /// Segments that were compacted away.
     compactions,
     /// Fragments of which the scrub read every block.

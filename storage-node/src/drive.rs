@@ -14,9 +14,11 @@ mod large;
 mod log;
 mod open;
 mod outstanding;
+mod recover;
 mod scan;
 mod short_reads;
 mod small;
+pub(crate) mod usage;
 pub(crate) mod verify;
 mod watched;
 
@@ -40,7 +42,7 @@ use crate::staged::Tree;
 use crate::store::{DriveConfig, StoreConfig};
 use health::Health;
 pub(crate) use health::is_the_disks_fault;
-use index::{Index, Slot};
+use index::{Index, Packed, Slot};
 use lanes::{Lanes, on_shared_thread, on_thread};
 use log::Log;
 use short_reads::SHORT_READ_BYTES;
@@ -90,6 +92,33 @@ impl Core {
     fn fail(&self, failure: Failure) -> StoreError {
         self.health.note(&failure, &self.counters);
         failure.into_store_error(self.id)
+    }
+
+    /// The same for a failure to read the index: the next refresh rebuilds it.
+    fn fail_index(&self, failure: Failure) -> StoreError {
+        if !is_the_disks_fault(&failure) {
+            return self.fail(failure);
+        }
+        if let Err(unavailable) = self.check_in_place() {
+            return unavailable;
+        }
+        tracing::error!(drive = %self.id, error = %failure, "the drive's index is damaged and will be rebuilt");
+        let reason = format!("its index is being rebuilt: {failure}");
+        self.health.set_index_damaged(true);
+        self.health.set_absent(DriveState::Faulty, reason.clone());
+        self.health.unavailable((DriveState::Faulty, reason))
+    }
+
+    /// Where the index has a fragment. May block on the disk.
+    fn slot(&self, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
+        (self.index.get(id)).map_err(|failure| self.fail_index(failure))
+    }
+
+    fn packed(&self, id: &FragmentId) -> Result<Option<Packed>, StoreError> {
+        Ok(match self.slot(id)? {
+            Some(Slot::Packed(packed)) => Some(packed),
+            _ => None,
+        })
     }
 
     /// Whether the drive's place still leads to the identity file that was verified.
@@ -463,6 +492,8 @@ impl LocalDrive {
 
     pub(crate) fn stats(&self) -> DriveStats {
         self.counters.disk_calls.set(self.health.calls().begun());
+        let index_bytes = self.running().map_or(0, |it| it.core.index.memory_bytes());
+        self.counters.index_bytes.set(index_bytes);
         self.counters.snapshot()
     }
 
@@ -487,6 +518,15 @@ impl LocalDrive {
     /// What is open, to write files that may use the reserve.
     pub(crate) fn core_to_keep(&self) -> Result<Arc<Core>, StoreError> {
         Ok(Arc::clone(&self.open_for(Health::check_deletable)?.core))
+    }
+
+    /// [`Core::slot`], on another thread if it needs the disk.
+    async fn slot(&self, core: &Arc<Core>, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
+        if let Some(known) = core.index.peek(id) {
+            return Ok(known);
+        }
+        let (core, id) = (Arc::clone(core), id.clone());
+        on_thread(&self.health, &self.lanes.reads, move || core.slot(&id)).await
     }
 
     pub(crate) async fn create(
@@ -518,8 +558,11 @@ impl LocalDrive {
             .index
             .reserve(&header.id)
             .ok_or_else(|| core.exists(&header.id))?;
+        if self.slot(&core, &header.id).await?.is_some() {
+            return Err(core.exists(&header.id));
+        }
+        let log = running.log.sender();
         if is_packed {
-            let log = running.log.sender();
             return Ok(Box::new(small::SmallWriter::new(
                 core,
                 log,
@@ -530,7 +573,7 @@ impl LocalDrive {
         }
         let lanes = self.lanes.clone();
         Ok(Box::new(
-            large::LargeWriter::create(core, lanes, header, reservation, held).await?,
+            large::LargeWriter::create(core, lanes, log, header, reservation, held).await?,
         ))
     }
 
@@ -549,11 +592,11 @@ impl LocalDrive {
         let is_short = len <= SHORT_READ_BYTES && cache == Cache::Use;
         let header = header.clone();
         let work = move || {
-            let blocks = match core.index.get(&header.id) {
+            let blocks = match large::find(&core, &header.id)? {
                 None => return Err(core.not_found(&header.id)),
                 Some(Slot::File) => large::read(&core, &header, first, count, core.allowed(cache))?,
-                Some(Slot::Packed(_)) => {
-                    small::read(&core, &header, first, count, core.allowed(cache))?
+                Some(Slot::Packed(packed)) => {
+                    small::read(&core, &header, packed, first, count, core.allowed(cache))?
                 }
             };
             core.health.note_good_read();
@@ -569,38 +612,62 @@ impl LocalDrive {
     pub(crate) async fn stat(&self, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
         let id = id.clone();
-        on_thread(&self.health, &self.lanes.reads, move || {
-            match core.index.get(&id) {
+        on_thread(
+            &self.health,
+            &self.lanes.reads,
+            move || match large::find(&core, &id)? {
                 None => Err(core.not_found(&id)),
                 Some(Slot::File) => large::stat(&core, &id),
-                Some(Slot::Packed(_)) => small::stat(&core, &id),
-            }
-        })
+                Some(Slot::Packed(packed)) => small::stat(&core, &id, packed),
+            },
+        )
         .await
     }
 
     pub(crate) async fn delete(&self, id: &FragmentId) -> Result<Deleted, StoreError> {
         let running = self.open_for(Health::check_deletable)?;
-        match running.core.index.get(id) {
+        let (core, log) = (Arc::clone(&running.core), running.log.sender());
+        let slot = match core.index.peek(id) {
+            Some(slot) if slot.is_some() || !core.index.has_runs() => slot,
+            _ => {
+                let (core, id) = (Arc::clone(&core), id.clone());
+                let find = move || large::find(&core, &id);
+                on_thread(&self.health, &self.lanes.reads, find).await?
+            }
+        };
+        match slot {
             None => Ok(Deleted::Absent),
-            Some(Slot::Packed(_)) => small::delete(&running.core, running.log.sender(), id).await,
+            Some(Slot::Packed(_)) => small::delete(&core, log, id).await,
             Some(Slot::File) => {
-                let (core, id) = (Arc::clone(&running.core), id.clone());
+                let (change, noted) = small::begin_file_change(&core, &log, id).await;
+                // Without space for the note, a removal is the only way to get some. After a crash the
+                // index may then list the file until it is next read.
+                if !self.health.is_full() {
+                    noted?;
+                }
+                let id = id.clone();
                 on_thread(&self.health, &self.lanes.writes, move || {
-                    large::delete(&core, &id)
+                    large::delete(&core, &id, change)
                 })
                 .await
             }
         }
     }
 
-    pub(crate) fn list(
+    pub(crate) async fn list(
         &self,
         after: Option<&FragmentId>,
         limit: usize,
     ) -> Result<Vec<FragmentId>, StoreError> {
-        let running = self.open_for(Health::check_readable)?;
-        Ok(running.core.index.list(after, limit))
+        let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
+        if let Some(ids) = core.index.peek_list(after, limit) {
+            return Ok(ids);
+        }
+        let after = after.cloned();
+        on_thread(&self.health, &self.lanes.reads, move || {
+            (core.index.list(after.as_ref(), limit)).map_err(|failure| core.fail_index(failure))
+        })
+        .await
     }
 }
 

@@ -3,8 +3,10 @@
 //! All numbers are little-endian. Everything carries a magic, a version, its length and a checksum;
 //! a version once released stays readable (its decoder keeps its module, `v1`, when `v2` comes).
 
+pub(crate) mod checkpoint;
 pub(crate) mod fragment_file;
 pub(crate) mod header;
+pub(crate) mod run;
 pub(crate) mod segment;
 pub(crate) mod summary;
 

@@ -198,7 +198,7 @@ impl Scrub {
         let now_ms = self.clock.now_ms();
         self.load(now_ms).await?;
         if self.is_resting(now_ms) {
-            self.show();
+            self.show().await;
             return Ok(Moved::Done);
         }
         self.begin_if_due(now_ms);
@@ -206,7 +206,7 @@ impl Scrub {
             self.end_cycle().await?;
             return Ok(Moved::Done);
         };
-        if !self.drive.is_listed(&fragment)? {
+        if !self.drive.is_listed(&fragment).await? {
             // Deleted since the page was listed.
             self.verified(fragment, false).await?;
             return Ok(Moved::Read(0));
@@ -253,7 +253,7 @@ impl Scrub {
             ..Cursor::default()
         });
         self.known = Some(Known { cursor, stored });
-        self.show();
+        self.show().await;
         Ok(())
     }
 
@@ -315,7 +315,7 @@ impl Scrub {
                 self.listed = after;
                 return Ok(Some((fragment, 0)));
             }
-            self.page = self.drive.list(after.as_ref(), PAGE)?.into();
+            self.page = self.drive.list(after.as_ref(), PAGE).await?.into();
             if self.page.is_empty() {
                 return Ok(None);
             }
@@ -346,7 +346,7 @@ impl Scrub {
             );
             cursor.after = Some(fragment);
         }
-        self.show();
+        self.show().await;
         if self.saved.elapsed() >= SAVE_EVERY {
             self.save().await;
         }
@@ -365,7 +365,7 @@ impl Scrub {
                 "scrub cycle finished"
             );
         }
-        self.show();
+        self.show().await;
         self.save().await;
         Ok(())
     }
@@ -385,22 +385,23 @@ impl Scrub {
         }
     }
 
-    fn show(&self) {
+    async fn show(&self) {
         let (Some(Known { cursor, .. }), Ok(fragments)) =
             (&self.known, self.drive.fragment_count())
         else {
             return;
         };
-        let next = self
-            .drive
-            .list(cursor.after.as_ref(), 1)
-            .unwrap_or_default();
+        let mut next = self.page.front().cloned();
+        if next.is_none() && !cursor.is_done {
+            let listed = self.drive.list(cursor.after.as_ref(), 1).await;
+            next = listed.unwrap_or_default().pop();
+        }
         self.drive.set_scrub_progress(ScrubProgress {
             cycles: cursor.cycles,
             verified: cursor.verified,
             fragments,
             bad: cursor.bad,
-            verified_since_ms: verified_since(cursor, next.first(), self.clock.now_ms()),
+            verified_since_ms: verified_since(cursor, next.as_ref(), self.clock.now_ms()),
             is_resting: cursor.is_done,
         });
     }

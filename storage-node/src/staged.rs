@@ -42,12 +42,36 @@ impl From<Failure> for PublishError {
     }
 }
 
+impl PublishError {
+    /// For a `name` that no other file should have.
+    pub(crate) fn into_failure(self, name: &str) -> Failure {
+        match self {
+            Self::Failed(failure) => failure,
+            Self::Exists => Failure {
+                op: Op::Rename,
+                path: name.to_owned(),
+                source: io::ErrorKind::AlreadyExists.into(),
+            },
+        }
+    }
+}
+
 impl Tree {
     pub(crate) fn new(volume: Arc<dyn Volume>, counters: Arc<Counters>) -> Self {
         Self {
             volume,
             counters,
             durable_folders: Mutex::default(),
+        }
+    }
+
+    /// A folder's names; a folder that is not there (and could not be made) is empty.
+    pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
+        match self.volume.list(folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            // A file among the folders is nothing of ours.
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(Vec::new()),
+            other => other.during(Op::List, folder),
         }
     }
 

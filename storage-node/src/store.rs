@@ -67,6 +67,9 @@ pub struct StoreConfig {
     pub scrub_period_seconds: u64,
     /// Whether large fragments are written, and read by this process's background work, past the page cache.
     pub direct_io: bool,
+    /// How many changes a drive's index collects in memory before they are written to the drive. Only tests change it.
+    #[serde(skip)]
+    pub index_changes: u64,
 }
 
 impl StoreConfig {
@@ -91,6 +94,7 @@ impl Default for StoreConfig {
             packed_bytes: Self::PACKED_BYTES.0,
             scrub_period_seconds: Self::DEFAULT_SCRUB_PERIOD_SECONDS,
             direct_io: true,
+            index_changes: 1 << 17,
         }
     }
 }
@@ -510,7 +514,7 @@ impl FragmentStore for LocalStore {
         after: Option<&FragmentId>,
         limit: usize,
     ) -> Result<Vec<FragmentId>, StoreError> {
-        self.drive(drive)?.list(after, limit)
+        self.drive(drive)?.list(after, limit).await
     }
 
     fn drives(&self) -> Vec<Drive> {

@@ -61,6 +61,7 @@ fn tiny_segments_that_are_compacted_all_the_time_are_a_fragment_store() {
         let drives = real_drives(folder.path(), cluster, 1);
         let config = StoreConfig {
             segment_bytes: 64 << 10,
+            index_changes: 8,
             ..config()
         };
         let store = LocalStore::open(cluster, drives, config).await.unwrap();

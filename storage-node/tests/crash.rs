@@ -180,6 +180,11 @@ async fn check_twice(lab: &Lab, ledger: &Ledger, story: &str) {
     drop(store);
     lab.disk.power_cycle(Survival::Nothing);
     ledger.check(lab, &lab.open().await, &story).await;
+    if !lab.disk.names("index").is_empty() {
+        lab.forget_checkpoint();
+        let story = format!("{story}, without the index");
+        ledger.check(lab, &lab.open().await, &story).await;
+    }
 }
 
 /// Waits until the drive does nothing any more: compaction goes on by itself.
@@ -237,7 +242,7 @@ fn putting_small_fragments_at_once() {
 #[test]
 fn removing_both_kinds() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let mut ledger = Ledger::default();
         ledger.put_all(&lab, &store, &some(small, 0..4)).await;
@@ -276,9 +281,30 @@ fn removing_both_kinds() {
 }
 
 #[test]
-fn rotating_segments() {
+fn files_and_records_that_change_across_checkpoints_and_merges() {
     run(async {
         let mut lab = Lab::new();
+        lab.config.index_changes = 2;
+        cut_everywhere("index", &lab, &Ledger::default(), |lab, store, ledger| {
+            async move {
+                let samples = [large(0), large(1), small(2), large(3)];
+                ledger.put_all(lab, store, &samples[..3]).await;
+                ledger.delete_all(lab, store, &samples[1..3]).await;
+                ledger.put_all(lab, store, &samples[3..]).await;
+                quiet(lab).await;
+                let runs = lab.disk.names("index");
+                assert!(lab.disk.is_cut() || !runs.is_empty(), "it wrote an index");
+            }
+            .boxed()
+        })
+        .await;
+    });
+}
+
+#[test]
+fn rotating_segments() {
+    run(async {
+        let mut lab = Lab::new().indexed();
         lab.config.segment_bytes = 12 << 10;
         cut_everywhere("rotate", &lab, &Ledger::default(), |lab, store, ledger| {
             async move {
@@ -320,8 +346,18 @@ fn long_records_that_are_summed_up_freed_and_compacted() {
 
 #[test]
 fn compacting_segments() {
+    compact(Lab::new());
+}
+
+#[test]
+fn compacting_segments_that_a_checkpoint_covers() {
+    let mut lab = Lab::new();
+    lab.config.index_changes = 12;
+    compact(lab);
+}
+
+fn compact(lab: Lab) {
     run(async {
-        let lab = Lab::new();
         let store = lab.open().await;
         let mut ledger = Ledger::default();
         for seeds in [0..6, 6..12, 12..18] {
@@ -359,7 +395,7 @@ fn compacting_segments() {
 #[test]
 fn opening_after_a_crash_can_crash_too() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let mut ledger = Ledger::default();
         ledger.put_all(&lab, &store, &some(small, 0..12)).await;

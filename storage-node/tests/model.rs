@@ -46,6 +46,7 @@ impl World {
         if seed % 2 == 1 {
             lab = Lab::packing_long();
         }
+        lab.config.index_changes = [4, 30, 1 << 17][seed as usize % 3];
         let store = Some(lab.open().await);
         let random = StdRng::seed_from_u64(seed);
         Self {
@@ -209,6 +210,9 @@ impl World {
         }
         self.store = None;
         self.lab.disk.kill();
+        if self.random.random_bool(0.1) {
+            self.lab.forget_checkpoint();
+        }
         let store = self.lab.open().await;
         assert_eq!(
             drive(&store).state,

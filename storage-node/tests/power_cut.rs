@@ -63,6 +63,7 @@ async fn open(mount: &Path) -> LocalStore {
         reserve_bytes: 8 << 20,
         segment_bytes: 256 << 10,
         packed_bytes: 200_000,
+        index_changes: 16,
         ..StoreConfig::default()
     };
     let drives = vec![DriveConfig {

@@ -83,7 +83,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 #[test]
 fn a_flipped_bit_that_nobody_reads_is_found_wherever_it_is() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let samples = put_all(&lab, &store).await;
         let (clock, notes) = (clock(), Notes::default());
@@ -304,7 +304,7 @@ fn a_power_cut_at_any_moment_of_a_note_costs_at_most_the_cycle() {
 #[test]
 fn what_is_written_during_a_cycle_waits_for_the_next_and_what_is_deleted_is_no_matter() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let samples = put_all(&lab, &store).await;
         // Now the clock is between the samples that are there and those that come.

@@ -50,7 +50,7 @@ fn bytes_in_segments(lab: &Lab) -> usize {
 #[test]
 fn what_lives_long_does_not_keep_the_tombstones_of_all_that_came_and_went() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let old: Vec<Sample> = (0..100).map(tiny).collect();
         put_all(&lab, &store, &old).await;
@@ -85,7 +85,7 @@ fn what_lives_long_does_not_keep_the_tombstones_of_all_that_came_and_went() {
 #[test]
 fn what_was_removed_does_not_come_back_when_its_tombstones_segment_goes() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         // The first segment stays: most of it lives on.
         let first: Vec<Sample> = (0..60).map(tiny).collect();
@@ -110,6 +110,9 @@ fn what_was_removed_does_not_come_back_when_its_tombstones_segment_goes() {
         for survival in [Survival::Nothing, Survival::Everything] {
             let lab = lab.fork();
             lab.disk.power_cycle(survival);
+            if survival == Survival::Nothing {
+                lab.forget_checkpoint();
+            }
             let store = lab.open().await;
             for sample in gone {
                 let read = sample.read(&store, lab.id).await;
@@ -126,7 +129,7 @@ fn what_was_removed_does_not_come_back_when_its_tombstones_segment_goes() {
 #[test]
 fn readers_do_not_notice_that_records_move() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let store = lab.open().await;
         let kept: Vec<Sample> = (0..40).map(tiny).collect();
         put_all(&lab, &store, &kept).await;
@@ -158,7 +161,7 @@ fn readers_do_not_notice_that_records_move() {
 #[test]
 fn the_segments_of_many_restarts_are_merged() {
     run(async {
-        let lab = Lab::new();
+        let lab = Lab::new().indexed();
         let mut kept = Vec::new();
         for seed in 0..40 {
             let store = lab.open().await;

@@ -13,7 +13,8 @@ use holdfast_types::{FragmentId, StoreError};
 use super::SEGMENTS;
 use super::index::{Packed, Slot};
 use super::log::Appender;
-use super::scan::{Grave, Scanner, Segment};
+use super::scan::Scanner;
+use super::usage::{self, Grave, Segment};
 use crate::failure::{Context, Op};
 use crate::format::segment::{self, Body, Record, Tombstone};
 
@@ -24,6 +25,8 @@ const STEP_BYTES: usize = 1 << 20;
 const UNDERSIZED: u64 = 8;
 /// How many undersized segments are left alone.
 const UNDERSIZED_LEFT: usize = 8;
+/// A checkpoint lists every segment. It is written for compaction's sake only if that frees this much for each.
+const FREED_BYTES_PER_SEGMENT: u64 = 1 << 10;
 
 /// A segment that is being emptied.
 pub(super) struct Compaction {
@@ -84,20 +87,24 @@ impl Appender {
         let active = self.active.as_ref().map(|active| active.segment);
         let size = self.core.config.segment_bytes;
         let sealed = || {
-            self.segments
-                .iter()
-                .filter(|(number, segment)| Some(**number) != active && !segment.pinned)
+            self.segments.iter().filter(|(number, segment)| {
+                Some(**number) != active && !segment.pinned && !segment.is_foreign
+            })
         };
         let undersized = |segment: &Segment| segment.len < size / UNDERSIZED;
         let crowd = sealed().filter(|(_, segment)| undersized(segment)).count() > UNDERSIZED_LEFT;
-        let (victim, version, generation) = sealed()
-            .find(|(_, segment)| {
-                let kept = segment.kept_bytes();
-                kept == 0
-                    || (undersized(segment) && crowd)
-                    || (!undersized(segment) && kept * 2 < segment.len)
-            })
-            .map(|(number, segment)| (*number, segment.version, segment.generation))?;
+        let mut victims = sealed().filter(|(_, segment)| match undersized(segment) {
+            true => crowd || segment.kept_bytes() == 0,
+            false => segment.is_mostly_dead(),
+        });
+        let (&victim, first) = victims.next()?;
+        if victim >= self.index_writer.first_protected() {
+            let bytes = first.len + victims.map(|(_, segment)| segment.len).sum::<u64>();
+            self.since_checkpoint.is_wanted = self.core.health.is_full()
+                || bytes >= self.segments.len() as u64 * FREED_BYTES_PER_SEGMENT;
+            return None;
+        }
+        let (version, generation) = (first.version, first.generation);
         let path = format!("{SEGMENTS}/{}", segment::file_name(victim));
         let opened = self
             .core
@@ -130,7 +137,7 @@ impl Appender {
         let kept = self
             .segments
             .get(&compaction.victim)
-            .is_some_and(|victim| victim.kept_bytes() > 0);
+            .is_some_and(|victim| !victim.is_dead());
         compaction.scanned |= !kept;
         while !compaction.scanned && self.buffer.len() < STEP_BYTES {
             let next = compaction
@@ -146,8 +153,9 @@ impl Appender {
         let Some(target) = self.active.as_ref().map(|active| active.segment) else {
             return Ok(compaction.scanned);
         };
+        self.since_checkpoint.moves += moves.len() as u64;
         for Move { id, was, now } in moves {
-            self.core.index.insert(id.clone(), Slot::Packed(now));
+            self.core.index.set(id.clone(), Some(Slot::Packed(now)));
             if let Some(victim) = self.segments.get_mut(&compaction.victim) {
                 victim.remove_live(was.len);
             }
@@ -157,7 +165,9 @@ impl Appender {
             compaction.moved.push(id);
         }
         if let Some(target) = self.segments.get_mut(&target) {
-            graves.into_iter().for_each(|grave| target.add_grave(grave));
+            graves
+                .into_iter()
+                .for_each(|grave| target.graves.add(grave));
         }
         Ok(compaction.scanned)
     }
@@ -172,7 +182,7 @@ impl Appender {
     ) -> Result<(), StoreError> {
         match &record.body {
             Body::Put { header, table } => {
-                let was = self.core.index.packed(&header.id);
+                let was = self.core.packed(&header.id)?;
                 let Some(was) = was.filter(|was| was.at == record.place.at) else {
                     return Ok(());
                 };
@@ -204,6 +214,8 @@ impl Appender {
                     graves.push(self.add_tombstone(place, tombstone));
                 }
             }
+            // A checkpoint has its effect.
+            Body::Note(_) => {}
         }
         Ok(())
     }
@@ -236,18 +248,18 @@ impl Appender {
         for id in compaction.moved {
             self.forget_older(&id, victim);
         }
-        super::scan::drop_idle_graves(&mut self.segments);
+        usage::drop_idle_graves(&mut self.segments, Some(victim));
     }
 
     /// The fragment's record in `victim` is gone for good: only the present one is left.
     fn forget_older(&self, id: &FragmentId, victim: u64) {
-        if let Some(packed) = self.core.index.packed(id)
+        if let Ok(Some(packed)) = self.core.packed(id)
             && packed.oldest == victim
         {
             let oldest = packed.at.segment;
             self.core
                 .index
-                .insert(id.clone(), Slot::Packed(Packed { oldest, ..packed }));
+                .set(id.clone(), Some(Slot::Packed(Packed { oldest, ..packed })));
         }
     }
 }

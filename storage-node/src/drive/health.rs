@@ -38,6 +38,8 @@ struct Wrong {
     /// No room: until there is.
     full: Option<String>,
     read_errors: u32,
+    /// Until the index is rebuilt.
+    is_index_damaged: bool,
 }
 
 impl Health {
@@ -108,6 +110,19 @@ impl Health {
 
     pub(crate) fn is_full(&self) -> bool {
         self.wrong().full.is_some()
+    }
+
+    /// Whether a write or sync has failed, so that this process never changes the drive again.
+    pub(super) fn is_broken(&self) -> bool {
+        self.wrong().broken.is_some()
+    }
+
+    pub(super) fn is_index_damaged(&self) -> bool {
+        self.wrong().is_index_damaged
+    }
+
+    pub(super) fn set_index_damaged(&self, is_damaged: bool) {
+        self.wrong().is_index_damaged = is_damaged;
     }
 
     pub(super) fn unavailable(&self, (state, reason): (DriveState, String)) -> StoreError {

@@ -1,32 +1,33 @@
-//! What is on a drive, in memory: which fragments, and where each is. Rebuilt on open.
+//! Which fragments a drive has, and where each is: a log-structured merge tree (ADR 19).
+//!
+//! Recent changes are in a map in memory. When it is full, the log's thread flushes it to a sorted file, a *run*, of
+//! which only a filter and the first key of each page stay in memory. A drive with few fragments has no runs. The
+//! segments and `fragments/` remain the truth, and the index can always be rebuilt from them.
 
-use std::collections::{BTreeMap, HashSet};
+mod files;
+mod load;
+mod merged;
+mod run;
+mod writer;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use holdfast_types::{FragmentId, Region};
 
-use crate::format::segment::Position;
+pub(super) use self::files::FileChange;
+pub(super) use self::load::{discard, load};
+use self::merged::Merged;
+use self::run::Run;
+pub(super) use self::writer::{IndexWriter, Owner, WriteError};
+use crate::failure::Failure;
+use crate::format::run::{Entry, Key};
+pub(crate) use crate::format::run::{Packed, Slot};
+use crate::format::segment::FileNote;
 
-/// Where a fragment is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Slot {
-    /// In a file of its own, whose name follows from the id.
-    File,
-    /// In a segment.
-    Packed(Packed),
-}
-
-/// A put record in a segment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Packed {
-    pub(crate) at: Position,
-    /// Bytes of the record.
-    pub(crate) len: u32,
-    /// The oldest segment that may still hold a record of the same fragment: a compaction that a
-    /// crash cut short leaves two.
-    pub(crate) oldest: u64,
-}
+/// Where runs are.
+const INDEX: &str = "index";
 
 #[derive(Default)]
 pub(crate) struct Index {
@@ -35,20 +36,73 @@ pub(crate) struct Index {
 
 #[derive(Default)]
 struct Inner {
-    slots: BTreeMap<FragmentId, Slot>,
+    /// Changes since the last flush. `None` hides an entry of a run.
+    recent: BTreeMap<FragmentId, Option<Slot>>,
+    /// Oldest first.
+    runs: Vec<Arc<Run>>,
+    /// While `recent` is flushed: the changes since the flush began.
+    during_flush: Option<Vec<(FragmentId, Option<Slot>)>>,
+    files: u64,
+    packed: u64,
     /// Being written: nobody else may begin to.
     pending: HashSet<FragmentId>,
     /// Each region's name once, instead of once a fragment.
     regions: HashSet<Region>,
+    /// Whether a checkpoint may exist, so that changes of files must be logged.
+    is_logging: bool,
+    /// How many operations are creating or removing each file.
+    changing: HashMap<FragmentId, u32>,
+    /// For the log's next batch.
+    notes: Vec<FileNote>,
 }
 
 impl Inner {
-    fn intern(&mut self, mut id: FragmentId) -> FragmentId {
+    fn set(&mut self, mut id: FragmentId, slot: Option<Slot>) {
+        if let Some(changes) = &mut self.during_flush {
+            changes.push((id.clone(), slot));
+        }
+        if slot.is_none() && self.runs.is_empty() {
+            self.recent.remove(&id);
+            return;
+        }
         match self.regions.get(&id.region) {
             Some(known) => id.region = known.clone(),
             None => drop(self.regions.insert(id.region.clone())),
         }
-        id
+        self.recent.insert(id, slot);
+    }
+
+    /// See [`Index::peek`].
+    fn peek(&self, id: &FragmentId) -> Option<Option<Slot>> {
+        let recent = self.recent.get(id).copied();
+        if recent.is_some() || self.runs.is_empty() {
+            return Some(recent.flatten());
+        }
+        let key = Key::of(id);
+        for run in self.runs.iter().rev().filter(|run| run.may_have(&key)) {
+            if !run.is_resident() {
+                return None;
+            }
+            if let Some(slot) = run.get(&key).ok()? {
+                return Some(slot);
+            }
+        }
+        Some(None)
+    }
+
+    /// Recent entries after `after`, until `limit` of them were no removals.
+    fn recent_after(
+        &self,
+        after: Option<&FragmentId>,
+        mut limit: usize,
+    ) -> impl Iterator<Item = (&FragmentId, &Option<Slot>)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let entries = self.recent.range((from, Bound::Unbounded));
+        entries.take_while(move |(_, slot)| {
+            let is_within = limit > 0;
+            limit = limit.saturating_sub(slot.is_some().into());
+            is_within
+        })
     }
 }
 
@@ -61,50 +115,117 @@ impl Index {
         self.inner.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn get(&self, id: &FragmentId) -> Option<Slot> {
-        self.read().slots.get(id).copied()
+    /// The answer of [`Index::get`], if it needs no disk.
+    pub(super) fn peek(&self, id: &FragmentId) -> Option<Option<Slot>> {
+        self.read().peek(id)
     }
 
-    pub(crate) fn packed(&self, id: &FragmentId) -> Option<Packed> {
-        match self.get(id) {
-            Some(Slot::Packed(packed)) => Some(packed),
-            _ => None,
+    /// Where a fragment is. May block on the disk.
+    pub(super) fn get(&self, id: &FragmentId) -> Result<Option<Slot>, Failure> {
+        let runs = {
+            let inner = self.read();
+            match inner.peek(id) {
+                Some(known) => return Ok(known),
+                None => inner.runs.clone(),
+            }
+        };
+        let key = Key::of(id);
+        for run in runs.iter().rev().filter(|run| run.may_have(&key)) {
+            if let Some(slot) = run.get(&key)? {
+                return Ok(slot);
+            }
         }
+        Ok(None)
     }
 
-    pub(crate) fn insert(&self, id: FragmentId, slot: Slot) {
+    /// Whether the fragment has changed since the last flush.
+    pub(super) fn is_recent(&self, id: &FragmentId) -> bool {
+        self.read().recent.contains_key(id)
+    }
+
+    pub(super) fn recent_len(&self) -> u64 {
+        self.read().recent.len() as u64
+    }
+
+    /// Whether a part of the index is on the disk.
+    pub(super) fn has_runs(&self) -> bool {
+        !self.read().runs.is_empty()
+    }
+
+    /// Changes an entry and not the counts: for a record that moved, and while the drive is opened.
+    pub(super) fn set(&self, id: FragmentId, slot: Option<Slot>) {
+        self.write().set(id, slot);
+    }
+
+    pub(super) fn set_counts(&self, files: u64, packed: u64) {
         let mut inner = self.write();
-        let id = inner.intern(id);
-        inner.slots.insert(id, slot);
+        (inner.files, inner.packed) = (files, packed);
     }
 
-    pub(crate) fn remove(&self, id: &FragmentId) {
-        self.write().slots.remove(id);
+    pub(super) fn add_packed(&self, id: FragmentId, packed: Packed) {
+        let mut inner = self.write();
+        inner.set(id, Some(Slot::Packed(packed)));
+        inner.packed += 1;
     }
 
-    /// Up to `limit` ids after `after`.
-    pub(crate) fn list(&self, after: Option<&FragmentId>, limit: usize) -> Vec<FragmentId> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.read()
-            .slots
-            .range((from, Bound::Unbounded))
-            .take(limit)
-            .map(|(id, _)| id.clone())
-            .collect()
+    pub(super) fn remove_packed(&self, id: FragmentId) {
+        let mut inner = self.write();
+        inner.set(id, None);
+        inner.packed = inner.packed.saturating_sub(1);
+    }
+
+    /// The answer of [`Index::list`], if there are no runs.
+    pub(super) fn peek_list(
+        &self,
+        after: Option<&FragmentId>,
+        limit: usize,
+    ) -> Option<Vec<FragmentId>> {
+        let inner = self.read();
+        let ids = inner.recent_after(after, limit).map(|(id, _)| id.clone());
+        inner.runs.is_empty().then(|| ids.collect())
+    }
+
+    /// Up to `limit` ids after `after`. May block on the disk.
+    pub(super) fn list(
+        &self,
+        after: Option<&FragmentId>,
+        limit: usize,
+    ) -> Result<Vec<FragmentId>, Failure> {
+        let (recent, runs): (Vec<Entry>, _) = {
+            let inner = self.read();
+            let recent = inner.recent_after(after, limit);
+            let recent = recent.map(|(id, slot)| (Key::of(id), *slot));
+            (recent.collect(), inner.runs.clone())
+        };
+        let mut merged = Merged::new(recent, &runs, after.map(Key::of))?;
+        let mut ids = Vec::new();
+        while ids.len() < limit
+            && let Some((key, slot)) = merged.next()?
+        {
+            if slot.is_some() {
+                ids.push(key.id().ok_or_else(|| run::damaged(INDEX))?);
+            }
+        }
+        Ok(ids)
     }
 
     /// How many fragments there are.
-    pub(crate) fn count(&self) -> u64 {
-        self.read().slots.len() as u64
+    pub(super) fn count(&self) -> u64 {
+        let inner = self.read();
+        inner.files + inner.packed
     }
 
-    /// Claims an id for one writer; `None` if it is there or being written.
-    pub(crate) fn reserve(self: &Arc<Self>, id: &FragmentId) -> Option<Reservation> {
-        let mut inner = self.write();
-        if inner.slots.contains_key(id) || !inner.pending.insert(id.clone()) {
-            return None;
-        }
-        Some(Reservation {
+    /// Bytes in memory, without the allocator's and the map's overhead.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let inner = self.read();
+        let runs: usize = inner.runs.iter().map(|run| run.memory_bytes()).sum();
+        (runs + inner.recent.len() * size_of::<(FragmentId, Option<Slot>)>()) as u64
+    }
+
+    /// Claims an id for one writer, which must then check that it is not in the index. `None` if another has it.
+    pub(super) fn reserve(self: &Arc<Self>, id: &FragmentId) -> Option<Reservation> {
+        let is_free = self.write().pending.insert(id.clone());
+        is_free.then(|| Reservation {
             index: Arc::clone(self),
             id: id.clone(),
         })

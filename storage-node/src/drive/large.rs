@@ -12,7 +12,7 @@ use holdfast_types::{Deleted, FragmentHeader, FragmentId, StoreError};
 
 pub(super) use self::writer::LargeWriter;
 use super::blocks::Source;
-use super::index::Slot;
+use super::index::{FileChange, Slot};
 use super::{Core, FRAGMENTS};
 use crate::checksum;
 use crate::disk::{Cache, DiskFile};
@@ -26,7 +26,7 @@ pub(super) fn folder(id: &FragmentId) -> String {
     format!("{FRAGMENTS}/{:02x}", id.blob.as_bytes()[15])
 }
 
-fn path(id: &FragmentId) -> String {
+pub(super) fn path(id: &FragmentId) -> String {
     format!("{}/{id}", folder(id))
 }
 
@@ -55,7 +55,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 /// can remove it either: what is not there now was taken away by someone else.
 fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     let _one_by_one = core.removal(id);
-    let is_gone = core.index.get(id) == Some(Slot::File)
+    let is_gone = matches!(core.slot(id), Ok(Some(Slot::File)))
         && core
             .tree
             .volume
@@ -64,8 +64,26 @@ fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
         && core.check_in_place().is_ok();
     if is_gone {
         tracing::warn!(drive = %core.id, fragment = %id, "the fragment's file disappeared");
-        core.index.remove(id);
+        core.index.set_file(id.clone(), false);
     }
+}
+
+/// Where a fragment is. A saved index can miss a file, for example one that an operator put back: it is added.
+pub(super) fn find(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
+    let slot = core.slot(id)?;
+    let exists = || core.tree.volume.open(&path(id)).is_ok();
+    if slot.is_some() || !core.index.has_runs() || !exists() {
+        return Ok(slot);
+    }
+    // With both, the file is neither created nor removed meanwhile.
+    let _one_by_one = core.removal(id);
+    let reservation = core.index.reserve(id);
+    if reservation.is_some() && !core.index.is_changing(id) && core.slot(id)?.is_none() && exists()
+    {
+        tracing::warn!(drive = %core.id, fragment = %id, "found a fragment file that was not in the index");
+        core.index.set_file(id.clone(), true);
+    }
+    core.slot(id)
 }
 
 /// Asks that the fragment be read from the device, not from memory.
@@ -152,19 +170,24 @@ pub(super) fn stat(core: &Core, id: &FragmentId) -> Result<FragmentHeader, Store
     Ok(found)
 }
 
-pub(super) fn delete(core: &Core, id: &FragmentId) -> Result<Deleted, StoreError> {
+pub(super) fn delete(
+    core: &Core,
+    id: &FragmentId,
+    change: FileChange,
+) -> Result<Deleted, StoreError> {
     // Held until the removal is durable: a second caller that finds nothing must be able to rely
     // on it.
     let _one_by_one = core.removal(id);
     let _gate = core.enter()?;
     core.health.check_deletable()?;
-    if core.index.get(id) != Some(Slot::File) {
+    if core.slot(id)? != Some(Slot::File) {
         return Ok(Deleted::Absent);
     }
-    core.tree
-        .remove(&folder(id), &id.to_string())
-        .map_err(|failure| core.fail(failure))?;
-    core.index.remove(id);
+    if let Err(failure) = core.tree.remove(&folder(id), &id.to_string()) {
+        change.abandon();
+        return Err(core.fail(failure));
+    }
+    change.finish(false);
     core.counters.deletes.one();
     Ok(Deleted::Removed)
 }

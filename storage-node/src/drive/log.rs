@@ -6,6 +6,7 @@
 //! and compaction are always in one order.
 
 mod batch;
+mod checkpoints;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -19,16 +20,18 @@ use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use self::batch::Batch;
+use self::checkpoints::SinceCheckpoint;
 use super::compact::Compaction;
-use super::index::{Packed, Reservation, Slot};
+use super::index::{IndexWriter, Packed, Reservation};
 use super::lanes::Held;
-use super::scan::{Grave, Segment};
+use super::recover::Recovered;
+use super::usage::{Grave, Segment};
 use super::{Core, SEGMENTS};
 use crate::disk::{Cache, DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
-use crate::format::segment::{self, Place, Position, SegmentHead, Tombstone, Version};
+use crate::format::segment::{self, FileNote, Place, Position, SegmentHead, Tombstone, Version};
 use crate::format::summary;
-use crate::staged::{PublishError, Staged};
+use crate::staged::Staged;
 
 /// How many writers can wait before the next one waits for a place in the queue.
 const QUEUE: usize = 256;
@@ -49,6 +52,8 @@ pub(super) struct PutJob {
 pub(super) enum Job {
     Put(PutJob, oneshot::Sender<Result<(), StoreError>>),
     Delete(FragmentId, oneshot::Sender<Result<Deleted, StoreError>>),
+    /// Log that the fragment's file is about to be created or removed.
+    Note(FragmentId, oneshot::Sender<Result<(), StoreError>>),
 }
 
 impl Job {
@@ -61,13 +66,14 @@ impl Job {
                 drop(done.send(Err(error)));
             }
             Self::Delete(_, done) => drop(done.send(Err(error))),
+            Self::Note(_, done) => drop(done.send(Err(error))),
         }
     }
 
     fn len(&self) -> usize {
         match self {
             Self::Put(put, _) => put.header.len() as usize,
-            Self::Delete(..) => PAGE,
+            Self::Delete(..) | Self::Note(..) => PAGE,
         }
     }
 }
@@ -79,14 +85,16 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn start(
-        core: Arc<Core>,
-        segments: BTreeMap<u64, Segment>,
-    ) -> Result<Self, std::io::Error> {
+    pub(super) fn start(core: Arc<Core>, recovered: Recovered) -> Result<Self, std::io::Error> {
         let (sender, jobs) = mpsc::channel(QUEUE);
+        let name = format!("log-{:.8}", core.id.to_string());
+        let mut appender = Appender::new(core, recovered.segments, recovered.writer);
+        if recovered.is_writable && !appender.core.health.is_broken() {
+            appender.checkpoint_at_opening();
+        }
         let thread = std::thread::Builder::new()
-            .name(format!("log-{:.8}", core.id.to_string()))
-            .spawn(move || Appender::new(core, segments).run(jobs))?;
+            .name(name)
+            .spawn(move || appender.run(jobs))?;
         Ok(Self {
             sender: Some(sender),
             thread: Some(thread),
@@ -147,6 +155,8 @@ pub(super) struct Appender {
     version: Version,
     commit_delay: CommitDelay,
     pub(super) buffer: Batch,
+    pub(super) index_writer: IndexWriter,
+    pub(super) since_checkpoint: SinceCheckpoint,
 }
 
 /// What becomes visible when the batch is durable.
@@ -160,6 +170,7 @@ enum Effect {
         grave: Option<Buried>,
         done: Option<oneshot::Sender<Result<Deleted, StoreError>>>,
     },
+    Note(oneshot::Sender<Result<(), StoreError>>),
 }
 
 struct Buried {
@@ -169,9 +180,10 @@ struct Buried {
 }
 
 impl Appender {
-    fn new(core: Arc<Core>, segments: BTreeMap<u64, Segment>) -> Self {
+    fn new(core: Arc<Core>, segments: BTreeMap<u64, Segment>, index_writer: IndexWriter) -> Self {
         // Never append to a segment of an earlier life: its last page may be torn.
         let next_segment = segments.keys().next_back().map_or(1, |last| last + 1);
+        let next_segment = next_segment.max(index_writer.first_replayed());
         // Compaction moves long records whatever the setting is by now.
         let has_long = segment::is_long(core.config.packed_bytes)
             || segments
@@ -187,12 +199,14 @@ impl Appender {
             next_segment,
             commit_delay: CommitDelay::default(),
             buffer: Batch::default(),
+            index_writer,
+            since_checkpoint: SinceCheckpoint::default(),
         }
     }
 
     fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
         loop {
-            let first = if self.has_compaction_to_do() {
+            let first = if self.has_compaction_to_do() || self.has_index_work() {
                 match jobs.try_recv() {
                     Ok(job) => Some(job),
                     Err(mpsc::error::TryRecvError::Empty) => None,
@@ -208,6 +222,7 @@ impl Appender {
                 self.serve(first, &mut jobs);
             }
             self.compact();
+            self.maintain_index();
         }
     }
 
@@ -229,14 +244,14 @@ impl Appender {
             Err(error) => return batch.into_iter().for_each(|job| job.refuse(error.clone())),
         };
         let writers = batch.len();
-        if let Some(effects) = self.prepare(batch) {
-            self.append_batch(effects);
+        if let Some((notes, effects)) = self.prepare(batch) {
+            self.append_batch(notes, effects);
         }
         self.commit_delay.record(writers, began.elapsed());
     }
 
     /// Refuses what can't be, and puts the rest into the buffer.
-    fn prepare(&mut self, batch: Vec<Job>) -> Option<Vec<Effect>> {
+    fn prepare(&mut self, batch: Vec<Job>) -> Option<(Vec<FileNote>, Vec<Effect>)> {
         self.buffer.clear();
         let mut admitted = Vec::with_capacity(batch.len());
         for job in batch {
@@ -254,13 +269,14 @@ impl Appender {
                 .for_each(|job| job.refuse(error.clone()));
             return None;
         }
+        let notes = self.core.index.take_notes();
+        for note in &notes {
+            self.buffer.add_note(self.next_place(), note);
+        }
         let mut buried = HashSet::new();
-        Some(
-            admitted
-                .into_iter()
-                .map(|job| self.encode(job, &mut buried))
-                .collect(),
-        )
+        let effects = admitted.into_iter();
+        let effects = effects.filter_map(|job| self.encode(job, &mut buried));
+        Some((notes, effects.collect()))
     }
 
     fn admit(&self, job: &Job) -> Result<(), StoreError> {
@@ -269,12 +285,13 @@ impl Appender {
                 self.core.health.check_writable()?;
                 self.core.check_room(put.header.len())
             }
-            Job::Delete(..) => self.core.health.check_deletable(),
+            Job::Delete(..) | Job::Note(..) => self.core.health.check_deletable(),
         }
     }
 
-    fn encode(&mut self, job: Job, buried: &mut HashSet<FragmentId>) -> Effect {
-        match job {
+    /// `None` if the job was refused.
+    fn encode(&mut self, job: Job, buried: &mut HashSet<FragmentId>) -> Option<Effect> {
+        Some(match job {
             Job::Put(put, done) => {
                 let place = self.next_place();
                 let len = self
@@ -292,19 +309,32 @@ impl Appender {
                 }
             }
             Job::Delete(id, done) => {
+                let was = match self.core.packed(&id) {
+                    Ok(was) => was,
+                    Err(error) => {
+                        Job::Delete(id, done).refuse(error);
+                        return None;
+                    }
+                };
                 // A second removal in one batch waits with the first and finds nothing.
-                let was = self
-                    .core
-                    .index
-                    .packed(&id)
-                    .filter(|_| buried.insert(id.clone()));
+                let was = was.filter(|_| buried.insert(id.clone()));
                 let grave = was.map(|was| self.bury(id, was));
                 Effect::Bury {
                     grave,
                     done: Some(done),
                 }
             }
-        }
+            Job::Note(id, done) => {
+                let note = FileNote {
+                    id,
+                    is_changing: true,
+                    is_present: None,
+                    files: 0,
+                };
+                self.buffer.add_note(self.next_place(), &note);
+                Effect::Note(done)
+            }
+        })
     }
 
     fn bury(&mut self, id: FragmentId, was: Packed) -> Buried {
@@ -315,6 +345,7 @@ impl Appender {
             horizon: place.at,
             oldest,
             newest,
+            killed_len: was.len,
         };
         let grave = self.add_tombstone(place, &tombstone);
         Buried { id, was, grave }
@@ -322,11 +353,10 @@ impl Appender {
 
     /// Puts a tombstone into the buffer.
     pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> Grave {
-        let len = self.buffer.add_tombstone(place, tombstone);
+        self.buffer.add_tombstone(place, tombstone);
         Grave {
             oldest: tombstone.oldest,
             newest: tombstone.newest,
-            len,
         }
     }
 
@@ -348,12 +378,13 @@ impl Appender {
     }
 
     /// Writes the buffer, makes it durable, and lets its effects be seen.
-    fn append_batch(&mut self, mut effects: Vec<Effect>) {
+    fn append_batch(&mut self, notes: Vec<FileNote>, mut effects: Vec<Effect>) {
         match self.append(|| acknowledge_early(&mut effects)) {
             Ok(()) => effects.into_iter().for_each(|effect| self.apply(effect)),
-            Err(error) => effects
-                .into_iter()
-                .for_each(|effect| effect.fail(error.clone())),
+            Err(error) => {
+                self.core.index.return_notes(notes);
+                (effects.into_iter()).for_each(|effect| effect.fail(error.clone()));
+            }
         }
     }
 
@@ -419,13 +450,12 @@ impl Appender {
                 if let Some(segment) = self.segments.get_mut(&packed.at.segment) {
                     segment.add_live(packed.len);
                 }
-                self.core
-                    .index
-                    .insert(put.header.id.clone(), Slot::Packed(packed));
+                self.core.index.add_packed(put.header.id.clone(), packed);
                 drop(put.reservation);
                 self.core.counters.commits.one();
                 let _ = done.map(|done| done.send(Ok(())));
             }
+            Effect::Note(done) => drop(done.send(Ok(()))),
             Effect::Bury { grave: None, done } => {
                 let _ = done.map(|done| done.send(Ok(Deleted::Absent)));
             }
@@ -433,16 +463,16 @@ impl Appender {
                 grave: Some(buried),
                 done,
             } => {
-                self.core.index.remove(&buried.id);
+                self.core.index.remove_packed(buried.id);
                 self.free_pages(buried.was);
-                self.look_for_victims = true;
                 if let Some(segment) = self.segments.get_mut(&buried.was.at.segment) {
                     segment.remove_live(buried.was.len);
+                    self.look_for_victims |= segment.is_mostly_dead();
                 }
                 if let Some(active) = &self.active
                     && let Some(segment) = self.segments.get_mut(&active.segment)
                 {
-                    segment.add_grave(buried.grave);
+                    segment.graves.add(buried.grave);
                 }
                 self.core.counters.deletes.one();
                 let _ = done.map(|done| done.send(Ok(Deleted::Removed)));
@@ -485,34 +515,18 @@ impl Appender {
         self.seal();
         self.core.health.check_deletable()?;
         self.look_for_victims = true;
-        let number = self.next_segment;
-        let generation = Uuid::new_v4().as_u64_pair().0;
-        let active = self
-            .make_segment(number, generation)
-            .map_err(|error| match error {
-                PublishError::Failed(failure) => self.core.fail(failure),
-                PublishError::Exists => {
-                    let path = segment::file_name(number);
-                    let source = std::io::ErrorKind::AlreadyExists.into();
-                    self.core.fail(Failure {
-                        op: Op::Rename,
-                        path,
-                        source,
-                    })
-                }
-            });
-        // A number is never used twice, not even one whose segment did not come to be.
-        self.next_segment += 1;
-        let active = active?;
+        let active = (self.make_segment()).map_err(|failure| self.core.fail(failure))?;
         self.segments.insert(
-            number,
-            Segment::new(active.tail, Some(self.version), Some(generation)),
+            active.segment,
+            Segment::new(active.tail, Some(self.version), Some(active.generation)),
         );
         self.active = Some(active);
         Ok(())
     }
 
-    fn make_segment(&self, number: u64, generation: u64) -> Result<Active, PublishError> {
+    fn make_segment(&mut self) -> Result<Active, Failure> {
+        let number = self.next_segment;
+        let generation = Uuid::new_v4().as_u64_pair().0;
         let name = segment::file_name(number);
         let head = segment::encode_head(SegmentHead {
             version: self.version,
@@ -522,7 +536,10 @@ impl Appender {
         });
         let staged = Staged::create(&self.core.tree, &name)?;
         staged.write(&head, 0)?;
-        let file = staged.publish(SEGMENTS, &name)?;
+        // A number is never used twice once a file may have had it. A full disk fails before this, and must leave no
+        // gap in the numbers: a gap after a checkpoint makes the next opening rebuild the index.
+        self.next_segment += 1;
+        let file = (staged.publish(SEGMENTS, &name)).map_err(|error| error.into_failure(&name))?;
         let path = format!("{SEGMENTS}/{name}");
         Ok(Active {
             segment: number,
@@ -542,6 +559,7 @@ impl Effect {
                 drop(put);
                 drop(done.map(|done| done.send(Err(error))));
             }
+            Self::Note(done) => drop(done.send(Err(error))),
             Self::Bury { done, .. } => drop(done.map(|done| done.send(Err(error)))),
         }
     }
@@ -555,6 +573,7 @@ fn acknowledge_early(effects: &mut [Effect]) {
     for effect in effects {
         match effect {
             Effect::Put { done, .. } => drop(done.take().map(|done| done.send(Ok(())))),
+            Effect::Note(_) => {}
             Effect::Bury { grave, done } => {
                 let found = if grave.is_some() {
                     Deleted::Removed

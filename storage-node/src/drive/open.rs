@@ -1,20 +1,20 @@
 //! Opening a drive: is it there, is it ours, what is on it.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{ClusterId, DriveState, FragmentId};
+use holdfast_types::{ClusterId, DriveState};
 
-use super::health::Health;
-use super::index::{Index, Slot};
+use super::index::Owner;
 use super::log::Log;
-use super::scan::{self, Segment, Unusable};
-use super::{Core, FRAGMENTS, LocalDrive, Running, SEGMENTS, large};
+use super::recover::recover;
+use super::scan::Unusable;
+use super::{Core, FRAGMENTS, LocalDrive, Running, SEGMENTS};
 use crate::disk::{Disk, Volume};
 use crate::failure::{Context, Failure, Op};
+use crate::format::checkpoint;
 use crate::identity::{self, DriveIdentity, IDENTITY, IdentityError};
 use crate::staged::{STAGING, Tree};
 use crate::store::DriveConfig;
@@ -54,7 +54,7 @@ impl From<IdentityError> for Absent {
     }
 }
 
-/// Opens the drive and rebuilds its index. Blocks on the disk.
+/// Opens the drive and brings its index up to date. Blocks on the disk.
 pub(super) fn open(
     disk: &dyn Disk,
     cluster: ClusterId,
@@ -83,7 +83,16 @@ pub(super) fn open(
         Absent::faulty(format!("{place}: can't use its identity file: {error}"))
     })?;
     let tree = Arc::new(Tree::new(volume, Arc::clone(&drive.counters)));
-    let (index, segments) = rebuild(&tree, &drive.health, config).map_err(|unusable| {
+    // A drive that can't be written can still be read.
+    let tidied = tidy(&tree).inspect_err(|failure| drive.health.note(failure, &drive.counters));
+    let is_writable = tidied.is_ok() && !drive.health.is_broken();
+    let owner = Owner {
+        tree: Arc::clone(&tree),
+        drive: config.id,
+        inode: stamp.inode,
+        config: drive.store.clone(),
+    };
+    let recovered = recover(&owner, &drive.health, is_writable).map_err(|unusable| {
         let reason = match unusable {
             Unusable::Failed(failure) => {
                 drive.health.note(&failure, &drive.counters);
@@ -102,7 +111,7 @@ pub(super) fn open(
     let core = Arc::new(Core {
         id: config.id,
         tree,
-        index: Arc::new(index),
+        index: Arc::clone(recovered.writer.index()),
         health: Arc::clone(&drive.health),
         counters: Arc::clone(&drive.counters),
         config: drive.store.clone(),
@@ -112,7 +121,7 @@ pub(super) fn open(
         lock: Mutex::new(Some(lock)),
         removals: Default::default(),
     });
-    let log = Log::start(Arc::clone(&core), segments)
+    let log = Log::start(Arc::clone(&core), recovered)
         .map_err(|error| Absent::faulty(format!("{place}: can't start its log thread: {error}")))?;
     Ok(Running { core, log })
 }
@@ -133,64 +142,21 @@ fn check_identity(volume: &dyn Volume, place: &str, expected: DriveIdentity) -> 
     Err(Absent::faulty(format!("foreign: {place} {whose}")))
 }
 
-/// Sweeps what was never published, makes what was published durable, and reads what there is.
-fn rebuild(
-    tree: &Tree,
-    health: &Health,
-    config: &DriveConfig,
-) -> Result<(Index, BTreeMap<u64, Segment>), Unusable> {
-    let tidied = tidy(tree);
-    if let Err(failure) = tidied {
-        // A drive that can't be written can still be read.
-        health.note(&failure, &tree.counters);
-    }
-    let index = Index::default();
-    let mut strange = 0_u64;
-    for folder in list(tree, FRAGMENTS).map_err(Unusable::Failed)? {
-        let folder = format!("{FRAGMENTS}/{folder}");
-        for name in list(tree, &folder).map_err(Unusable::Failed)? {
-            match name.parse::<FragmentId>() {
-                Ok(id) if large::folder(&id) == folder => index.insert(id, Slot::File),
-                _ => strange += 1,
-            }
-        }
-    }
-    let scanned = scan::scan(tree, health, config.id)?;
-    tree.counters.bad_records.set(scanned.damaged);
-    for (id, packed) in scanned.live {
-        if index.get(&id).is_some() {
-            strange += 1;
-        } else {
-            index.insert(id, Slot::Packed(packed));
-        }
-    }
-    if strange > 0 {
-        tracing::warn!(drive = %config.id, strange, "ignored files that are not fragments");
-    }
-    Ok((index, scanned.segments))
-}
-
-/// A folder's names; a folder that is not there (and could not be made) is empty.
-fn list(tree: &Tree, folder: &str) -> Result<Vec<String>, Failure> {
-    match tree.volume.list(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        // A file among the folders is nothing of ours.
-        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(Vec::new()),
-        other => other.during(Op::List, folder),
-    }
-}
-
+/// Sweeps what was never published, and makes what was published durable.
 fn tidy(tree: &Tree) -> Result<(), Failure> {
     for folder in [STAGING, FRAGMENTS, SEGMENTS] {
         tree.ensure_folder(folder)?;
     }
-    for leftover in list(tree, STAGING)? {
+    for leftover in tree.list(STAGING)? {
+        if checkpoint::parse_file_name(&leftover).is_some() {
+            continue;
+        }
         let path = format!("{STAGING}/{leftover}");
         tree.volume.unlink(&path).during(Op::Unlink, &path)?;
     }
     // The last process may have been killed between a rename or removal and the folder's sync:
     // what is seen from now on must also be what a power cut leaves.
-    for folder in list(tree, FRAGMENTS)? {
+    for folder in tree.list(FRAGMENTS)? {
         tree.sync_folder(&format!("{FRAGMENTS}/{folder}"))?;
     }
     tree.sync_folder(SEGMENTS)

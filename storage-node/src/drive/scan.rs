@@ -5,24 +5,22 @@
 //! after the last proven sync may be torn, so their payload is verified too; what does not verify
 //! there was never acknowledged. Of a segment that ends with a summary only that is read.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_types::DriveId;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{DriveId, FragmentHeader, FragmentId};
 
 use super::SEGMENTS;
 use super::health::Health;
-use super::index::Packed;
+use super::index::Owner;
+use super::usage::Segment;
 use crate::checksum::BlockChecksum;
 use crate::disk::{DiskFile, PAGE};
 use crate::failure::{Context, Failure, Op};
 use crate::format::segment::{
-    self, ALIGN, BadHead, Body, HEAD_LEN, MAX_RECORD_HEAD, Position, Record, SegmentHead,
-    Tombstone, Version,
+    self, ALIGN, BadHead, Body, HEAD_LEN, MAX_RECORD_HEAD, Position, Record, SegmentHead, Version,
 };
 use crate::format::summary;
 use crate::staged::Tree;
@@ -31,83 +29,12 @@ use crate::staged::Tree;
 const WINDOW: usize = 512 << 10;
 const _: () = assert!(WINDOW > MAX_RECORD_HEAD + PAGE);
 
-/// A segment as the log's thread knows it.
-#[derive(Debug)]
-pub(super) struct Segment {
-    pub(super) len: u64,
-    /// `None` where nothing tells.
-    pub(super) version: Option<Version>,
-    pub(super) generation: Option<u64>,
-    pub(super) live_bytes: u64,
-    pub(super) live_records: u64,
-    graves: Vec<Grave>,
-    grave_bytes: u64,
-    /// Not to be compacted: something in it can't be read.
-    pub(super) pinned: bool,
-}
-
-/// A tombstone that is needed while a segment in `oldest..=newest` exists.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Grave {
-    pub(super) oldest: u64,
-    pub(super) newest: u64,
-    pub(super) len: u32,
-}
-
-impl Segment {
-    pub(super) const fn new(len: u64, version: Option<Version>, generation: Option<u64>) -> Self {
-        Self {
-            len,
-            version,
-            generation,
-            live_bytes: 0,
-            live_records: 0,
-            graves: Vec::new(),
-            grave_bytes: 0,
-            pinned: false,
-        }
-    }
-
-    pub(super) fn add_live(&mut self, len: u32) {
-        self.live_bytes += u64::from(len);
-        self.live_records += 1;
-    }
-
-    pub(super) fn remove_live(&mut self, len: u32) {
-        self.live_bytes = self.live_bytes.saturating_sub(len.into());
-        self.live_records = self.live_records.saturating_sub(1);
-    }
-
-    pub(super) fn add_grave(&mut self, grave: Grave) {
-        self.grave_bytes += u64::from(grave.len);
-        self.graves.push(grave);
-    }
-
-    fn keep_graves(&mut self, needed: impl Fn(&Grave) -> bool) {
-        self.graves.retain(needed);
-        self.grave_bytes = self.graves.iter().map(|grave| u64::from(grave.len)).sum();
-    }
-
-    /// Bytes that a compaction would have to move.
-    pub(super) const fn kept_bytes(&self) -> u64 {
-        self.live_bytes + self.grave_bytes
-    }
-}
-
-/// Forgets tombstones whose victims' segments are all gone.
-pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>) {
-    let numbers: std::collections::BTreeSet<u64> = segments.keys().copied().collect();
-    let needed = |grave: &Grave| numbers.range(grave.oldest..=grave.newest).next().is_some();
-    for segment in segments.values_mut() {
-        segment.keep_graves(needed);
-    }
-}
-
-/// What the segments of a drive hold.
-#[derive(Default)]
-pub(super) struct Scanned {
-    pub(super) live: BTreeMap<FragmentId, Packed>,
-    pub(super) segments: BTreeMap<u64, Segment>,
+/// What one segment holds.
+pub(super) struct Contents {
+    /// With nothing counted as live yet.
+    pub(super) segment: Segment,
+    /// In order, without those that are torn.
+    pub(super) records: Vec<Record>,
     /// Damaged stretches in what was acknowledged.
     pub(super) damaged: u64,
 }
@@ -122,52 +49,54 @@ pub(super) enum Unusable {
     Failed(Failure),
 }
 
-/// Scans all segments, in the order in which they were written.
-pub(super) fn scan(tree: &Tree, health: &Health, drive: DriveId) -> Result<Scanned, Unusable> {
-    let names = tree
-        .volume
-        .list(SEGMENTS)
-        .during(Op::List, SEGMENTS)
-        .map_err(Unusable::Failed)?;
+impl From<Failure> for Unusable {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// The numbers of all segments, in the order in which they were written.
+pub(super) fn numbers(tree: &Tree) -> Result<Vec<u64>, Failure> {
+    let names = tree.volume.list(SEGMENTS).during(Op::List, SEGMENTS)?;
     let mut numbers: Vec<u64> = names
         .iter()
         .filter_map(|name| segment::parse_file_name(name))
         .collect();
     numbers.sort_unstable();
-    let newest = numbers.last().copied();
-    let mut scanned = Scanned::default();
-    for number in numbers {
-        let name = segment::file_name(number);
-        let path = format!("{SEGMENTS}/{name}");
-        let file = tree
-            .volume
-            .open(&path)
-            .during(Op::Open, &path)
-            .map_err(Unusable::Failed)?;
-        if Some(number) == newest {
-            // If the last process ended after a failed sync, the cache holds what the disk does
-            // not: the segment it was writing must be read from the disk.
-            note(tree, health, tree.sync_file(&*file, &path));
-            file.forget_cache();
-        }
-        let (version, generation) = match check_head(&*file, &path, number, drive) {
-            Ok(head) => head.map(|head| (head.version, head.generation)).unzip(),
-            Err(Refusal::Newer(version)) => return Err(Unusable::Newer { name, version }),
-            Err(Refusal::Foreign) => {
-                tracing::error!(%drive, segment = name, "ignoring a segment that belongs to another drive");
-                let mut ignored = Segment::new(file.len_bytes().unwrap_or(0), None, None);
-                ignored.pinned = true;
-                scanned.segments.insert(number, ignored);
-                scanned.damaged += 1;
-                continue;
-            }
-        };
-        let scanner =
-            Scanner::new(file, path, number, version, generation).map_err(Unusable::Failed)?;
-        scan_one(tree, health, &mut scanned, scanner)?;
+    Ok(numbers)
+}
+
+/// Scans one segment, and makes its records durable.
+pub(super) fn read(
+    owner: &Owner,
+    health: &Health,
+    number: u64,
+    newest: Option<u64>,
+) -> Result<Contents, Unusable> {
+    let (tree, drive) = (&*owner.tree, owner.drive);
+    let name = segment::file_name(number);
+    let path = format!("{SEGMENTS}/{name}");
+    let file = tree.volume.open(&path).during(Op::Open, &path)?;
+    if Some(number) == newest {
+        // If the last process ended after a failed sync, the cache holds what the disk does
+        // not: the segment it was writing must be read from the disk.
+        note(tree, health, tree.sync_file(&*file, &path));
+        file.forget_cache();
     }
-    drop_idle_graves(&mut scanned.segments);
-    Ok(scanned)
+    let (version, generation) = match check_head(&*file, &path, number, drive) {
+        Ok(head) => head.map(|head| (head.version, head.generation)).unzip(),
+        Err(Refusal::Newer(version)) => return Err(Unusable::Newer { name, version }),
+        Err(Refusal::Foreign) => {
+            tracing::error!(%drive, segment = name, "ignoring a segment that belongs to another drive");
+            return Ok(Contents {
+                segment: Segment::foreign(file.len_bytes().unwrap_or(0)),
+                records: Vec::new(),
+                damaged: 1,
+            });
+        }
+    };
+    let scanner = Scanner::new(file, path, number, version, generation)?;
+    Ok(scan_one(tree, health, scanner)?)
 }
 
 fn note(tree: &Tree, health: &Health, done: Result<(), Failure>) {
@@ -204,14 +133,9 @@ fn check_head(
     }
 }
 
-fn scan_one(
-    tree: &Tree,
-    health: &Health,
-    scanned: &mut Scanned,
-    mut scanner: Scanner,
-) -> Result<(), Unusable> {
+fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Contents, Failure> {
     let mut records = Vec::new();
-    while let Some(record) = scanner.next().map_err(Unusable::Failed)? {
+    while let Some(record) = scanner.next()? {
         records.push(record);
     }
     for failure in scanner.failures.drain(..) {
@@ -243,77 +167,23 @@ fn scan_one(
             "segment is damaged: fragments may be lost"
         );
     }
-    scanned.damaged += damaged as u64;
-    let number = scanner.segment;
     let is_long = |record: &Record| segment::is_long(record.payload_len as u64);
     let version = scanner
         .version
         .or_else(|| records.iter().any(is_long).then_some(Version::V2));
-    let info = Segment::new(scanner.end, version, scanner.generation);
-    scanned.segments.insert(number, info);
-    for record in records {
-        let may_be_torn = record.place.at.offset >= proven;
-        if may_be_torn && !scanner.is_whole(&record) {
-            tracing::info!(
-                segment = scanner.path,
-                offset = record.place.at.offset,
-                "torn record"
-            );
-            continue;
+    records.retain(|record| {
+        let offset = record.place.at.offset;
+        let is_torn = offset >= proven && !scanner.is_whole(record);
+        if is_torn {
+            tracing::info!(segment = scanner.path, offset, "torn record");
         }
-        let len = record.len() as u32;
-        match record.body {
-            Body::Put { header, .. } => apply_put(scanned, header, record.place.at, len),
-            Body::Tombstone(tombstone) => apply_tombstone(scanned, number, &tombstone, len),
-        }
-    }
-    Ok(())
-}
-
-fn apply_put(scanned: &mut Scanned, header: FragmentHeader, at: Position, len: u32) {
-    if let Some(segment) = scanned.segments.get_mut(&at.segment) {
-        segment.add_live(len);
-    }
-    match scanned.live.entry(header.id) {
-        Entry::Vacant(entry) => drop(entry.insert(Packed {
-            at,
-            len,
-            oldest: at.segment,
-        })),
-        Entry::Occupied(mut entry) => {
-            // A compaction was cut short after the copy: the older record is no longer alive.
-            let older = *entry.get();
-            if let Some(segment) = scanned.segments.get_mut(&older.at.segment) {
-                segment.remove_live(older.len);
-            }
-            entry.insert(Packed {
-                at,
-                len,
-                oldest: older.oldest,
-            });
-        }
-    }
-}
-
-fn apply_tombstone(scanned: &mut Scanned, segment: u64, tombstone: &Tombstone, len: u32) {
-    let killed = scanned
-        .live
-        .get(&tombstone.id)
-        .filter(|packed| packed.at < tombstone.horizon);
-    if let Some(packed) = killed.copied() {
-        scanned.live.remove(&tombstone.id);
-        if let Some(segment) = scanned.segments.get_mut(&packed.at.segment) {
-            segment.remove_live(packed.len);
-        }
-    }
-    if let Some(segment) = scanned.segments.get_mut(&segment) {
-        let (oldest, newest) = (tombstone.oldest, tombstone.newest);
-        segment.add_grave(Grave {
-            oldest,
-            newest,
-            len,
-        });
-    }
+        !is_torn
+    });
+    Ok(Contents {
+        segment: Segment::new(scanner.end, version, scanner.generation),
+        records,
+        damaged: damaged as u64,
+    })
 }
 
 /// The records that a segment's summary lists. If it can't be read, the scan that follows says why.

@@ -10,7 +10,7 @@ use holdfast_types::{Deleted, FragmentHeader, FragmentId, FragmentWriter, StoreE
 use tokio::sync::{mpsc, oneshot};
 
 use super::blocks::{Source, check_block};
-use super::index::{Packed, Reservation};
+use super::index::{FileChange, Packed, Reservation};
 use super::lanes::Held;
 use super::log::{Job, PutJob};
 use super::{Core, SEGMENTS};
@@ -97,6 +97,21 @@ pub(super) async fn delete(
     ask(core, &log, |done| Job::Delete(id.clone(), done)).await
 }
 
+/// Begins the creation or removal of a fragment's file, with a note in the log if the index needs one.
+pub(super) async fn begin_file_change(
+    core: &Core,
+    log: &mpsc::Sender<Job>,
+    id: &FragmentId,
+) -> (FileChange, Result<(), StoreError>) {
+    let change = core.index.begin_change(id);
+    // On a drive that has only files, nothing else wakes the log's thread for the first checkpoint.
+    let noted = match change.needs_note || core.index.recent_len() >= core.config.index_changes {
+        true => ask(core, log, |done| Job::Note(id.clone(), done)).await,
+        false => Ok(()),
+    };
+    (change, noted)
+}
+
 /// An opened segment and the record in it.
 struct Opened {
     file: Arc<dyn DiskFile>,
@@ -106,16 +121,14 @@ struct Opened {
 
 /// Opens the segment that holds `id`. A compaction may move the record and remove the segment
 /// between the look and the open: then the index knows the new place.
-fn open(core: &Core, id: &FragmentId) -> Result<Opened, StoreError> {
-    let mut gone = None;
+fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, StoreError> {
     for _ in 0..LOOKS {
-        let Some(packed) = core.index.packed(id) else {
-            return Err(core.not_found(id));
-        };
         let path = format!("{SEGMENTS}/{}", segment::file_name(packed.at.segment));
         match core.tree.volume.open(&path) {
             Ok(file) => return Ok(Opened { file, path, packed }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => gone = Some(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                packed = core.packed(id)?.ok_or_else(|| core.not_found(id))?;
+            }
             Err(error) => {
                 return Err(core.fail(crate::failure::Failure {
                     op: Op::Open,
@@ -125,10 +138,6 @@ fn open(core: &Core, id: &FragmentId) -> Result<Opened, StoreError> {
             }
         }
     }
-    debug_assert!(
-        gone.is_some(),
-        "only a vanished segment makes it look again"
-    );
     core.check_in_place()?;
     Err(core.not_found(id))
 }
@@ -136,9 +145,10 @@ fn open(core: &Core, id: &FragmentId) -> Result<Opened, StoreError> {
 fn read_record(
     core: &Core,
     id: &FragmentId,
+    packed: Packed,
     head_len: usize,
 ) -> Result<(Opened, Record), StoreError> {
-    let opened = open(core, id)?;
+    let opened = open(core, id, packed)?;
     let len = head_len.min(opened.packed.len as usize);
     let mut head = vec![0; len];
     let count = opened
@@ -154,11 +164,12 @@ fn read_record(
 pub(super) fn read(
     core: &Core,
     header: &FragmentHeader,
+    packed: Packed,
     first: u64,
     count: u64,
     cache: Cache,
 ) -> Result<Vec<Option<Bytes>>, StoreError> {
-    let (opened, record) = read_record(core, &header.id, put_head_len(header.blocks()))?;
+    let (opened, record) = read_record(core, &header.id, packed, put_head_len(header.blocks()))?;
     let Body::Put {
         header: found,
         table,
@@ -185,25 +196,33 @@ pub(super) fn read(
             Cache::Use
         },
     };
-    let is_still_there =
-        || core.index.packed(&header.id).map(|now| now.at) == Some(opened.packed.at);
     let blocks = source.read_unverified(core, first, table.len());
     let mut blocks = blocks.map_err(|failure| failure.into_store_error(core.id))?;
     // The pages of a long record are freed when it is deleted, and then read as zeros: that is no damage.
-    if segment::is_long(found.len()) && !is_still_there() {
-        return read(core, header, first, count, cache);
+    if segment::is_long(found.len()) {
+        let now = core.packed(&header.id)?;
+        let now = now.ok_or_else(|| core.not_found(&header.id))?;
+        if now.at != opened.packed.at {
+            return read(core, header, now, first, count, cache);
+        }
     }
     source.verify(core, first, table, &mut blocks);
     Ok(blocks)
 }
 
-pub(super) fn stat(core: &Core, id: &FragmentId) -> Result<FragmentHeader, StoreError> {
-    let (_, record) = read_record(core, id, MAX_RECORD_HEAD)?;
+pub(super) fn stat(
+    core: &Core,
+    id: &FragmentId,
+    packed: Packed,
+) -> Result<FragmentHeader, StoreError> {
+    let (_, record) = read_record(core, id, packed, MAX_RECORD_HEAD)?;
     match record.body {
         Body::Put { header, .. } if header.id == *id || mutant::active(Mutant::SkipIdentity) => {
             Ok(header)
         }
         Body::Put { header, .. } => Err(core.another(id, "record", &header)),
-        Body::Tombstone(_) => Err(core.corrupt(id, "its record in the segment is a tombstone")),
+        Body::Tombstone(_) | Body::Note(_) => {
+            Err(core.corrupt(id, "its record in the segment is a tombstone"))
+        }
     }
 }

@@ -64,9 +64,9 @@ impl LocalDrive {
     }
 
     /// Whether the drive should have a fragment: it was written and not deleted.
-    pub(crate) fn is_listed(&self, id: &FragmentId) -> Result<bool, StoreError> {
+    pub(crate) async fn is_listed(&self, id: &FragmentId) -> Result<bool, StoreError> {
         let running = self.open_for(Health::check_readable)?;
-        Ok(running.core.index.get(id).is_some())
+        Ok(self.slot(&running.core, id).await?.is_some())
     }
 
     /// Reads a piece of a fragment, from block `first` on.
@@ -129,7 +129,7 @@ impl LocalDrive {
         let core = Arc::clone(&self.open_for(Health::check_readable)?.core);
         let id = id.clone();
         on_thread(&self.health, &self.lanes.reads, move || {
-            match core.index.get(&id) {
+            match core.slot(&id)? {
                 None => Ok(segment),
                 Some(Slot::File) => {
                     large::forget_cache(&core, &id);

@@ -21,6 +21,8 @@
 //! Version 2 adds *long* records, whose payload is above [`SHORT_UP_TO`] and begins on a page boundary,
 //! and may end with a summary (`summary.rs`).
 //!
+//! A tombstone whose horizon is in segment 0 ends nothing. It is a [`FileNote`], which older releases ignore.
+//!
 //! "Synced up to" is how far the segment was durable when the record was written: a record before
 //! the highest of these was acknowledged, one after it may be a torn leftover that never was.
 
@@ -48,6 +50,11 @@ const TABLE_AT: usize = 48 + header::LEN;
 const TOMBSTONE_LEN: usize = 32;
 const PUT: u8 = 1;
 const TOMBSTONE: u8 = 2;
+/// Bytes of a tombstone or a note.
+pub(crate) const TOMBSTONE_RECORD_LEN: usize = TABLE_AT + TOMBSTONE_LEN + 8;
+const NOTE_CHANGING: u64 = 1;
+const NOTE_PRESENT: u64 = 2;
+const NOTE_ABSENT: u64 = 4;
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +101,20 @@ pub(crate) struct Tombstone {
     pub(crate) horizon: Position,
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
+    /// Bytes of the record in `newest`; 0 from releases before 0.7.0.
+    pub(crate) killed_len: u32,
+}
+
+/// Tells the index about a fragment that is a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FileNote {
+    pub(crate) id: FragmentId,
+    /// Whether the file may be created or removed after this note.
+    pub(crate) is_changing: bool,
+    /// The outcome of a change, if the note has one.
+    pub(crate) is_present: Option<bool>,
+    /// With an outcome: how many files the drive had after it.
+    pub(crate) files: u64,
 }
 
 /// What a record says.
@@ -104,6 +125,7 @@ pub(crate) enum Body {
         table: Vec<u64>,
     },
     Tombstone(Tombstone),
+    Note(FileNote),
 }
 
 /// A record whose head was verified; its payload was not.
@@ -199,18 +221,45 @@ pub(crate) fn encode_put_head(
 
 /// Appends a tombstone to `out`.
 pub(crate) fn encode_tombstone(out: &mut Vec<u8>, place: Place, tombstone: &Tombstone) {
-    // A tombstone needs the id only; the rest of the header is that of an empty blob.
-    let header = FragmentHeader {
-        id: tombstone.id.clone(),
-        layout: Layout::Copies { n: 1 },
-        blob_len: 0,
-    };
     let fields = [
         tombstone.horizon.segment,
         tombstone.horizon.offset,
         tombstone.oldest,
         tombstone.newest,
     ];
+    encode_as_tombstone(
+        out,
+        place,
+        &tombstone.id,
+        tombstone.killed_len.into(),
+        fields,
+    );
+}
+
+/// Appends a note to `out`.
+pub(crate) fn encode_note(out: &mut Vec<u8>, place: Place, note: &FileNote) {
+    let outcome = match note.is_present {
+        None => 0,
+        Some(true) => NOTE_PRESENT,
+        Some(false) => NOTE_ABSENT,
+    };
+    let flags = outcome + u64::from(note.is_changing) * NOTE_CHANGING;
+    encode_as_tombstone(out, place, &note.id, note.files, [0, flags, 0, 0]);
+}
+
+/// `number` takes the place of the blob's length, which older releases do not read in a tombstone.
+fn encode_as_tombstone(
+    out: &mut Vec<u8>,
+    place: Place,
+    id: &FragmentId,
+    number: u64,
+    fields: [u64; 4],
+) {
+    let header = FragmentHeader {
+        id: id.clone(),
+        layout: Layout::Copies { n: 1 },
+        blob_len: number,
+    };
     let fields: Vec<u8> = fields
         .iter()
         .flat_map(|field| field.to_le_bytes())
@@ -293,7 +342,17 @@ pub(super) fn decode_record_head(bytes: &[u8]) -> Option<Record> {
                 .collect();
             Body::Put { header, table }
         }
+        TOMBSTONE if u64_at(bytes, TABLE_AT) == 0 => {
+            let has = |flag: u64| u64_at(bytes, TABLE_AT + 8) & flag != 0;
+            Body::Note(FileNote {
+                id: header.id,
+                is_changing: has(NOTE_CHANGING),
+                is_present: has(NOTE_PRESENT | NOTE_ABSENT).then_some(has(NOTE_PRESENT)),
+                files: header.blob_len,
+            })
+        }
         TOMBSTONE => Body::Tombstone(Tombstone {
+            killed_len: u32::try_from(header.blob_len).ok()?,
             id: header.id,
             horizon: Position {
                 segment: u64_at(bytes, TABLE_AT),
@@ -419,6 +478,7 @@ mod tests {
             horizon: place().at,
             oldest: 1,
             newest: 3,
+            killed_len: 200,
         };
         let mut bytes = Vec::new();
         encode_tombstone(&mut bytes, place(), &tombstone);
@@ -464,6 +524,7 @@ mod tests {
             horizon: place().at,
             oldest: 1,
             newest: 3,
+            killed_len: 0,
         };
         encode_tombstone(&mut bytes, place(), &tombstone);
         assert_eq!(checksum::of(&bytes), GOLDEN);

@@ -44,6 +44,19 @@ impl Lab {
         lab
     }
 
+    /// The same, whose index is written to the drive after four changes.
+    pub(crate) const fn indexed(mut self) -> Self {
+        self.config.index_changes = 4;
+        self
+    }
+
+    /// Sweeps `staging/` as older releases do, so that the next opening reads all segments and folders.
+    pub(crate) fn forget_checkpoint(&self) {
+        for name in self.disk.names("staging") {
+            self.disk.erase(&format!("staging/{name}"));
+        }
+    }
+
     pub(crate) fn identity(&self) -> DriveIdentity {
         DriveIdentity {
             cluster: self.cluster,

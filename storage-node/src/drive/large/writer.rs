@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{FragmentHeader, FragmentWriter, StoreError};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::batch::{Batch, WRITE_BEHIND};
@@ -15,8 +15,10 @@ use crate::checksum::BlockChecksum;
 use crate::disk::Cache;
 use crate::drive::Core;
 use crate::drive::blocks::check_block;
-use crate::drive::index::{Reservation, Slot};
+use crate::drive::index::{FileChange, Reservation};
 use crate::drive::lanes::{self, Held, Lanes, on_thread};
+use crate::drive::log::Job;
+use crate::drive::small::begin_file_change;
 use crate::format::fragment_file::{self, Geometry};
 use crate::staged::{PublishError, Staged};
 
@@ -31,6 +33,7 @@ const PREALLOCATED_BYTES: u64 = 8 << 20;
 pub(in crate::drive) struct LargeWriter {
     core: Arc<Core>,
     lanes: Lanes,
+    log: mpsc::Sender<Job>,
     header: FragmentHeader,
     checksum: BlockChecksum,
     /// Of all blocks that were taken.
@@ -108,6 +111,7 @@ impl LargeWriter {
     pub(in crate::drive) async fn create(
         core: Arc<Core>,
         lanes: Lanes,
+        log: mpsc::Sender<Job>,
         header: FragmentHeader,
         reservation: Reservation,
         held: Held,
@@ -130,6 +134,7 @@ impl LargeWriter {
         Ok(Self {
             core,
             lanes,
+            log,
             checksum: BlockChecksum::new(&header.id),
             table: Vec::with_capacity(header.blocks() as usize),
             header,
@@ -192,6 +197,7 @@ impl FragmentWriter for LargeWriter {
                 "commit before all blocks were written",
             ));
         }
+        let (change, noted) = begin_file_change(&self.core, &self.log, &self.header.id).await;
         let permit = lanes::enter(&self.core.health, &self.lanes.writes).await?;
         let draft = self.settle().await?;
         let core = Arc::clone(&self.core);
@@ -202,7 +208,8 @@ impl FragmentWriter for LargeWriter {
         tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut acknowledge = Some(acknowledge);
-            let done = publish(&core, *draft, head.into(), &batch, &mut acknowledge);
+            let (head, to) = (head.into(), &mut acknowledge);
+            let done = noted.and_then(move |()| publish(&core, *draft, change, head, &batch, to));
             if let Some(acknowledge) = acknowledge {
                 // The caller may be gone: then nobody needs the answer.
                 let _ = acknowledge.send(done);
@@ -230,6 +237,7 @@ type Acknowledge = Option<oneshot::Sender<Result<(), StoreError>>>;
 fn publish(
     core: &Core,
     mut draft: Draft,
+    change: FileChange,
     head: Bytes,
     last: &Batch,
     acknowledge: &mut Acknowledge,
@@ -245,11 +253,14 @@ fn publish(
     let header = &draft.header;
     match staged.publish(&folder(&header.id), &header.id.to_string()) {
         Ok(_) => {
-            core.index.insert(header.id.clone(), Slot::File);
+            change.finish(true);
             core.counters.commits.one();
             Ok(())
         }
         Err(PublishError::Exists) => Err(core.exists(&header.id)),
-        Err(PublishError::Failed(failure)) => Err(core.fail(failure)),
+        Err(PublishError::Failed(failure)) => {
+            change.abandon();
+            Err(core.fail(failure))
+        }
     }
 }

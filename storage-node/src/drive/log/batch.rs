@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_types::FragmentHeader;
 
 use crate::disk::{Cache, DiskFile, PAGE};
-use crate::format::segment::{self, ALIGN, Place, Tombstone};
+use crate::format::segment::{self, ALIGN, FileNote, Place, Tombstone};
 
 /// See the module. It begins on a page boundary.
 #[derive(Default)]
@@ -69,9 +69,12 @@ impl Batch {
         (self.len() - start) as u32
     }
 
-    /// Adds a tombstone, and returns its length.
-    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) -> u32 {
-        self.add_head(|out| segment::encode_tombstone(out, place, tombstone)) as u32
+    pub(super) fn add_tombstone(&mut self, place: Place, tombstone: &Tombstone) {
+        self.add_head(|out| segment::encode_tombstone(out, place, tombstone));
+    }
+
+    pub(super) fn add_note(&mut self, place: Place, note: &FileNote) {
+        self.add_head(|out| segment::encode_note(out, place, note));
     }
 
     /// Adds what is no record.
@@ -95,11 +98,10 @@ impl Batch {
         file.write_pieces(&std::mem::take(&mut self.pieces), offset, cache)
     }
 
-    fn add_head(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> usize {
+    fn add_head(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let start = self.tail.len();
         encode(&mut self.tail);
         self.heads.extend_from_slice(&self.tail[start..]);
-        self.tail.len() - start
     }
 
     fn pad_to(&mut self, boundary: usize) {

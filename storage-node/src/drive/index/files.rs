@@ -1,0 +1,103 @@
+//! Keeps the index right about fragment files across a crash, without listing their folders.
+//!
+//! Once a checkpoint exists, a note is made durable in the log before a file is created or removed. A second note with
+//! the outcome goes with the log's next batch. After a crash only the files without an outcome are looked up.
+
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+
+use holdfast_types::FragmentId;
+
+use super::{Index, Inner, Slot};
+use crate::format::segment::FileNote;
+
+/// The creation or removal of a file, while it is in progress. Dropping it says that the file did not change.
+pub(in crate::drive) struct FileChange {
+    index: Arc<Index>,
+    /// `None` once it has ended.
+    id: Option<FragmentId>,
+    /// Whether the log must have a note before the file changes.
+    pub(in crate::drive) needs_note: bool,
+}
+
+impl Index {
+    pub(in crate::drive) fn begin_change(self: &Arc<Self>, id: &FragmentId) -> FileChange {
+        let mut inner = self.write();
+        *inner.changing.entry(id.clone()).or_default() += 1;
+        FileChange {
+            index: Arc::clone(self),
+            id: Some(id.clone()),
+            needs_note: inner.is_logging,
+        }
+    }
+
+    pub(in crate::drive) fn is_changing(&self, id: &FragmentId) -> bool {
+        self.read().changing.contains_key(id)
+    }
+
+    /// Records that a file has appeared or disappeared, where the index said the opposite.
+    pub(in crate::drive) fn set_file(&self, id: FragmentId, is_present: bool) {
+        self.write().set_file(id, is_present);
+    }
+
+    /// The outcomes that the log does not have yet. They go before all other records of a batch.
+    pub(in crate::drive) fn take_notes(&self) -> Vec<FileNote> {
+        std::mem::take(&mut self.write().notes)
+    }
+
+    /// Takes back the notes of a batch that failed.
+    pub(in crate::drive) fn return_notes(&self, notes: Vec<FileNote>) {
+        self.write().notes.splice(..0, notes);
+    }
+}
+
+impl Inner {
+    fn set_file(&mut self, id: FragmentId, is_present: bool) {
+        self.files = match is_present {
+            true => self.files + 1,
+            false => self.files.saturating_sub(1),
+        };
+        if self.is_logging {
+            self.notes.push(FileNote {
+                is_changing: self.changing.contains_key(&id),
+                id: id.clone(),
+                is_present: Some(is_present),
+                files: self.files,
+            });
+        }
+        self.set(id, is_present.then_some(Slot::File));
+    }
+
+    fn end_change(&mut self, id: FragmentId) {
+        if let Entry::Occupied(mut count) = self.changing.entry(id) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}
+
+impl FileChange {
+    /// The file was created or removed, durably.
+    pub(in crate::drive) fn finish(mut self, is_present: bool) {
+        if let Some(id) = self.id.take() {
+            let mut inner = self.index.write();
+            inner.end_change(id.clone());
+            inner.set_file(id, is_present);
+        }
+    }
+
+    /// The disk failed and the outcome is unknown: the file counts as changing until the drive is opened again.
+    pub(in crate::drive) fn abandon(mut self) {
+        self.id = None;
+    }
+}
+
+impl Drop for FileChange {
+    fn drop(&mut self) {
+        if let Some(id) = self.id.take() {
+            self.index.write().end_change(id);
+        }
+    }
+}

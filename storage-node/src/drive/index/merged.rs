@@ -1,0 +1,65 @@
+//! Several sorted sources of entries as one. For each key the newest source wins.
+
+use std::sync::Arc;
+
+use super::run::{Cursor, Run};
+use crate::failure::Failure;
+use crate::format::run::{Entry, Key};
+
+enum Source {
+    Recent(std::vec::IntoIter<Entry>),
+    Run(Cursor),
+}
+
+impl Source {
+    fn next(&mut self) -> Result<Option<Entry>, Failure> {
+        match self {
+            Self::Recent(entries) => Ok(entries.next()),
+            Self::Run(cursor) => cursor.next(),
+        }
+    }
+}
+
+/// See the module.
+pub(super) struct Merged {
+    /// The sources that have not ended, newest first, each with its next entry.
+    sources: Vec<(Entry, Source)>,
+}
+
+impl Merged {
+    /// `runs` are oldest first, and older than `recent`, whose keys are all above `after`.
+    pub(super) fn new(
+        recent: Vec<Entry>,
+        runs: &[Arc<Run>],
+        after: Option<Key>,
+    ) -> Result<Self, Failure> {
+        let cursors = runs.iter().map(|run| Cursor::new(Arc::clone(run), after));
+        let all = cursors.map(Source::Run);
+        let mut sources = Vec::new();
+        for mut source in all.chain([Source::Recent(recent.into_iter())]).rev() {
+            if let Some(head) = source.next()? {
+                sources.push((head, source));
+            }
+        }
+        Ok(Self { sources })
+    }
+
+    /// The next entry, which may be a removal.
+    pub(super) fn next(&mut self) -> Result<Option<Entry>, Failure> {
+        let heads = self.sources.iter().map(|(head, _)| head);
+        // Of equal keys the first is taken.
+        let Some(least) = heads.min_by_key(|(key, _)| key).copied() else {
+            return Ok(None);
+        };
+        for at in (0..self.sources.len()).rev() {
+            let (head, source) = &mut self.sources[at];
+            if head.0 == least.0 {
+                match source.next()? {
+                    Some(next) => *head = next,
+                    None => drop(self.sources.remove(at)),
+                }
+            }
+        }
+        Ok(Some(least))
+    }
+}

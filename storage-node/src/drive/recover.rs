@@ -1,0 +1,359 @@
+//! Brings a drive's index up to date when it is opened.
+//!
+//! With a checkpoint only the log after its horizon is read. Without one, or when anything contradicts it, the index is
+//! rebuilt from all segments and the names of all files, in bounded memory if the drive can be written.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_types::FragmentId;
+
+use super::health::{Health, is_the_disks_fault};
+use super::index::{self, Index, IndexWriter, Owner, Packed, Slot, WriteError};
+use super::scan::{self, Unusable};
+use super::usage::{self, Grave, Segment};
+use super::{FRAGMENTS, large};
+use crate::failure::{Context, Failure, Op};
+use crate::format::segment::{Body, FileNote, Position, Tombstone};
+
+/// How often a long rebuild reports its progress.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// The state that the log's thread starts with.
+pub(super) struct Recovered {
+    pub(super) writer: IndexWriter,
+    pub(super) segments: BTreeMap<u64, Segment>,
+    /// Whether the opening may write the index.
+    pub(super) is_writable: bool,
+}
+
+/// Why a checkpoint was not used.
+enum Unused {
+    /// The index must be rebuilt, for this reason.
+    Stale(String),
+    Unusable(Unusable),
+}
+
+impl From<Failure> for Unused {
+    fn from(failure: Failure) -> Self {
+        match is_the_disks_fault(&failure) {
+            true => Self::Stale(failure.to_string()),
+            false => Self::Unusable(Unusable::Failed(failure)),
+        }
+    }
+}
+
+/// See the module. Blocks on the disk.
+pub(super) fn recover(
+    owner: &Owner,
+    health: &Health,
+    is_writable: bool,
+) -> Result<Recovered, Unusable> {
+    let numbers = scan::numbers(&owner.tree)?;
+    let resumed = match health.is_index_damaged() {
+        true => Ok(None),
+        false => resume(owner, health, &numbers, is_writable),
+    };
+    let replay = match resumed {
+        Ok(Some(replay)) => replay,
+        Ok(None) => rebuild(owner, health, &numbers, is_writable)?,
+        Err(Unused::Stale(reason)) => {
+            tracing::warn!(drive = %owner.drive, reason, "rebuilding the drive's index");
+            rebuild(owner, health, &numbers, is_writable)?
+        }
+        Err(Unused::Unusable(unusable)) => return Err(unusable),
+    };
+    health.set_index_damaged(false);
+    owner.tree.counters.bad_records.set(replay.damaged);
+    let mut segments = replay.segments;
+    usage::drop_idle_graves(&mut segments, None);
+    Ok(Recovered {
+        writer: replay.writer,
+        segments,
+        is_writable: replay.is_writable,
+    })
+}
+
+/// `None` if the drive has no checkpoint.
+fn resume<'r>(
+    owner: &'r Owner,
+    health: &'r Health,
+    numbers: &'r [u64],
+    is_writable: bool,
+) -> Result<Option<Replay<'r>>, Unused> {
+    let Some(loaded) = index::load(owner)? else {
+        return Ok(None);
+    };
+    let is_writable = is_writable && noted(owner, health, loaded.tidy(&owner.tree));
+    let horizon = loaded.checkpoint.horizon;
+    let mut replay = Replay {
+        horizon: Some(horizon),
+        segments: loaded.segments,
+        files: loaded.checkpoint.files,
+        changing: loaded.checkpoint.changing.into_iter().collect(),
+        ..Replay::new(owner, health, numbers, loaded.writer, is_writable)
+    };
+    let (covered, later) = numbers.split_at(numbers.partition_point(|it| *it < horizon.segment));
+    if let Some(number) = covered.iter().find(|it| !replay.segments.contains_key(it)) {
+        return Err(Unused::Stale(format!("segment {number:x} is not in it")));
+    }
+    for (expected, number) in (horizon.segment..).zip(later) {
+        if *number != expected {
+            return Err(Unused::Stale(format!("segment {expected:x} is missing")));
+        }
+        let contents = replay.read(*number).map_err(Unused::Unusable)?;
+        if contents.damaged > 0 {
+            return Err(Unused::Stale(format!("segment {number:x} is damaged")));
+        }
+        replay.apply(*number, contents)?;
+    }
+    let is_gone = |number: &u64| numbers.binary_search(number).is_err();
+    let mut gone = replay.segments.iter().filter(|(it, _)| is_gone(it));
+    if let Some((number, _)) = gone.find(|(at, it)| it.live_records > 0 || **at >= horizon.segment)
+    {
+        return Err(Unused::Stale(format!("segment {number:x} is missing")));
+    }
+    replay.segments.retain(|number, _| !is_gone(number));
+    replay.set_counts();
+    replay.check_changing()?;
+    Ok(Some(replay))
+}
+
+fn rebuild<'r>(
+    owner: &'r Owner,
+    health: &'r Health,
+    numbers: &'r [u64],
+    is_writable: bool,
+) -> Result<Replay<'r>, Unusable> {
+    let mut is_writable = is_writable;
+    if let Err(failure) = index::discard(&owner.tree) {
+        health.note(&failure, &owner.tree.counters);
+        // A drive that changes under an old checkpoint would be opened wrongly next time.
+        if !health.is_broken() {
+            return Err(Unusable::Failed(failure));
+        }
+        is_writable = false;
+    }
+    let writer = IndexWriter::new(owner.clone());
+    let mut replay = Replay::new(owner, health, numbers, writer, is_writable);
+    for (done, number) in numbers.iter().enumerate() {
+        let contents = replay.read(*number)?;
+        replay.damaged += contents.damaged;
+        replay.apply(*number, contents)?;
+        replay.spill()?;
+        replay.report("segments", done + 1, numbers.len());
+    }
+    let folders = owner.tree.list(FRAGMENTS)?;
+    let mut strange = 0_u64;
+    for (done, folder) in folders.iter().enumerate() {
+        let folder = format!("{FRAGMENTS}/{folder}");
+        for name in owner.tree.list(&folder)? {
+            match name.parse::<FragmentId>() {
+                Ok(id) if large::folder(&id) == folder => {
+                    replay.index.set(id, Some(Slot::File));
+                    replay.files += 1;
+                    replay.spill()?;
+                }
+                _ => strange += 1,
+            }
+        }
+        replay.report("folders", done + 1, folders.len());
+    }
+    if strange > 0 {
+        tracing::warn!(drive = %owner.drive, strange, "ignored files that are not fragments");
+    }
+    replay.set_counts();
+    if replay.index.has_runs() {
+        tracing::info!(drive = %owner.drive, fragments = replay.index.count(), "built the drive's index");
+    }
+    Ok(replay)
+}
+
+/// Whether it was done. A drive that can't be written can still be read.
+fn noted(owner: &Owner, health: &Health, done: Result<(), Failure>) -> bool {
+    done.inspect_err(|failure| health.note(failure, &owner.tree.counters))
+        .is_ok()
+}
+
+/// Applies records to the index and to the segments' counts, in the order in which they were written.
+struct Replay<'r> {
+    owner: &'r Owner,
+    health: &'r Health,
+    /// The segments on the disk, in order.
+    numbers: &'r [u64],
+    writer: IndexWriter,
+    index: Arc<Index>,
+    is_writable: bool,
+    /// Of the checkpoint; `None` in a rebuild.
+    horizon: Option<Position>,
+    segments: BTreeMap<u64, Segment>,
+    files: u64,
+    /// Files whose creation or removal has no outcome in the log.
+    changing: HashSet<FragmentId>,
+    damaged: u64,
+    reported: Instant,
+}
+
+impl<'r> Replay<'r> {
+    fn new(
+        owner: &'r Owner,
+        health: &'r Health,
+        numbers: &'r [u64],
+        writer: IndexWriter,
+        is_writable: bool,
+    ) -> Self {
+        Self {
+            owner,
+            health,
+            numbers,
+            index: Arc::clone(writer.index()),
+            writer,
+            is_writable,
+            horizon: None,
+            segments: BTreeMap::new(),
+            files: 0,
+            changing: HashSet::new(),
+            damaged: 0,
+            reported: Instant::now(),
+        }
+    }
+
+    fn read(&self, number: u64) -> Result<scan::Contents, Unusable> {
+        let newest = self.numbers.last().copied();
+        scan::read(self.owner, self.health, number, newest)
+    }
+
+    fn apply(&mut self, number: u64, contents: scan::Contents) -> Result<(), Failure> {
+        // The checkpoint has the counts of the segment that its horizon is in.
+        let len = contents.segment.len;
+        self.segments.entry(number).or_insert(contents.segment).len = len;
+        for record in contents.records {
+            let (at, len) = (record.place.at, record.len() as u32);
+            match record.body {
+                _ if self.horizon.is_some_and(|horizon| at < horizon) => {}
+                Body::Put { header, .. } => self.put(header.id, at, len)?,
+                Body::Tombstone(tombstone) => self.tombstone(tombstone, at)?,
+                Body::Note(note) if self.horizon.is_some() => self.note(note),
+                Body::Note(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, id: FragmentId, at: Position, len: u32) -> Result<(), Failure> {
+        let mut oldest = at.segment;
+        match self.index.get(&id)? {
+            // Compaction moved it. Unless that was cut short, the older record is gone.
+            Some(Slot::Packed(older)) => {
+                self.remove_live(older.at.segment, older.len);
+                let is_left = self.numbers.binary_search(&older.at.segment).is_ok();
+                if is_left || older.oldest != older.at.segment {
+                    oldest = older.oldest;
+                }
+            }
+            // The note of the file's removal was torn.
+            Some(Slot::File) => self.files = self.files.saturating_sub(1),
+            None => {}
+        }
+        if let Some(segment) = self.segments.get_mut(&at.segment) {
+            segment.add_live(len);
+        }
+        let packed = Packed { at, len, oldest };
+        self.index.set(id, Some(Slot::Packed(packed)));
+        Ok(())
+    }
+
+    fn tombstone(&mut self, tombstone: Tombstone, at: Position) -> Result<(), Failure> {
+        let (oldest, newest) = (tombstone.oldest, tombstone.newest);
+        if let Some(segment) = self.segments.get_mut(&at.segment) {
+            segment.graves.add(Grave { oldest, newest });
+        }
+        if let Some((segment, len)) = self.killed_by(&tombstone, at)? {
+            self.remove_live(segment, len);
+            self.index.set(tombstone.id, None);
+        }
+        Ok(())
+    }
+
+    /// The segment and length of the live record that a tombstone ends. After a checkpoint the tombstone itself usually
+    /// says so, which saves a random read for each delete.
+    fn killed_by(&self, it: &Tombstone, at: Position) -> Result<Option<(u64, u32)>, Failure> {
+        let is_covered = (self.horizon).is_some_and(|horizon| it.newest < horizon.segment);
+        if is_covered && it.killed_len > 0 && !self.index.is_recent(&it.id) {
+            // A tombstone that compaction moved had its effect where it was first written.
+            return Ok((it.horizon == at).then_some((it.newest, it.killed_len)));
+        }
+        Ok(match self.index.get(&it.id)? {
+            Some(Slot::Packed(live)) if live.at < it.horizon => Some((live.at.segment, live.len)),
+            _ => None,
+        })
+    }
+
+    fn remove_live(&mut self, segment: u64, len: u32) {
+        if let Some(segment) = self.segments.get_mut(&segment) {
+            segment.remove_live(len);
+        }
+    }
+
+    fn note(&mut self, note: FileNote) {
+        if let Some(is_present) = note.is_present {
+            let slot = is_present.then_some(Slot::File);
+            self.index.set(note.id.clone(), slot);
+            self.files = note.files;
+        }
+        match note.is_changing {
+            true => self.changing.insert(note.id),
+            false => self.changing.remove(&note.id),
+        };
+    }
+
+    fn set_counts(&self) {
+        let packed = self.segments.values().map(|it| it.live_records).sum();
+        self.index.set_counts(self.files, packed);
+    }
+
+    fn check_changing(&mut self) -> Result<(), Failure> {
+        for id in self.changing.drain() {
+            let path = large::path(&id);
+            let is_present = match self.owner.tree.volume.open(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+                other => other.map(|_| true).during(Op::Open, &path)?,
+            };
+            if let (None, true) | (Some(Slot::File), false) = (self.index.get(&id)?, is_present) {
+                self.index.set_file(id, is_present);
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the entries to the disk when there are enough. If they can't be written, all further ones stay in memory.
+    fn spill(&mut self) -> Result<(), Failure> {
+        if !self.is_writable || !self.writer.is_full() {
+            return Ok(());
+        }
+        self.is_writable = self.writer.can_flush()
+            && noted(self.owner, self.health, self.writer.flush().map(drop));
+        while self.is_writable && self.writer.has_merge_to_do() {
+            match self.writer.merge_step() {
+                Ok(()) => {}
+                Err(WriteError::Damaged(failure)) => return Err(failure),
+                Err(WriteError::Failed(failure)) => {
+                    self.is_writable = noted(self.owner, self.health, Err(failure));
+                }
+            }
+        }
+        if !self.is_writable {
+            tracing::warn!(drive = %self.owner.drive, "the drive is full or read-only: keeping its index in memory");
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, reading: &str, done: usize, total: usize) {
+        if self.reported.elapsed() >= REPORT_EVERY {
+            self.reported = Instant::now();
+            tracing::info!(drive = %self.owner.drive, reading, done, total, "building the drive's index");
+        }
+    }
+}

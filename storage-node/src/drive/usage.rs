@@ -1,0 +1,152 @@
+//! How much of each segment is still needed, in constant memory for each segment.
+//!
+//! Live records are counted exactly. Tombstones are estimated from a sample, which only decides when a segment is
+//! compacted: compaction checks each tombstone itself.
+
+use std::collections::BTreeMap;
+
+use crate::format::segment::{TOMBSTONE_RECORD_LEN, Version};
+
+/// How many tombstones of a segment are kept in memory.
+const SAMPLE: u64 = 8;
+
+/// A segment as the log's thread knows it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Segment {
+    pub(crate) len: u64,
+    /// `None` where nothing tells.
+    pub(crate) version: Option<Version>,
+    pub(crate) generation: Option<u64>,
+    pub(crate) live_bytes: u64,
+    pub(crate) live_records: u64,
+    pub(crate) graves: Graves,
+    /// It belongs to another drive, and is left alone.
+    pub(crate) is_foreign: bool,
+    /// Not to be compacted: something in it can't be read.
+    pub(crate) pinned: bool,
+}
+
+/// A tombstone that is needed while a segment in `oldest..=newest` exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Grave {
+    pub(crate) oldest: u64,
+    pub(crate) newest: u64,
+}
+
+impl Grave {
+    /// No segment has the number 0.
+    const IDLE: Self = Self {
+        oldest: 0,
+        newest: 0,
+    };
+}
+
+/// The tombstones of a segment.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Graves {
+    pub(crate) count: u64,
+    /// Evenly spaced among them.
+    pub(crate) sample: Vec<Grave>,
+}
+
+impl Graves {
+    pub(crate) fn add(&mut self, grave: Grave) {
+        let stride = (self.count / SAMPLE + 1).next_power_of_two();
+        if self.count.is_multiple_of(stride) {
+            if self.sample.len() as u64 == SAMPLE {
+                self.sample = self.sample.iter().copied().step_by(2).collect();
+            }
+            self.sample.push(grave);
+        }
+        self.count += 1;
+    }
+
+    fn estimated_bytes(&self) -> u64 {
+        let needed = self.sample.iter().filter(|it| **it != Grave::IDLE).count();
+        let bytes = self.count * TOMBSTONE_RECORD_LEN as u64 * needed as u64;
+        bytes.checked_div(self.sample.len() as u64).unwrap_or(0)
+    }
+}
+
+impl Segment {
+    pub(crate) fn new(len: u64, version: Option<Version>, generation: Option<u64>) -> Self {
+        Self {
+            len,
+            version,
+            generation,
+            live_bytes: 0,
+            live_records: 0,
+            graves: Graves::default(),
+            is_foreign: false,
+            pinned: false,
+        }
+    }
+
+    pub(crate) fn foreign(len: u64) -> Self {
+        Self {
+            is_foreign: true,
+            ..Self::new(len, None, None)
+        }
+    }
+
+    pub(crate) fn add_live(&mut self, len: u32) {
+        self.live_bytes += u64::from(len);
+        self.live_records += 1;
+    }
+
+    pub(super) fn remove_live(&mut self, len: u32) {
+        self.live_bytes = self.live_bytes.saturating_sub(len.into());
+        self.live_records = self.live_records.saturating_sub(1);
+    }
+
+    /// About how many bytes a compaction would have to move.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.live_bytes + self.graves.estimated_bytes()
+    }
+
+    pub(super) fn is_mostly_dead(&self) -> bool {
+        self.kept_bytes() * 2 < self.len
+    }
+
+    /// Whether it is certain that none of its records is needed.
+    pub(super) fn is_dead(&self) -> bool {
+        self.kept_bytes() == 0 && self.graves.count == self.graves.sample.len() as u64
+    }
+}
+
+/// Marks the sampled tombstones whose segments are all gone. With `removed`, only those that needed this segment.
+pub(super) fn drop_idle_graves(segments: &mut BTreeMap<u64, Segment>, removed: Option<u64>) {
+    let numbers: Vec<u64> = segments.keys().copied().collect();
+    let is_idle = |grave: &Grave| {
+        let range = grave.oldest..=grave.newest;
+        removed.is_none_or(|removed| range.contains(&removed))
+            && (numbers.get(numbers.partition_point(|number| *number < grave.oldest)))
+                .is_none_or(|number| !range.contains(number))
+    };
+    let sampled = segments.values_mut().flat_map(|it| &mut it.graves.sample);
+    for grave in sampled.filter(|grave| is_idle(grave)) {
+        *grave = Grave::IDLE;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_estimates_the_tombstones_and_never_declares_unseen_ones_dead() {
+        let mut segment = Segment::new(0, None, None);
+        for number in 0..1024 {
+            let (oldest, newest) = (1 + number / 512, 1 + number / 512);
+            segment.graves.add(Grave { oldest, newest });
+            assert!(segment.graves.sample.len() as u64 <= SAMPLE);
+        }
+        let mut segments = BTreeMap::from([(2, Segment::new(0, None, None)), (3, segment)]);
+        drop_idle_graves(&mut segments, None);
+        assert_eq!(segments[&3].kept_bytes(), 512 * TOMBSTONE_RECORD_LEN as u64);
+        segments.remove(&2);
+        drop_idle_graves(&mut segments, Some(2));
+        assert_eq!(segments[&3].kept_bytes(), 0);
+        assert!(!segments[&3].is_dead());
+    }
+}
