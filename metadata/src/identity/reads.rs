@@ -133,8 +133,9 @@ pub(crate) async fn list(
     path_prefix: &str,
     page: Page<'_>,
 ) -> Result<Vec<String>> {
+    // Of a bare `=`, PostgreSQL expects so few rows that it sorts them all for each page.
     let sql = "SELECT detail FROM iam_entities WHERE account_id = $1 AND kind = $2 AND folded_name > $3 \
-               AND substr(path, 1, length($4)) = $4 ORDER BY folded_name LIMIT $5";
+               AND COALESCE(substr(path, 1, length($4)) = $4, false) ORDER BY folded_name LIMIT $5";
     let (account, after) = (scope.account.to_string(), page.after());
     texts(
         tx,

@@ -1,6 +1,7 @@
 //! What an audit reads: see [`crate::audit`].
 //!
-//! Every statement is bounded by its page or its limit, so that none holds up a live store.
+//! Every statement is bounded by its page or its limit, so that none holds up a live store. `OFFSET 0` in an
+//! `EXISTS` keeps PostgreSQL from reading that whole table into a hash for every page.
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 
@@ -122,7 +123,7 @@ pub(crate) async fn versions(
              v.lock_mode, v.retain_until_ms, v.legal_hold, \
              CAST(CASE WHEN EXISTS (SELECT 1 FROM changes c WHERE c.bucket_id = v.bucket_id \
              AND c.key = v.key AND c.sequence = v.sequence AND c.version_id = v.version_id \
-             AND c.kind = CASE WHEN v.is_marker = 1 THEN 'marker' ELSE 'put' END) \
+             AND c.kind = CASE WHEN v.is_marker = 1 THEN 'marker' ELSE 'put' END LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT), \
              (SELECT f.change_number FROM changes f ORDER BY f.change_number LIMIT 1), \
              (SELECT f.at_ms FROM changes f ORDER BY f.change_number LIMIT 1) \
@@ -283,17 +284,19 @@ pub(crate) async fn blobs(
     let rows = tx
         .fetch(
             "SELECT b.blob_id, b.state, b.len, \
-             CAST(CASE WHEN EXISTS (SELECT 1 FROM slices s WHERE s.blob_id = b.blob_id) \
+             CAST(CASE WHEN EXISTS (SELECT 1 FROM slices s WHERE s.blob_id = b.blob_id LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT), \
-             CAST(CASE WHEN EXISTS (SELECT 1 FROM garbage g WHERE g.blob_id = b.blob_id) \
+             CAST(CASE WHEN EXISTS (SELECT 1 FROM garbage g WHERE g.blob_id = b.blob_id LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT), \
              CAST(CASE WHEN EXISTS (SELECT 1 FROM outcomes o WHERE o.op_id = b.blob_id \
-             AND o.state = 'aborted') THEN 1 ELSE 0 END AS BIGINT), \
+             AND o.state = 'aborted' LIMIT 1 OFFSET 0) THEN 1 ELSE 0 END AS BIGINT), \
              CAST(CASE WHEN EXISTS (SELECT 1 FROM placements p WHERE p.blob_id = b.blob_id \
-             AND p.region <> $4) OR EXISTS (SELECT 1 FROM lost_blobs l WHERE l.blob_id = b.blob_id) \
+             AND p.region <> $4 LIMIT 1 OFFSET 0) \
+             OR EXISTS (SELECT 1 FROM lost_blobs l WHERE l.blob_id = b.blob_id LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT), \
              CAST(CASE WHEN EXISTS (SELECT 1 FROM lost_blobs l JOIN slices s ON s.blob_id = l.blob_id \
-             JOIN versions v ON v.uid = s.owner WHERE l.blob_id = b.blob_id) THEN 1 ELSE 0 END AS BIGINT) \
+             JOIN versions v ON v.uid = s.owner WHERE l.blob_id = b.blob_id LIMIT 1 OFFSET 0) \
+             THEN 1 ELSE 0 END AS BIGINT) \
              FROM blobs b WHERE b.blob_id >= $1 AND b.blob_id <= $2 ORDER BY b.blob_id LIMIT $3",
             values![&from, &to, limit, region.as_str()],
         )

@@ -45,9 +45,9 @@ pub(crate) async fn ownerless_slices(
     let rows = tx
         .fetch(
             "SELECT s.owner, s.start, s.blob_id, CAST(CASE WHEN \
-             EXISTS (SELECT 1 FROM versions v WHERE v.uid = s.owner) OR \
-             EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = s.owner) OR \
-             EXISTS (SELECT 1 FROM parts p WHERE p.uid = s.owner) \
+             EXISTS (SELECT 1 FROM versions v WHERE v.uid = s.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = s.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM parts p WHERE p.uid = s.owner LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT) FROM slices s \
              WHERE (s.owner, s.start) > ($1, $2) ORDER BY s.owner, s.start LIMIT $3",
             values![owner, start, limit],
@@ -73,9 +73,9 @@ pub(crate) async fn ownerless_parts(
     let rows = tx
         .fetch(
             "SELECT o.owner, o.part_number, CAST(CASE WHEN \
-             EXISTS (SELECT 1 FROM versions v WHERE v.uid = o.owner) OR \
-             EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = o.owner) OR \
-             EXISTS (SELECT 1 FROM parts p WHERE p.uid = o.owner) \
+             EXISTS (SELECT 1 FROM versions v WHERE v.uid = o.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = o.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM parts p WHERE p.uid = o.owner LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT) FROM object_parts o \
              WHERE (o.owner, o.part_number) > ($1, $2) ORDER BY o.owner, o.part_number LIMIT $3",
             values![owner, part, limit],
@@ -160,9 +160,10 @@ pub(crate) async fn usage(
              WHERE v.bucket_id = b.bucket_id AND v.is_marker = 0) ELSE 0 END, \
              CASE WHEN large.bucket_id IS NULL THEN (SELECT CAST(COALESCE(SUM(v.size), 0) AS BIGINT) \
              FROM versions v WHERE v.bucket_id = b.bucket_id AND v.is_marker = 0) ELSE 0 END, \
-             (SELECT CAST(COALESCE(SUM(p.size), 0) AS BIGINT) FROM uploads u \
-             JOIN parts p ON p.upload_id = u.upload_id \
-             WHERE u.bucket_id = b.bucket_id AND u.state = 'open'), large.bucket_id \
+             (SELECT CAST(COALESCE(SUM((SELECT SUM(p.size) FROM parts p WHERE p.upload_id = u.upload_id)), 0) \
+             AS BIGINT) FROM uploads u \
+             WHERE u.bucket_id = b.bucket_id AND u.state = 'open' AND (SELECT 1 FROM uploads o \
+             WHERE o.bucket_id = b.bucket_id AND o.state = 'open' ORDER BY o.key LIMIT 1) IS NOT NULL), large.bucket_id \
              FROM buckets b LEFT JOIN usage AS large ON large.bucket_id = b.bucket_id AND large.versions > $3 \
              WHERE b.bucket_id > $1 ORDER BY b.bucket_id LIMIT $2",
             values![after.0, limit, LARGE_BUCKET],

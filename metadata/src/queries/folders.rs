@@ -58,7 +58,8 @@ macro_rules! versions {
         concat!(
             "WITH RECURSIVE page (number, name, older_than, at, listed) AS (\
              SELECT 0, CAST($2 AS BYTEA), COALESCE((SELECT sequence FROM versions \
-             WHERE bucket_id = $1 AND key = $2 AND version_id = $7), $8), 0, CAST(NULL AS BYTEA) \
+             WHERE bucket_id = $1 AND key = $2 AND version_id BETWEEN $7 AND $7 \
+             ORDER BY version_id LIMIT 1), $8), 0, CAST(NULL AS BYTEA) \
              UNION ALL SELECT page.number + 1, next.key, next.sequence, next.at, \
              CASE WHEN next.at = 0 THEN next.uid END FROM page, LATERAL (SELECT key, sequence, uid, ",
             at!(),

@@ -95,7 +95,8 @@ macro_rules! versions_where {
     };
 }
 
-/// The versions of a key that are older than the one of an id, or than a sequence if that is not there.
+/// The versions of a key that are older than the one of an id, or than a sequence if that is not there. Given `=`
+/// for the id, PostgreSQL may search all versions of the key in the other index.
 macro_rules! older_than {
     ($key:literal, $id:literal, $sequence:literal) => {
         concat!(
@@ -103,9 +104,11 @@ macro_rules! older_than {
             $key,
             " AND sequence < COALESCE((SELECT sequence FROM versions WHERE bucket_id = $1 AND key = ",
             $key,
-            " AND version_id = ",
+            " AND version_id BETWEEN ",
             $id,
-            "), ",
+            " AND ",
+            $id,
+            " ORDER BY version_id LIMIT 1), ",
             $sequence,
             ")"
         )

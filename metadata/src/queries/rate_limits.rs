@@ -4,14 +4,18 @@ use crate::error::MetadataError;
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
 use crate::sql::{Tx, values};
 
-/// Selects `kind, name` and the two rates of the limits of accounts, buckets and keys.
+/// Selects `kind, name` and the two rates of the limits of buckets and keys, then of accounts, each by its condition.
 macro_rules! select_limits {
-    ($rest:literal) => {
+    ($of_others:literal, $of_accounts:literal, $rest:literal) => {
         concat!(
-            "SELECT kind, name, requests_per_second, bytes_per_second FROM (\
-             SELECT kind, name, requests_per_second, bytes_per_second FROM rate_limits UNION ALL \
-             SELECT 'account', account_id, requests_per_second, bytes_per_second FROM accounts \
-             WHERE COALESCE(requests_per_second, bytes_per_second) IS NOT NULL) AS limits ",
+            "SELECT * FROM (SELECT * FROM (SELECT kind, name, requests_per_second, bytes_per_second \
+             FROM rate_limits WHERE ",
+            $of_others,
+            ") AS of_others UNION ALL SELECT * FROM (SELECT CAST('account' AS TEXT) AS kind, account_id, \
+             requests_per_second, bytes_per_second FROM accounts \
+             WHERE COALESCE(requests_per_second, bytes_per_second) IS NOT NULL AND ",
+            $of_accounts,
+            ") AS of_accounts) AS limits",
             $rest
         )
     };
@@ -25,7 +29,11 @@ pub(crate) async fn one(
 ) -> Result<RateLimit, MetadataError> {
     let row = tx
         .fetch_one(
-            select_limits!("WHERE kind = $1 AND name = $2"),
+            select_limits!(
+                "kind = $1 AND name = $2",
+                "$1 = 'account' AND account_id = $2",
+                ""
+            ),
             values![of.as_str(), name],
         )
         .await?;
@@ -48,7 +56,11 @@ pub(crate) async fn page(
     let (kind, name) = after.map_or(("", ""), |(of, name)| (of.as_str(), name));
     let rows = tx
         .fetch(
-            select_limits!("WHERE (kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3"),
+            select_limits!(
+                "(kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3",
+                "$1 <= 'account' AND account_id > $2 ORDER BY account_id LIMIT $3",
+                " ORDER BY kind, name LIMIT $3"
+            ),
             values![kind, name, limit],
         )
         .await?;

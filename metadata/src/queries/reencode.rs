@@ -64,7 +64,8 @@ pub(crate) async fn page(
     Ok(found)
 }
 
-/// Not those of atomic groups, whose upload has neither their keys nor their storage classes.
+/// Not those of atomic groups, whose upload has neither their keys nor their storage classes. The parts are chosen
+/// first, or PostgreSQL would join and sort all that are left.
 async fn parts(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -87,13 +88,16 @@ async fn parts(
             concat!(
                 "SELECT uploads.key, uploads.upload_id, parts.part_number, ",
                 met_columns!("uploads"),
-                "FROM uploads JOIN parts ON parts.upload_id = uploads.upload_id \
-                 JOIN slices ON slices.owner = parts.uid ",
+                "FROM (SELECT upload_id, part_number, uid FROM parts WHERE (upload_id, part_number) >= ($3, $4) \
+                 AND (SELECT 1 FROM uploads WHERE bucket_id = $2 AND state = 'open' ORDER BY key LIMIT 1) IS NOT NULL \
+                 AND (SELECT 1 FROM uploads WHERE uploads.upload_id = parts.upload_id AND bucket_id = $2 \
+                 AND state = 'open' AND LENGTH(key) > 0 AND key >= $6 AND key < $7) IS NOT NULL \
+                 AND (SELECT 1 FROM slices WHERE slices.owner = parts.uid \
+                 AND (parts.upload_id, parts.part_number, slices.start) > ($3, $4, $5) LIMIT 1) IS NOT NULL \
+                 ORDER BY upload_id, part_number LIMIT $8) AS parts \
+                 JOIN uploads ON uploads.upload_id = parts.upload_id JOIN slices ON slices.owner = parts.uid ",
                 placed!(),
-                "WHERE uploads.bucket_id = $2 AND uploads.state = 'open' \
-                 AND (parts.upload_id, parts.part_number) >= ($3, $4) \
-                 AND (parts.upload_id, parts.part_number, slices.start) > ($3, $4, $5) \
-                 AND LENGTH(uploads.key) > 0 AND uploads.key >= $6 AND uploads.key < $7 \
+                "WHERE (parts.upload_id, parts.part_number, slices.start) > ($3, $4, $5) \
                  ORDER BY parts.upload_id, parts.part_number, slices.start LIMIT $8"
             ),
             values![
@@ -170,11 +174,13 @@ async fn versions(
                         concat!(
                             "SELECT versions.key, versions.sequence, ",
                             met_columns!("versions"),
-                            "FROM versions JOIN slices ON slices.owner = versions.uid ",
+                            "FROM (SELECT uid, key, sequence, attributes FROM versions \
+                             WHERE bucket_id = $2 AND key = $3 AND sequence < $4 \
+                             AND (SELECT 1 FROM slices WHERE owner = versions.uid LIMIT 1) IS NOT NULL \
+                             ORDER BY sequence DESC LIMIT $5) AS versions \
+                             JOIN slices ON slices.owner = versions.uid ",
                             placed!(),
-                            "WHERE versions.bucket_id = $2 AND versions.key = $3 \
-                             AND versions.sequence < $4 \
-                             ORDER BY versions.sequence DESC, slices.start LIMIT $5"
+                            "ORDER BY versions.sequence DESC, slices.start LIMIT $5"
                         ),
                         values![
                             region.as_str(),

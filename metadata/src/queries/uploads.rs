@@ -128,6 +128,22 @@ pub(crate) async fn page(
     scan.page(tx, &OpenUploads(bucket), from).await
 }
 
+/// The first `$4` open uploads of bucket `$1` after the key `$2` and the id `$3`.
+///
+/// PostgreSQL drops `state = 'open'`, which the index implies, and would then scan the bucket's entries from the first.
+/// The second comparison gives it a place to start; the first is SQLite's.
+macro_rules! open_uploads_after {
+    ($columns:expr) => {
+        concat!(
+            "SELECT ",
+            $columns,
+            " FROM uploads WHERE bucket_id = $1 AND state = 'open' AND (key, upload_id) > ($2, $3) \
+             AND (state, key, upload_id) > ('open', $2, $3) ORDER BY key, upload_id LIMIT $4"
+        )
+    };
+}
+pub(crate) use open_uploads_after;
+
 /// Open uploads, by key and then by id.
 struct OpenUploads(BucketId);
 
@@ -142,34 +158,31 @@ impl Source for OpenUploads {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Upload>, MetadataError> {
-        let (key, mut uploads) = match from {
+        let (key, id): (&[u8], &[u8]) = match from {
             // Atomic groups stand before all keys, and are not listed.
-            Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => {
-                (vec![0], Vec::new())
+            Position::From(key) | Position::Within(key, _) if key == GROUP_KEY => (&[0], &[]),
+            Position::From(key) => (key, &[]),
+            Position::Within(key, id) => (key, id.as_bytes()),
+        };
+        let values = values![self.0.0, key, id, limit, end.unwrap_or_default()];
+        let rows = match end {
+            // Inside, the end would not stop PostgreSQL's scan.
+            Some(_) => {
+                let sql = concat!(
+                    "SELECT ",
+                    upload_columns!(),
+                    " FROM (",
+                    open_uploads_after!("*"),
+                    ") AS uploads WHERE key < $5 ORDER BY key, upload_id"
+                );
+                tx.fetch(sql, values).await?
             }
-            Position::From(key) => (key.clone(), Vec::new()),
-            Position::Within(key, id) => {
-                let rows = tx
-                    .fetch(
-                        concat!(
-                            "SELECT ",
-                            upload_columns!(),
-                            " FROM uploads WHERE bucket_id = $1 AND state = 'open' AND key = $2 \
-                             AND upload_id > $3 ORDER BY upload_id LIMIT $4"
-                        ),
-                        values![self.0.0, key, id, limit],
-                    )
-                    .await?;
-                let mut behind = key.clone();
-                behind.push(0);
-                (behind, read_all(&rows)?)
+            None => {
+                tx.fetch(open_uploads_after!(upload_columns!()), &values[..4])
+                    .await?
             }
         };
-        let room = limit - uploads.len();
-        if room > 0 {
-            uploads.extend(self.at_or_after(tx, &key, end, room).await?);
-        }
-        Ok(uploads)
+        rows.iter().map(read).collect()
     }
 
     fn key(item: &Upload) -> &[u8] {
@@ -179,46 +192,4 @@ impl Source for OpenUploads {
     fn behind(item: &Upload) -> Position<Uuid> {
         Position::Within(item.key.clone(), item.id)
     }
-}
-
-impl OpenUploads {
-    async fn at_or_after(
-        &self,
-        tx: &mut Tx<'_>,
-        key: &[u8],
-        end: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<Upload>, MetadataError> {
-        let rows = match end {
-            Some(end) => {
-                tx.fetch(
-                    concat!(
-                        "SELECT ",
-                        upload_columns!(),
-                        " FROM uploads WHERE bucket_id = $1 AND state = 'open' \
-                         AND key >= $2 AND key < $3 ORDER BY key, upload_id LIMIT $4"
-                    ),
-                    values![self.0.0, key, end, limit],
-                )
-                .await?
-            }
-            None => {
-                tx.fetch(
-                    concat!(
-                        "SELECT ",
-                        upload_columns!(),
-                        " FROM uploads WHERE bucket_id = $1 AND state = 'open' AND key >= $2 \
-                         ORDER BY key, upload_id LIMIT $3"
-                    ),
-                    values![self.0.0, key, limit],
-                )
-                .await?
-            }
-        };
-        read_all(&rows)
-    }
-}
-
-fn read_all(rows: &[Row]) -> Result<Vec<Upload>, MetadataError> {
-    rows.iter().map(read).collect()
 }

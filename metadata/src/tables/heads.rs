@@ -21,15 +21,10 @@ pub(crate) use first_sequence;
 /// Whether the row `heads` has rows in `$table`, which has its key's columns.
 macro_rules! key_is_in {
     ($table:literal) => {
-        key_is_in!($table, "")
-    };
-    ($table:literal, $condition:literal) => {
         concat!(
             "(SELECT 1 FROM ",
             $table,
-            " AS other WHERE other.bucket_id = heads.bucket_id AND other.key = heads.key",
-            $condition,
-            " LIMIT 1) IS NOT NULL"
+            " AS other WHERE other.bucket_id = heads.bucket_id AND other.key = heads.key LIMIT 1) IS NOT NULL"
         )
     };
 }
@@ -60,8 +55,10 @@ macro_rules! is_unused {
             key_is_in!("fallbacks"),
             " AND NOT ",
             key_is_in!("changes"),
-            " AND NOT ",
-            key_is_in!("uploads", " AND other.state = 'open'")
+            // The next open upload is of another key: see `open_uploads_after!` for the form.
+            " AND COALESCE((SELECT other.key <> heads.key FROM uploads AS other \
+             WHERE other.bucket_id = heads.bucket_id AND other.state = 'open' AND other.key >= heads.key \
+             AND (other.state, other.key) >= ('open', heads.key) ORDER BY other.key LIMIT 1), true)"
         )
     };
 }

@@ -19,7 +19,7 @@ use crate::sql::{Column, ListSql, Row, Statement, Tx, list, values};
 use crate::walk::PlacementWalk;
 
 /// Whether a row of `$table` is for this region: its blob is here, or nowhere. `$all` is 1 where there is one
-/// region only, whose name is `$region`.
+/// region only, whose name is `$region`. `OFFSET 0` keeps PostgreSQL from reading all placements into a hash.
 macro_rules! concerns_region {
     ($table:literal, $all:literal, $region:literal) => {
         concat!(
@@ -29,9 +29,9 @@ macro_rules! concerns_region {
             $table,
             ".blob_id AND placements.region = ",
             $region,
-            ") OR NOT EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = ",
+            " LIMIT 1 OFFSET 0) OR NOT EXISTS (SELECT 1 FROM placements WHERE placements.blob_id = ",
             $table,
-            ".blob_id))"
+            ".blob_id LIMIT 1 OFFSET 0))"
         )
     };
 }

@@ -12,11 +12,12 @@ mod reports;
 use std::time::Duration;
 
 use holdfast_metadata::Metadata;
+use holdfast_metadata::lifecycle::LifecycleRule;
 use holdfast_types::Region;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 use super::destinations::copy_west;
-use super::lifecycle::{drops, set_rules};
+use super::lifecycle::{drops, rule, set_rules};
 use super::postgres_server;
 use super::world::{Place, World, on_postgres, region};
 
@@ -33,6 +34,11 @@ fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
         ];
         copy_west(&world, Vec::new(), None).await;
         set_rules(&world.metadata, "deep", vec![drops(1, 0)]).await;
+        let aborts = LifecycleRule {
+            abort_upload_days: Some(1),
+            ..rule()
+        };
+        set_rules(&world.metadata, "b", vec![aborts]).await;
         world.metadata.clone().close().await;
         let mut meter = Meter::new(world).await;
         let fill = include_str!("paging/fill.sql").replace("{ROWS}", &ROWS.to_string());
@@ -85,22 +91,26 @@ impl Meter {
 
     /// The result of `work`, and the rows that it read.
     async fn measure<T>(&mut self, work: impl AsyncFnOnce(&Metadata) -> T) -> (T, usize) {
-        let before = self.rows_read().await;
+        let (before, _) = self.statistics().await;
         let (config, clock) = (self.world.place.config("paging"), self.world.clock.clone());
         let metadata = Metadata::open(&config, self.region.clone(), clock)
             .await
             .unwrap();
         let result = work(&metadata).await;
         metadata.close().await;
-        (result, self.rows_read().await - before)
+        (result, self.statistics().await.0 - before)
     }
 
     /// `walk` goes through a table and returns the number of entries. Each may cost `most` rows.
     async fn walk(&mut self, name: &str, most: usize, walk: impl AsyncFnOnce(&Metadata) -> usize) {
+        let (_, blocks_before) = self.statistics().await;
         let (entries, rows) = self.measure(walk).await;
-        let result = format!("{name}: {rows} rows for {entries} entries");
+        let blocks = self.statistics().await.1 - blocks_before;
+        // Entries that an index scan skips are no rows. Without joins, its blocks show them.
+        let skips_entries = rows < entries * 3 / 2 && blocks > entries;
+        let result = format!("{name}: {rows} rows and {blocks} index blocks for {entries} entries");
         println!("{result}");
-        if entries < ROWS || !(entries..=entries * most).contains(&rows) {
+        if entries < ROWS || skips_entries || !(entries..=entries * most).contains(&rows) {
             self.failures.push(result);
         }
     }
@@ -137,19 +147,22 @@ impl Meter {
         self.walk(name, most, walk).await;
     }
 
-    /// The rows read in this database so far. A connection reports its counts when it ends.
-    async fn rows_read(&mut self) -> usize {
+    /// The rows and index blocks read in this database so far. A connection reports its counts when it ends.
+    async fn statistics(&mut self) -> (usize, usize) {
         const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
              AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
         const TOTAL: &str = "SELECT ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) \
              + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint";
+        const BLOCKS: &str =
+            "SELECT sum(idx_blks_hit + idx_blks_read)::bigint FROM pg_statio_user_indexes";
         let mut ask = async |sql: &'static str| -> i64 {
             let answer = sqlx::query_scalar(sql).fetch_one(&mut self.connection);
             answer.await.unwrap()
         };
         for _ in 0..6000 {
             if ask(OTHERS).await == 0 {
-                return ask(TOTAL).await.try_into().unwrap();
+                let (rows, blocks) = (ask(TOTAL).await, ask(BLOCKS).await);
+                return (rows.try_into().unwrap(), blocks.try_into().unwrap());
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

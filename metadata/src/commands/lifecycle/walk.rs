@@ -12,6 +12,7 @@ use crate::commands::lifecycle::rules_of;
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Subject};
 use crate::model::BucketId;
+use crate::queries::uploads::open_uploads_after;
 use crate::sql::{Row, Tx, values};
 
 /// Walks one page of the bucket that has been walked least; `None` if no bucket is to be walked.
@@ -225,34 +226,13 @@ impl WalkLifecycle {
         bucket: BucketId,
         place: &Place,
     ) -> Result<Vec<Row>, MetadataError> {
-        let (Some(key), Some(upload)) = (&place.key, &place.upload) else {
-            return tx
-                .fetch(
-                    "SELECT upload_id, key, created_ms FROM uploads WHERE bucket_id = $1 \
-                     AND state = 'open' ORDER BY key, upload_id LIMIT $2",
-                    values![bucket.0, self.limit],
-                )
-                .await;
+        let (key, upload): (&[u8], &[u8]) = match (&place.key, &place.upload) {
+            (Some(key), Some(upload)) => (key, upload.as_bytes()),
+            _ => (&[], &[]),
         };
-        let mut rows = tx
-            .fetch(
-                "SELECT upload_id, key, created_ms FROM uploads WHERE bucket_id = $1 \
-                 AND state = 'open' AND key = $2 AND upload_id > $3 ORDER BY upload_id LIMIT $4",
-                values![bucket.0, key, upload, self.limit],
-            )
-            .await?;
-        let room = self.limit - rows.len();
-        if room > 0 {
-            let later = tx
-                .fetch(
-                    "SELECT upload_id, key, created_ms FROM uploads WHERE bucket_id = $1 \
-                     AND state = 'open' AND key > $2 ORDER BY key, upload_id LIMIT $3",
-                    values![bucket.0, key, room],
-                )
-                .await?;
-            rows.extend(later);
-        }
-        Ok(rows)
+        let sql = open_uploads_after!("upload_id, key, created_ms");
+        tx.fetch(sql, values![bucket.0, key, upload, self.limit])
+            .await
     }
 }
 

@@ -1,10 +1,10 @@
 -- {ROWS} rows for every paged query. Bucket 1 has that many keys, uploads and parts of one upload. Bucket 2 has one key
 -- with that many versions. The first byte of an id says what it names: 1, 2 and 3 the blobs of those keys, parts and
--- versions, 11, 12 and 13 their owners, 20 an upload.
+-- versions, 11, 12 and 13 their owners, 20 an upload. Keys are long, so that their indexes have many blocks.
 CREATE FUNCTION pg_temp.id(kind INT, n BIGINT) RETURNS BYTEA LANGUAGE SQL IMMUTABLE
     RETURN decode(lpad(to_hex(kind), 2, '0') || lpad(to_hex(n), 30, '0'), 'hex');
 CREATE TEMP TABLE numbers AS
-    SELECT CAST(n AS BIGINT) AS n, lpad(CAST(n AS TEXT), 6, '0') AS name, convert_to(lpad(CAST(n AS TEXT), 6, '0'), 'UTF8') AS key
+    SELECT CAST(n AS BIGINT) AS n, lpad(CAST(n AS TEXT), 6, '0') AS name, convert_to(lpad(CAST(n AS TEXT), 200, '0'), 'UTF8') AS key
     FROM generate_series(1, {ROWS}) AS n;
 CREATE TEMP TABLE stored AS
     SELECT n, kind, pg_temp.id(kind, n) AS blob_id, pg_temp.id(10 + kind, n) AS owner FROM generate_series(1, 3) AS kind, numbers;

@@ -58,6 +58,16 @@ pub(super) async fn listings(meter: &mut Meter, [wide, deep]: &[Bucket; 2]) {
             .entries
     };
     meter.pages("uploads", 5, page).await;
+    let page = async |metadata: &Metadata, last: Option<&ListEntry>| {
+        let mut query = query(deep, PAGE);
+        query.delimiter = Some(b"/".to_vec());
+        if let Some(ListEntry::Version(last)) = last {
+            query.after = Some(last.key.clone());
+            query.after_version = Some(last.version_id.clone());
+        }
+        metadata.list_versions(&query).await.unwrap().entries
+    };
+    meter.pages("versions with a delimiter", 5, page).await;
     let page = async |metadata: &Metadata, last: Option<&Part>| {
         let after = last.map_or(0, |it| it.part_number);
         metadata.parts(first_id(20), after, PAGE).await.unwrap()
@@ -315,14 +325,11 @@ pub(super) async fn identities(meter: &mut Meter) {
 
 /// These change the tables.
 pub(super) async fn commands(meter: &mut Meter) {
-    let step = async |metadata: &Metadata| {
-        metadata
-            .walk_lifecycle(PAGE)
-            .await
-            .unwrap()
-            .map_or(0, |_| PAGE)
+    let walk = async |metadata: &Metadata| {
+        while metadata.walk_lifecycle(PAGE).await.unwrap().is_some() {}
+        3 * ROWS
     };
-    meter.steps("lifecycle backfill", 15, step).await;
+    meter.walk("lifecycle backfill", 15, walk).await;
     meter.region = Region::parse("west").unwrap();
     let step =
         async |metadata: &Metadata| metadata.search_on(PAGE).await.unwrap().map_or(0, |_| PAGE);

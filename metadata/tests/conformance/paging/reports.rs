@@ -15,7 +15,7 @@ const INDEX: &str = "TRUNCATE placement_sets, set_members, changed_blobs; \
     SELECT 'here', '4+2', (SELECT drives FROM placements LIMIT 1), 1, 1, 1, COUNT(*), 0, 0, 0 FROM debts";
 
 pub(super) async fn are_bounded(meter: &mut Meter) {
-    // Without a worker the deltas are not folded, and the index is empty.
+    meter.sql("TRUNCATE placement_sets, set_members").await;
     let exact = async |metadata: &Metadata| metadata.totals().await.unwrap();
     let (exact, _) = meter.measure(exact).await;
     assert_eq!(
