@@ -50,6 +50,8 @@ pub struct Sweeper {
     passed: u64,
     /// Rows of the next step.
     batch: usize,
+    /// The same among this region's rows. It shrinks after a failure: a slow link may not carry a full batch in time.
+    own_batch: usize,
 }
 
 impl Sweeper {
@@ -57,7 +59,8 @@ impl Sweeper {
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, region: Region) -> Self {
         Self {
-            batch: batch_of(&metadata),
+            batch: largest_batch(&metadata),
+            own_batch: largest_batch(&metadata),
             metadata,
             blobs,
             region,
@@ -206,11 +209,7 @@ impl Worker for Sweeper {
             .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
-        self.batch = if is_any_ours {
-            batch_of(&self.metadata)
-        } else {
-            BATCH_OF_OTHERS
-        };
+        self.batch = if is_any_ours { self.own_batch } else { BATCH_OF_OTHERS };
         if is_any_ours {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
@@ -225,7 +224,11 @@ impl Worker for Sweeper {
         self.passed += (due.len() - ours.len()) as u64;
         if !ours.is_empty() {
             let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
-            self.sweep_all(blobs, &cutoff).await?;
+            let swept = self.sweep_all(blobs, &cutoff).await;
+            let next = if swept.is_ok() { self.own_batch * 2 } else { self.own_batch / 4 };
+            self.own_batch = next.clamp(BATCH, largest_batch(&self.metadata));
+            self.batch = self.own_batch;
+            swept?;
         }
         self.after = Some(last);
         Ok(Progress::Busy)
@@ -265,7 +268,7 @@ impl fmt::Debug for Sweeper {
     }
 }
 
-fn batch_of(metadata: &Metadata) -> usize {
+fn largest_batch(metadata: &Metadata) -> usize {
     if metadata.is_embedded() {
         BATCH
     } else {
@@ -295,9 +298,9 @@ fn fragments_of(
 
 /// Rows of one step on SQLite, whose only writer serves no request meanwhile.
 const BATCH: usize = 64;
-/// A step takes about fifteen round trips, one after the other. It must free as many blobs as the region's copier,
-/// which has several transactions in flight, copies in that time.
-const BATCH_ON_POSTGRES: usize = 512;
+/// A step takes about fifteen round trips, one after the other. The region's copier takes about eight for the 512
+/// blobs that it has in flight, and must not be faster.
+const BATCH_ON_POSTGRES: usize = 1024;
 /// A step ends when so many blobs have failed alone: then the cause is hardly a damaged row.
 const MOST_FAILURES: usize = 4;
 /// The same behind rows of other regions, of which there may be very many while one is away.
