@@ -209,7 +209,11 @@ impl Worker for Sweeper {
             .due_garbage_sooner(self.after.as_ref(), self.batch, sooner_ms)
             .await?;
         let is_any_ours = due.iter().any(|(_, is_ours)| *is_ours);
-        self.batch = if is_any_ours { self.own_batch } else { BATCH_OF_OTHERS };
+        self.batch = if is_any_ours {
+            self.own_batch
+        } else {
+            BATCH_OF_OTHERS
+        };
         if is_any_ours {
             let records = self.metadata.drive_records().await?.into_iter();
             let removed = records.filter(|record| record.duty == DriveDuty::Removed);
@@ -225,7 +229,11 @@ impl Worker for Sweeper {
         if !ours.is_empty() {
             let blobs = BTreeSet::from_iter(ours.iter().map(|row| row.blob));
             let swept = self.sweep_all(blobs, &cutoff).await;
-            let next = if swept.is_ok() { self.own_batch * 2 } else { self.own_batch / 4 };
+            let next = if swept.is_ok() {
+                self.own_batch * 2
+            } else {
+                self.own_batch / 4
+            };
             self.own_batch = next.clamp(BATCH, largest_batch(&self.metadata));
             self.batch = self.own_batch;
             swept?;

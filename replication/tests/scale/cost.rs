@@ -1,12 +1,15 @@
 //! What a phase cost, how it is printed, and when it counts as growing.
 
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
 
 /// Counters that only rise.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Counters {
     pub(crate) rows: u64,
+    /// Of `rows`, those of the table with one row for each tuple of drives.
+    pub(crate) set_rows: u64,
     pub(crate) statements: u64,
     pub(crate) requests: u64,
     pub(crate) worker_cpu: Duration,
@@ -18,13 +21,14 @@ pub(crate) struct Cost {
     pub(crate) phase: &'static str,
     pub(crate) units: u64,
     pub(crate) unit: &'static str,
+    pub(crate) tuples: u64,
     pub(crate) before: Counters,
     pub(crate) after: Counters,
     pub(crate) elapsed: Duration,
     pub(crate) peak_bytes: u64,
 }
 
-pub(crate) const HEADING: &str = "phase              units                      rows statements  requests \
+pub(crate) const HEADING: &str = "phase              units                      rows  of sets statements  requests \
      worker µs postgres µs  memory B   peak MB   seconds";
 
 /// A cost that grows with the store is ten times as high at ten times the size. Batches that are filled
@@ -42,10 +46,16 @@ impl Cost {
         self.per_unit(|it| it.statements)
     }
 
-    /// The costs that do not depend on the machine.
-    fn counts(&self) -> [(&'static str, f64); 3] {
+    /// The costs that do not depend on the machine. A phase may walk the placement sets, which grow with the drives
+    /// alone, so each tuple counts as a unit for their rows.
+    fn counts(&self) -> [(&'static str, f64); 4] {
+        let share = self.units as f64 / (self.units + self.tuples) as f64;
         [
-            ("rows", self.per_unit(|it| it.rows)),
+            (
+                "rows without sets",
+                self.per_unit(|it| it.rows - it.set_rows),
+            ),
+            ("rows of sets", self.per_unit(|it| it.set_rows) * share),
             ("statements", self.statements()),
             ("requests", self.per_unit(|it| it.requests)),
         ]
@@ -68,10 +78,11 @@ impl Cost {
 
 impl fmt::Display for Cost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [(_, rows), (_, statements), (_, requests)] = self.counts();
+        let (rows, set_rows) = (self.per_unit(|it| it.rows), self.per_unit(|it| it.set_rows));
+        let (statements, requests) = (self.statements(), self.per_unit(|it| it.requests));
         write!(
             f,
-            "{:<15}{:>9} {:<16}{rows:>9.2}{statements:>11.4}{requests:>10.4}{:>10.1}{:>12.1}{:>10.0}{:>10}{:>10.1}",
+            "{:<15}{:>9} {:<16}{rows:>9.2}{set_rows:>9.2}{statements:>11.4}{requests:>10.4}{:>10.1}{:>12.1}{:>10.0}{:>10}{:>10.1}",
             self.phase,
             self.units,
             self.unit,
@@ -84,16 +95,38 @@ impl fmt::Display for Cost {
     }
 }
 
-/// The CPU time of a process (`self`: this one) and of its children that have ended. Zero without `/proc`.
-pub(crate) fn cpu_time(process: &str) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    let fields = stat.rsplit_once(") ").unwrap_or_default().1.split(' ');
-    let ticks: u64 = fields
-        .skip(11)
-        .take(4)
-        .map(|it| it.parse::<u64>().unwrap())
-        .sum();
-    Duration::from_millis(ticks * 10)
+/// A process's parent, its own CPU time, and that of its children that have ended.
+fn stat(folder: &Path) -> Option<(String, Duration, Duration)> {
+    let stat = std::fs::read_to_string(folder.join("stat")).ok()?;
+    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    let time = |at: usize| Duration::from_millis(fields[at].parse::<u64>().unwrap() * 10);
+    Some((
+        fields[1].to_owned(),
+        time(11) + time(12),
+        time(13) + time(14),
+    ))
+}
+
+/// Zero without `/proc`.
+pub(crate) fn own_cpu_time() -> Duration {
+    stat(Path::new("/proc/self")).unwrap_or_default().1
+}
+
+/// The CPU time of a process and of all children that it has or had. Zero without `/proc`.
+pub(crate) fn family_cpu_time(process: &str) -> Duration {
+    let parent = || stat(&Path::new("/proc").join(process)).unwrap_or_default();
+    loop {
+        let (_, own, ended) = parent();
+        let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let children = all
+            .filter_map(|entry| stat(&entry.path()))
+            .filter(|it| it.0 == process);
+        let running: Duration = children.map(|it| it.1).sum();
+        // A child that ended meanwhile may be in neither sum.
+        if parent().2 == ended {
+            return own + ended + running;
+        }
+    }
 }
 
 /// The highest resident memory of this process since the last call. Zero without `/proc`.

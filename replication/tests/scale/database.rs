@@ -142,22 +142,23 @@ impl Database {
         .await;
     }
 
-    /// The rows and index entries that the server has read, also those that it filtered out. It waits for all other
-    /// connections to end, because they report their counts then.
-    pub(crate) async fn rows_read(&self, meter: &mut PgConnection) -> u64 {
+    /// The rows and index entries that the server has read, also those that it filtered out: of all tables, and of
+    /// `placement_sets` alone. It waits for all other connections to end, because they report their counts then.
+    pub(crate) async fn rows_read(&self, meter: &mut PgConnection) -> (u64, u64) {
         const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
              AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
-        const ROWS: &str = "SELECT CAST((SELECT sum(seq_tup_read) FROM pg_stat_user_tables) \
-             + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes) AS BIGINT)";
-        let mut ask = async |sql: &'static str| -> i64 {
-            sqlx::query_scalar(sql)
+        const ROWS: &str = "SELECT CAST(sum(rows) AS BIGINT), \
+             CAST(sum(rows) FILTER (WHERE relname = 'placement_sets') AS BIGINT) FROM \
+             (SELECT relname, seq_tup_read AS rows FROM pg_stat_user_tables \
+             UNION ALL SELECT relname, idx_tup_read FROM pg_stat_user_indexes) AS counts";
+        for _ in 0..6000 {
+            let others: i64 = sqlx::query_scalar(OTHERS)
                 .fetch_one(&mut *meter)
                 .await
-                .unwrap()
-        };
-        for _ in 0..6000 {
-            if ask(OTHERS).await == 0 {
-                return ask(ROWS).await as u64;
+                .unwrap();
+            if others == 0 {
+                let (all, sets): (i64, i64) = sqlx::query_as(ROWS).fetch_one(meter).await.unwrap();
+                return (all as u64, sets as u64);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

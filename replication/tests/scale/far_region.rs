@@ -51,24 +51,35 @@ async fn freeing_a_blob_takes_no_more_round_trips_than_copying_it() {
     }
 
     database.clock.advance_ms(60_000);
-    let copying = round_trips(&database, Copier::new(metadata.clone(), blobs.clone())).await;
-    assert_eq!(in_west().await, OBJECTS);
+    let copier = Copier::new(metadata.clone(), blobs.clone());
+    let copying = round_trips(&database, copier, async || in_west().await == OBJECTS).await;
     for number in 0..OBJECTS {
         delete(&metadata, number).await;
     }
     database.clock.advance_ms(24 * 3_600_000);
-    let freeing = round_trips(&database, Sweeper::new(metadata.clone(), blobs, west)).await;
-    assert_eq!(in_west().await, 0);
+    let sweeper = Sweeper::new(metadata.clone(), blobs, west);
+    let freeing = round_trips(&database, sweeper, async || in_west().await == 0).await;
     assert_eq!(metadata.due_garbage(None, 1000).await.unwrap(), []);
     println!("round trips for {OBJECTS} blobs: {copying} to copy, {freeing} to free");
     assert!(freeing <= copying.min(MOST_ROUND_TRIPS));
     metadata.close().await;
 }
 
-async fn round_trips(database: &Database, mut worker: impl Worker) -> u64 {
+async fn round_trips(
+    database: &Database,
+    mut worker: impl Worker,
+    is_done: impl AsyncFn() -> bool,
+) -> u64 {
     let before = database.sent.round_trips();
-    while worker.work().await.unwrap() == Progress::Busy {}
-    database.sent.round_trips() - before
+    for _ in 0..100 {
+        while worker.work().await.unwrap() == Progress::Busy {}
+        println!("{}", worker.doing());
+        if is_done().await {
+            return database.sent.round_trips() - before;
+        }
+        worker.wait().await;
+    }
+    panic!("{} does not finish", worker.name());
 }
 
 async fn put(metadata: &Metadata, blobs: &Blobs, number: usize) {

@@ -88,6 +88,7 @@ impl Store {
             phase,
             units,
             unit,
+            tuples: self.size.tuple_count().into(),
             before,
             after,
             elapsed,
@@ -101,12 +102,14 @@ impl Store {
     }
 
     async fn counters(&mut self) -> Counters {
+        let (rows, set_rows) = self.database.rows_read(&mut self.meter).await;
         Counters {
-            rows: self.database.rows_read(&mut self.meter).await,
+            rows,
+            set_rows,
             statements: self.database.sent.statements(),
             requests: self.nodes.requests(),
-            worker_cpu: cost::cpu_time("self"),
-            postgres_cpu: cost::cpu_time(&self.database.process()),
+            worker_cpu: cost::own_cpu_time(),
+            postgres_cpu: cost::family_cpu_time(&self.database.process()),
         }
     }
 }
