@@ -197,7 +197,7 @@ def main() -> None:
     parser.add_argument("--only", default="", choices=["", "4 KiB", "1 MiB", "64 MiB", "multipart"], help="only these rows")
     options = parser.parse_args()
     if IN_NAMESPACE not in os.environ:
-        os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], os.environ | {IN_NAMESPACE: "1"})  # noqa: S606
+        os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], os.environ | {IN_NAMESPACE: "1"})
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["ip", "address", "add", f"{ADDRESS}/32", "dev", "lo"], check=True)
     with tempfile.TemporaryDirectory(prefix="holdfast-minio-") as name:
