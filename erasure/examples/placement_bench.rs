@@ -77,7 +77,7 @@ fn main() {
         .map(|size| size.parse().expect("the arguments are numbers of nodes"))
         .collect();
     if sizes.is_empty() {
-        sizes = vec![6, 24, 1000];
+        sizes = vec![6, 24, 84, 1000];
     }
     println!(
         "{:>6} {:>7} {:>12} {:>12}",

@@ -286,8 +286,7 @@ impl Blobs {
         let drives = shared.store.known_drives();
         let index = shared.drive_index.of(&drives, &spec.pool);
         let avoid = |drive| shared.health.suspect(drive, Use::Write);
-        let mut rng = shared.rng.lock().expect("choosing does not panic");
-        index.plan(&want, avoid, &mut *rng)
+        index.plan(&want, avoid, &shared.rng)
     }
 
     /// Chooses drives for a put that must name them before it writes: see [`Blobs::put_on`].

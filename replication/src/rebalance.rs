@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use holdfast_erasure::{BalancePlan, Blobs, DriveUsage};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
-use holdfast_types::{BlobLocation, Drive, DriveId, DriveState, FragmentStore};
+use holdfast_types::{BlobLocation, Drive, DriveClass, DriveId, DriveState, FragmentStore};
 
 use crate::crew::{Crew, PAGES_PER_STEP};
 use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Selection, Targets, is_large_cluster};
@@ -69,7 +69,7 @@ pub struct Rebalancer {
 #[derive(Default)]
 struct Known {
     list: Arc<Vec<Drive>>,
-    ids: BTreeSet<DriveId>,
+    ids: BTreeSet<(DriveId, DriveClass)>,
     /// Whether each can be read and is to stay: one that is away, or is being emptied, would make all
     /// shares others.
     all_stay: bool,
@@ -132,13 +132,13 @@ fn plan_moves(plan: &mut BalancePlan, location: &BlobLocation, bytes: u64) -> Ta
 }
 
 impl Known {
-    /// Looks again; whether drives have come or gone. Cheap as long as nothing is new.
+    /// Looks again; whether drives have come, gone or changed their class. Cheap as long as nothing is new.
     fn look(&mut self, store: &dyn FragmentStore) -> bool {
         let list = store.known_drives();
         if Arc::ptr_eq(&list, &self.list) {
             return false;
         }
-        let ids: BTreeSet<DriveId> = list.iter().map(|drive| drive.id).collect();
+        let ids = list.iter().map(|it| (it.id, it.class.clone())).collect();
         self.all_stay = list.iter().all(|drive| has_share(drive.state));
         self.list = list;
         let before = std::mem::replace(&mut self.ids, ids);

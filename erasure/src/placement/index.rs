@@ -93,14 +93,17 @@ impl DriveIndex {
         }
     }
 
-    /// Chooses drives for one blob by the rules of [`place`].
+    /// Chooses drives for one blob by the rules of [`place`]. It does not hold `rng` while it ranks a large pool.
     pub(crate) fn plan(
         &self,
         want: &Want<'_>,
         avoid: impl Fn(DriveId) -> bool,
-        rng: &mut impl Rng,
+        rng: &Mutex<impl Rng>,
     ) -> Result<Plan, TooFewDrives> {
-        let Some(group) = Group::draw(self.pool_drives, rng) else {
+        let rng = || rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let group = Group::draw(self.pool_drives, &mut *rng());
+        let Some(group) = group else {
+            let rng = &mut *rng();
             return match self.draw(want, &avoid, rng) {
                 Some(plan) => Ok(plan),
                 None => place(&self.drives, want, &avoid, rng),
@@ -114,7 +117,7 @@ impl DriveIndex {
         };
         // Reads go to the data fragments, so each drive of a group should get its share of them.
         let placed = plan.chosen.iter().flatten().count();
-        plan.chosen[..placed].shuffle(rng);
+        plan.chosen[..placed].shuffle(&mut *rng());
         Ok(plan)
     }
 

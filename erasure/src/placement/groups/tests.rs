@@ -3,7 +3,7 @@
 //! Ids and chance are fixed, so each run is the same.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use holdfast_types::{DriveState, FailureDomain, Pool};
 use rand::SeedableRng as _;
@@ -43,9 +43,9 @@ fn ids(plan: &Plan) -> Vec<DriveId> {
 
 /// The drives of so many writes, in the order of their fragments.
 fn writes(drives: &[Drive], count: usize, seed: u64) -> Vec<Vec<DriveId>> {
-    let (pool, mut rng) = (pool(), StdRng::seed_from_u64(seed));
+    let (pool, rng) = (pool(), Mutex::new(StdRng::seed_from_u64(seed)));
     let index = DriveIndex::new(Arc::new(drives.to_vec()), &pool);
-    let mut write = || ids(&index.plan(&want(&pool), |_| false, &mut rng).unwrap());
+    let write = || ids(&index.plan(&want(&pool), |_| false, &rng).unwrap());
     (0..count).map(|_| write()).collect()
 }
 
