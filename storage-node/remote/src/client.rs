@@ -22,8 +22,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::{
-    ClusterId, Deleted, Drive, DriveId, DriveState, FragmentHeader, FragmentId, FragmentStore,
-    FragmentWriter, ReadBlocks, Region, StoreError, ZoneTraffic,
+    ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
+    FragmentStore, FragmentWriter, ReadBlocks, Region, StoreError, ZoneTraffic,
 };
 use http::{HeaderMap, Method, Response};
 use hyper::body::Incoming;
@@ -94,9 +94,11 @@ struct Shared {
 impl Members {
     /// Whether both have the same nodes and drives, to be used alike.
     fn are_the_same(&self, other: &Self) -> bool {
-        let ids = |members: &Self| -> BTreeSet<(DriveId, String)> {
+        let ids = |members: &Self| -> BTreeSet<(DriveId, String, DriveClass)> {
             let drives = members.drives.iter();
-            drives.map(|drive| (drive.id, drive.node.clone())).collect()
+            drives
+                .map(|it| (it.id, it.node.clone(), it.class.clone()))
+                .collect()
         };
         self.nodes == other.nodes && self.draining == other.draining && ids(self) == ids(other)
     }

@@ -38,7 +38,10 @@ fn story(mut server: Server) {
     server.admin_does(&words("bucket create tiers --policy tiered"));
 
     // With a quorum of three, this succeeds only when the gateway knows all three classes.
-    let client = server.client().persisting();
+    let client = match server.is_cluster() {
+        true => server.client_of("g1").persisting(),
+        false => server.client().persisting(),
+    };
     client.put("tiers", "small", SMALL);
     client.put("tiers", "large", &LARGE.repeat(20_000));
     assert_eq!(classes_with(&server, SMALL), ["nvme"; 3]);
@@ -71,8 +74,9 @@ fn story(mut server: Server) {
         server.restart();
     }
     server.admin_does(&words("policy update tiered --drive-class default"));
-    server.admin_does(&words("bucket reencode tiers"));
     server.wait_until("the small object has moved", DEADLINE, |server| {
+        // A worker learns of the classes within seconds. The command is refused while a job runs.
+        server.admin(&words("bucket reencode tiers"));
         let classes = classes_with(server, SMALL);
         classes.iter().filter(|it| *it == "default").count() == 3
     });
