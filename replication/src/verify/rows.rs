@@ -10,6 +10,9 @@ use super::report::{Concerned, Invariant};
 use super::{Run, VerifyError, concerned};
 use crate::change_log::CHANGE_LOG_BOUNDS;
 
+/// Versions that one statement adds up in a large bucket.
+const SUMMED_AT_ONCE: usize = 10_000;
+
 impl Run<'_> {
     /// Looks at all of them.
     pub(super) async fn rows(&mut self) -> Result<(), VerifyError> {
@@ -278,6 +281,3 @@ mod tests {
         );
     }
 }
-
-/// Versions that one statement adds up in a large bucket.
-const SUMMED_AT_ONCE: usize = 10_000;
