@@ -147,3 +147,17 @@ fn unequal_drives_fill_evenly() {
     println!("at 80 % on average, drives are {full:?} % full");
     assert!(full.iter().all(|it| (68..=92).contains(it)), "{full:?}");
 }
+
+#[test]
+fn each_of_a_thousand_drives_is_in_about_a_hundred_groups() {
+    let mut counts: BTreeMap<DriveId, u32> = BTreeMap::new();
+    for drive in groups(&drives(1008)).into_iter().flatten() {
+        *counts.entry(drive).or_default() += 1;
+    }
+    assert_eq!(counts.len(), 1008);
+    let counts: BTreeSet<u32> = counts.into_values().collect();
+    assert!(
+        counts.iter().all(|it| (55..=145).contains(it)),
+        "{counts:?}"
+    );
+}
