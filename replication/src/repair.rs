@@ -174,12 +174,14 @@ impl Repairer {
     }
 
     async fn step_strays(&mut self) -> Result<(), WorkError> {
-        let Some(pass) = &mut self.strays else {
+        // An error ends the pass, so that it can't hold up the repairs.
+        let Some(mut pass) = self.strays.take() else {
             return Ok(());
         };
         if pass.step(&self.crew.mover, self.marks.as_ref()).await? {
             self.next_strays = Instant::now() + pass.pause();
-            self.strays = None;
+        } else {
+            self.strays = Some(pass);
         }
         Ok(())
     }
