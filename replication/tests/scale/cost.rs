@@ -16,6 +16,8 @@ pub(crate) struct Counters {
     pub(crate) postgres_cpu: Duration,
 }
 
+type Counter = fn(&Counters) -> u64;
+
 /// One line of the result.
 pub(crate) struct Cost {
     pub(crate) phase: &'static str,
@@ -36,9 +38,11 @@ pub(crate) const HEADING: &str = "phase              units                      
 const TOLERATED_FACTOR: f64 = 1.5;
 /// Below this, a count per unit is a few fixed requests.
 const TOLERATED_PER_UNIT: f64 = 0.005;
+/// A phase may read all placement sets a few times: they grow with the drives alone. A drain does it four times.
+const TOLERATED_SET_WALKS: u64 = 8;
 
 impl Cost {
-    fn per_unit(&self, counter: fn(&Counters) -> u64) -> f64 {
+    fn per_unit(&self, counter: Counter) -> f64 {
         counter(&self.after).saturating_sub(counter(&self.before)) as f64 / self.units as f64
     }
 
@@ -46,33 +50,30 @@ impl Cost {
         self.per_unit(|it| it.statements)
     }
 
-    /// The costs that do not depend on the machine. A phase may walk the placement sets, which grow with the drives
-    /// alone, so each tuple counts as a unit for their rows.
-    fn counts(&self) -> [(&'static str, f64); 4] {
-        let share = self.units as f64 / (self.units + self.tuples) as f64;
-        [
-            (
-                "rows without sets",
-                self.per_unit(|it| it.rows - it.set_rows),
-            ),
-            ("rows of sets", self.per_unit(|it| it.set_rows) * share),
-            ("statements", self.statements()),
-            ("requests", self.per_unit(|it| it.requests)),
-        ]
-    }
-
     /// The counts per unit that are higher than in the same phase of a smaller store.
     pub(crate) fn growth_since(&self, smaller: &Self) -> Vec<String> {
-        let pairs = smaller.counts().into_iter().zip(self.counts());
-        let grown =
-            pairs.filter(|((_, was), (_, is))| *is > was * TOLERATED_FACTOR + TOLERATED_PER_UNIT);
-        let words = |((name, was), (_, is))| {
-            format!(
-                "{}: {name} per unit grew from {was:.3} to {is:.3}",
-                self.phase
-            )
-        };
-        grown.map(words).collect()
+        let set_walks = (TOLERATED_SET_WALKS * self.tuples) as f64 / self.units as f64;
+        let counts: [(&str, Counter, f64); 4] = [
+            (
+                "rows without sets",
+                |it| it.rows - it.set_rows,
+                TOLERATED_PER_UNIT,
+            ),
+            ("rows of sets", |it| it.set_rows, set_walks),
+            ("statements", |it| it.statements, TOLERATED_PER_UNIT),
+            ("requests", |it| it.requests, TOLERATED_PER_UNIT),
+        ];
+        let mut grown = Vec::new();
+        for (name, counter, tolerated) in counts {
+            let (was, is) = (smaller.per_unit(counter), self.per_unit(counter));
+            if is > was * TOLERATED_FACTOR + tolerated {
+                grown.push(format!(
+                    "{}: {name} per unit grew from {was:.3} to {is:.3}",
+                    self.phase
+                ));
+            }
+        }
+        grown
     }
 }
 

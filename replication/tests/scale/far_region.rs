@@ -1,6 +1,7 @@
 //! A region far from PostgreSQL's leader waits for round trips, so it frees blobs at least as fast as it copies them
 //! only if freeing takes no more.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -36,7 +37,14 @@ async fn freeing_a_blob_takes_no_more_round_trips_than_copying_it() {
     let store = Arc::new(MemoryStore::new(drives.clone()));
     let (codec, observer) = (Arc::new(Reference::new()), Arc::new(NoObserver));
     let blobs = Blobs::with_seed(store.clone(), codec, &Config::default(), observer, 7);
-    let in_west = async || store.list(drives[6].id, None, 1000).await.unwrap().len();
+    let in_west = async || {
+        let mut found = BTreeSet::new();
+        for drive in &drives[6..] {
+            let ids = store.list(drive.id, None, 1000).await.unwrap();
+            found.extend(ids.into_iter().map(|id| id.blob));
+        }
+        found.len()
+    };
     let metadata = database.open(west.clone()).await;
     let mut policy = metadata.policy("default").await.unwrap().unwrap();
     policy.generation += 1;
@@ -51,35 +59,24 @@ async fn freeing_a_blob_takes_no_more_round_trips_than_copying_it() {
     }
 
     database.clock.advance_ms(60_000);
-    let copier = Copier::new(metadata.clone(), blobs.clone());
-    let copying = round_trips(&database, copier, async || in_west().await == OBJECTS).await;
+    let copying = round_trips(&database, Copier::new(metadata.clone(), blobs.clone())).await;
+    assert_eq!(in_west().await, OBJECTS);
     for number in 0..OBJECTS {
         delete(&metadata, number).await;
     }
     database.clock.advance_ms(24 * 3_600_000);
-    let sweeper = Sweeper::new(metadata.clone(), blobs, west);
-    let freeing = round_trips(&database, sweeper, async || in_west().await == 0).await;
+    let freeing = round_trips(&database, Sweeper::new(metadata.clone(), blobs, west)).await;
+    assert_eq!(in_west().await, 0);
     assert_eq!(metadata.due_garbage(None, 1000).await.unwrap(), []);
     println!("round trips for {OBJECTS} blobs: {copying} to copy, {freeing} to free");
     assert!(freeing <= copying.min(MOST_ROUND_TRIPS));
     metadata.close().await;
 }
 
-async fn round_trips(
-    database: &Database,
-    mut worker: impl Worker,
-    is_done: impl AsyncFn() -> bool,
-) -> u64 {
+async fn round_trips(database: &Database, mut worker: impl Worker) -> u64 {
     let before = database.sent.round_trips();
-    for _ in 0..100 {
-        while worker.work().await.unwrap() == Progress::Busy {}
-        println!("{}", worker.doing());
-        if is_done().await {
-            return database.sent.round_trips() - before;
-        }
-        worker.wait().await;
-    }
-    panic!("{} does not finish", worker.name());
+    while worker.work().await.unwrap() == Progress::Busy {}
+    database.sent.round_trips() - before
 }
 
 async fn put(metadata: &Metadata, blobs: &Blobs, number: usize) {
