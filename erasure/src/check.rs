@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use holdfast_types::{
     BlobLocation, Drive, DriveId, FragmentHeader, FragmentIndex, Pool, StoreError,
 };
@@ -94,6 +95,24 @@ impl Blobs {
             .iter()
             .filter(|drive| drive.state.readable() && placed.contains(&Some(drive.id)));
         readable.count() >= usize::from(location.placement.layout.k())
+    }
+
+    /// Asks the drives whether each fragment of a blob is there now. It reads their headers, not their blocks. The
+    /// caller sets a deadline.
+    pub async fn has_all_fragments(&self, location: &BlobLocation) -> bool {
+        if location.check().is_err() {
+            return false;
+        }
+        let store = &self.shared.store;
+        let drives = location.placement.drives.iter().copied().enumerate();
+        let answers = drives.map(|(index, drive)| async move {
+            let header = location.header(index);
+            match drive {
+                Some(drive) => store.stat(drive, &header.id).await.ok() == Some(header),
+                None => false,
+            }
+        });
+        !join_all(answers).await.contains(&false)
     }
 
     /// Drives of the blob's pool that may take the fragments `indices`: none that has another fragment of the blob,

@@ -7,12 +7,14 @@ mod heat;
 mod plan;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::demand::{DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport};
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::BlobId;
-use tokio::time::Instant;
+use holdfast_types::{BlobId, Region};
+use tokio::time::{Instant, timeout_at};
 
 use self::heat::Heat;
 use self::plan::{Evictable, Plan, Space, Victim, Wanted};
@@ -25,6 +27,9 @@ const ENDED_AT_ONCE: usize = 1000;
 /// Of one policy: the blobs that wait in memory to be queued, and the queued ones.
 const MAX_WAITING: usize = 65_536;
 const MAX_PENDING: u64 = 10_000;
+/// Full copies whose drives are asked at once, and how long those of one batch may take.
+const CONFIRMED_AT_ONCE: usize = 32;
+const CONFIRM_DEADLINE: Duration = Duration::from_secs(5);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -119,8 +124,8 @@ impl Demand {
             false => evictable(metadata, blobs, &self.heat, policy).await?,
         };
         let plan = Plan::new(space, &wanted, evictable);
-        let holders = plan.drop.into_iter().map(|it| (it.blob, it.holder));
-        let dropped = metadata.drop_demand_copies(policy, holders.collect());
+        let holders = confirmed(metadata, blobs, plan.drop).await?;
+        let dropped = metadata.drop_demand_copies(policy, holders);
         let has_dropped = dropped.await? > 0;
         metadata
             .queue_demand_copies(policy, budget_bytes, plan.queue)
@@ -160,7 +165,37 @@ async fn absent(
         .collect())
 }
 
-/// The coldest copies that have a full copy in reach. A region may be destroyed long before its loss is recorded.
+/// The victims whose full copy has all its fragments, each with that copy's region. The drives are asked, because a
+/// region or a fragment may be gone long before that is noticed, and the victim then has the last bytes.
+///
+/// The other victims count as just read, so that the next plan chooses different ones.
+async fn confirmed(
+    metadata: &Metadata,
+    blobs: &Blobs,
+    victims: Vec<Victim>,
+) -> Result<BTreeMap<BlobId, Region>, MetadataError> {
+    let deadline = Instant::now() + CONFIRM_DEADLINE;
+    let ask = |victim: Victim| async move {
+        let answer = timeout_at(deadline, blobs.has_all_fragments(&victim.full_copy)).await;
+        (victim, answer.unwrap_or(false))
+    };
+    let mut answers = stream::iter(victims)
+        .map(ask)
+        .buffer_unordered(CONFIRMED_AT_ONCE);
+    let (mut holders, mut kept) = (BTreeMap::new(), BTreeMap::new());
+    while let Some((victim, is_complete)) = answers.next().await {
+        let blob = victim.full_copy.blob;
+        if is_complete {
+            holders.insert(blob, victim.full_copy.placement.region);
+        } else {
+            kept.insert(blob, metadata.now_ms());
+        }
+    }
+    metadata.record_copy_reads(kept).await?;
+    Ok(holders)
+}
+
+/// The coldest copies that had a full copy in reach when its drives were last heard of.
 ///
 /// The time of a copy's last read is written only here, when the copy comes up for eviction.
 async fn evictable(
@@ -187,10 +222,9 @@ async fn evictable(
             && page_end_ms.is_none_or(|end_ms| read_ms <= end_ms)
         {
             victims.push(Victim {
-                blob: copy.blob,
                 len: copy.len,
                 read_ms,
-                holder: holder.placement.region.clone(),
+                full_copy: holder.clone(),
             });
         }
     }

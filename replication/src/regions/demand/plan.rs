@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_metadata::demand::REPORT_INTERVAL;
-use holdfast_types::{BlobId, Region};
+use holdfast_types::{BlobId, BlobLocation};
 
 /// Gateways report at different moments, so a read may be dated this much later than a simultaneous one.
 const SKEW_MS: u64 = REPORT_INTERVAL.as_millis() as u64;
@@ -54,11 +54,10 @@ pub(super) struct Wanted {
 /// A copy that may be dropped.
 #[derive(Debug)]
 pub(super) struct Victim {
-    pub(super) blob: BlobId,
     pub(super) len: u64,
     pub(super) read_ms: u64,
-    /// A region that has a full copy.
-    pub(super) holder: Region,
+    /// The blob in another region.
+    pub(super) full_copy: BlobLocation,
 }
 
 #[derive(Debug, Default)]
@@ -106,16 +105,27 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::{Generation, Placement, Region};
+
     use super::*;
 
     /// How many copies are dropped, queued and retried for one blob of `len` bytes, first read at second 25. Four
     /// copies of 10 bytes were last read at seconds 10, 20, 30 and 40; the first `known` of them are on the page.
     fn outcome(budget_bytes: u64, len: u64, known: u64) -> [usize; 3] {
-        let victim = |number: u64| Victim {
+        let full_copy = BlobLocation {
             blob: BlobId::generate(),
             len: 10,
+            placement: Placement {
+                region: Region::parse("east").unwrap(),
+                generation: Generation::default(),
+                layout: "2+1".parse().unwrap(),
+                drives: vec![None; 3],
+            },
+        };
+        let victim = |number: u64| Victim {
+            len: 10,
             read_ms: number * 10_000,
-            holder: Region::parse("east").unwrap(),
+            full_copy: full_copy.clone(),
         };
         let evictable = Evictable {
             victims: (1..=known).map(victim).collect(),

@@ -122,6 +122,27 @@ async fn without_the_rule_a_copy_is_dropped_once_a_full_copy_is_in_reach() {
 }
 
 #[tokio::test]
+async fn a_copy_stays_when_its_full_copy_is_gone_and_nobody_has_noticed() {
+    let world = World::from_west().await;
+    let (a, copier) = (world.put("a").await, &mut copier(&world));
+    set_budget(&world, 200_000).await;
+    read(&world, copier, &[(a, 2)]).await;
+    for drive in &world.store.drives()[..6] {
+        world.store.wipe(drive.id);
+    }
+    let b = world.put("b").await;
+    read(&world, copier, &[(b, 2)]).await;
+    assert_eq!(in_west(&world, [a, b]).await, [true, true]);
+
+    // The colder copy has the last bytes, so the next round drops the other.
+    world.clock.advance_ms(60_000);
+    set_budget(&world, 100_000).await;
+    work(copier).await;
+    work(copier).await;
+    assert_eq!(in_west(&world, [a, b]).await, [true, false]);
+}
+
+#[tokio::test]
 async fn a_policy_that_names_the_region_instead_promotes_the_copies() {
     let world = World::from_west().await;
     let (blob, copier) = (world.put("film").await, &mut copier(&world));
