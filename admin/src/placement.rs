@@ -62,7 +62,19 @@ pub(crate) fn shortfall(
     drives: &[Drive],
     tolerated: Writes,
 ) -> Option<Shortfall> {
-    let schemes = policy.schemes_in(region);
+    shortfall_in_pools(policy, region, drives, tolerated, |_| true)
+}
+
+/// The same among its layouts in some pools.
+pub(crate) fn shortfall_in_pools(
+    policy: &Policy,
+    region: &Region,
+    drives: &[Drive],
+    tolerated: Writes,
+    counts: impl Fn(&Pool) -> bool,
+) -> Option<Shortfall> {
+    let mut schemes = policy.schemes_in(region);
+    schemes.retain(|scheme| counts(&scheme.pool));
     let mut cases = schemes.iter().map(|scheme| WhatIf::new(drives, scheme));
     let case = cases.find(|case| case.writes() > tolerated)?;
     let online = drives.iter().filter(|it| case.pool.can_write(it, 0));
@@ -90,10 +102,66 @@ pub(crate) fn can_write(policy: &Policy, region: &Region, drives: &[Drive]) -> b
     shortfall(policy, region, drives, Writes::Owing).is_none()
 }
 
+/// Why a region that takes the writes of `previous` refuses those of `policy`, if the cause is a drive class that is new.
+pub(crate) fn lacks_new_class(
+    previous: &Policy,
+    policy: &Policy,
+    region: &Region,
+    drives: &[Drive],
+) -> Option<Shortfall> {
+    let before = previous.schemes_in(region);
+    let is_new = |pool: &Pool| before.iter().all(|it| it.pool != *pool);
+    shortfall_in_pools(policy, region, drives, Writes::Owing, is_new)
+        .filter(|_| can_write(previous, region, drives))
+}
+
 /// ` of class hdd`, to follow the word "drives"; nothing in a store that has only the default class.
 pub(crate) fn of_class(pool: &Pool, drives: &[Drive]) -> String {
     match pool.class.is_default() && drives.iter().all(|drive| drive.class.is_default()) {
         true => String::new(),
         false => format!(" of class {}", pool.class),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use holdfast_types::{DriveId, DriveState, SizeRule};
+
+    use super::*;
+
+    /// One online drive for each of these classes.
+    pub(crate) fn drives_of(classes: &[&str]) -> Vec<Drive> {
+        let drive = |class: &&str| Drive {
+            id: DriveId::generate(),
+            region: Region::parse("west").unwrap(),
+            zone: "a".to_owned(),
+            node: "n1".to_owned(),
+            class: class.parse().unwrap(),
+            state: DriveState::Online,
+            reason: String::new(),
+            path: String::new(),
+            capacity_bytes: 1 << 40,
+            free_bytes: 1 << 40,
+        };
+        classes.iter().map(drive).collect()
+    }
+
+    /// Two copies on drives of this class.
+    pub(crate) fn policy_on(class: &str) -> Policy {
+        let rule = SizeRule::new("copies:2".parse().unwrap());
+        let mut policy = Policy::new(class.to_owned(), rule, FailureDomain::Drive);
+        policy.class = class.parse().unwrap();
+        policy
+    }
+
+    #[test]
+    fn a_change_of_class_is_refused_only_if_it_stops_writes_that_work() {
+        let drives = drives_of(&["default", "default", "hdd", "hdd"]);
+        let stops = |from, to| {
+            lacks_new_class(&policy_on(from), &policy_on(to), &drives[0].region, &drives).is_some()
+        };
+        assert!(stops("default", "nvme"));
+        assert!(!stops("default", "hdd"));
+        assert!(!stops("tape", "nvme"));
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
-use crate::placement::{Shortfall, can_write, shortfall};
+use crate::placement::{Shortfall, can_write, lacks_new_class, shortfall};
 use crate::regions::demand::DemandRuleView;
 use crate::route::{Call, DeletedView, Reply, deleted};
 use crate::units::count;
@@ -293,6 +293,7 @@ async fn update(admin: &Admin, call: &Call<api::UpdateStoragePolicy>) -> Reply<P
     admin.fits(&policy, change.force).await?;
     if !change.force {
         admin.keeps_writes(&previous, &policy)?;
+        admin.keeps_writes_elsewhere(&previous, &policy).await?;
     }
     match admin.metadata.update_policy(policy.clone()).await {
         Err(MetadataError::SourceChanged) => Err(AdminError::exists(format!(
@@ -385,6 +386,29 @@ impl Admin {
                     false => format!("region {region}"),
                 };
                 return Err(too_few_drives(policy, &shortfall, &place, there));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a change to a drive class that another region lacks: its gateways store what they receive there.
+    async fn keeps_writes_elsewhere(
+        &self,
+        previous: &Policy,
+        policy: &Policy,
+    ) -> Result<(), AdminError> {
+        let mut records = self.metadata.drive_records().await?;
+        records.retain(|record| record.duty == DriveDuty::InUse);
+        let drives = records.iter().filter_map(|record| record.drive.as_ref());
+        let drives: Vec<Drive> = drives.map(as_if_well).collect();
+        for region in self.regions().await? {
+            if region != self.facts.region
+                && let Some(why) = lacks_new_class(previous, policy, &region, &drives)
+            {
+                return Err(AdminError::invalid(format!(
+                    "this change would stop writes in region {region}: {why}; add drives of that class \
+                     there first, or use --force"
+                )));
             }
         }
         Ok(())

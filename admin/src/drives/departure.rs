@@ -6,16 +6,18 @@ use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Policy;
-use holdfast_types::{Drive, DriveId, FailureDomain, Region};
+use holdfast_types::{Drive, DriveClass, DriveId, FailureDomain, Pool, Region};
 
 use super::set::failed;
-use crate::placement::{can_write, shortfall};
+use crate::placement::{Shortfall, shortfall_in_pools};
 use crate::upkeep::NotDone;
 
 /// A region's drives before and after some of them leave.
 pub(super) struct Departure {
     policies: Vec<Policy>,
     region: Region,
+    /// The classes of the drives that leave. Other pools do not change, whatever they lack.
+    classes: BTreeSet<DriveClass>,
     /// All drives, as if they were healthy and in use.
     before: Vec<Drive>,
     /// The drives that stay in use, as they are now.
@@ -33,7 +35,11 @@ impl Departure {
         let in_use = records.iter().filter(|it| it.duty == DriveDuty::InUse);
         let in_use: BTreeSet<DriveId> = in_use.map(|it| it.id).collect();
         drives.retain(|drive| in_use.contains(&drive.id) && !leaving.contains(&drive.id));
+        let left = records.iter().filter(|it| leaving.contains(&it.id));
+        let classes = left.map(|it| it.drive.as_ref().map(|drive| drive.class.clone()));
+        let classes = classes.map(Option::unwrap_or_default).collect();
         Ok(Self {
+            classes,
             policies: metadata.policies().await.map_err(failed)?,
             region: metadata.region().clone(),
             before,
@@ -52,10 +58,10 @@ impl Departure {
         for policy in &self.policies {
             let mut policy = policy.clone();
             // Protection that this region can't give anyway, such as that of a policy for another one.
-            if !can_write(&policy, &self.region, &self.before) {
+            if !self.could_write(&policy) {
                 policy.protect = FailureDomain::Drive;
             }
-            if let Some(why) = shortfall(&policy, &self.region, &self.staying, Writes::Whole) {
+            if let Some(why) = self.shortfall(&policy, &self.staying, Writes::Whole) {
                 return Err(NotDone::Conflict(format!(
                     "policy {} can't be met on the remaining drives: {why}; add a drive or a \
                      node first, or replace the drive with `holdfast admin drive replace`",
@@ -71,8 +77,8 @@ impl Departure {
     pub(super) fn check_removal(&self) -> Result<(), NotDone> {
         let after: Vec<Drive> = self.staying.iter().map(as_if_well).collect();
         let policies = self.policies.iter();
-        for policy in policies.filter(|it| can_write(it, &self.region, &self.before)) {
-            if let Some(why) = shortfall(policy, &self.region, &after, Writes::Owing) {
+        for policy in policies.filter(|it| self.could_write(it)) {
+            if let Some(why) = self.shortfall(policy, &after, Writes::Owing) {
                 return Err(NotDone::Conflict(format!(
                     "policy {} could not accept writes on the remaining drives: {why}; add a \
                      drive or a node first, cancel a drain, or change the policy",
@@ -81,5 +87,40 @@ impl Departure {
             }
         }
         Ok(())
+    }
+
+    fn could_write(&self, policy: &Policy) -> bool {
+        let why = self.shortfall(policy, &self.before, Writes::Owing);
+        why.is_none()
+    }
+
+    fn shortfall(&self, policy: &Policy, drives: &[Drive], tolerated: Writes) -> Option<Shortfall> {
+        let is_affected = |pool: &Pool| self.classes.contains(&pool.class);
+        shortfall_in_pools(policy, &self.region, drives, tolerated, is_affected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::tests::{drives_of, policy_on};
+
+    #[test]
+    fn only_the_pool_of_a_drive_can_hold_up_its_departure() {
+        let before = drives_of(&["hdd", "hdd", "hdd", "nvme", "nvme"]);
+        let leaves = |class: &str, staying: &[Drive]| {
+            let departure = Departure {
+                policies: ["hdd", "nvme", "tape"].map(policy_on).into(),
+                region: before[0].region.clone(),
+                classes: [class.parse().unwrap()].into(),
+                before: before.clone(),
+                staying: staying.to_vec(),
+            };
+            [departure.check_drain(), departure.check_removal()].map(|it| it.is_ok())
+        };
+        // One of the two nvme drives is out of use, and there is no tape.
+        assert_eq!(leaves("hdd", &before[1..4]), [true; 2]);
+        assert_eq!(leaves("hdd", &before[2..]), [false; 2]);
+        assert_eq!(leaves("nvme", &before[..4]), [false; 2]);
     }
 }
