@@ -108,9 +108,9 @@ impl Sweeper {
         blobs: BTreeSet<BlobId>,
         cutoff: &Cutoff,
     ) -> Result<(), MetadataError> {
-        let (mut batches, mut failures) = (vec![blobs], Vec::new());
+        let (mut batches, mut failure, mut refusals) = (vec![blobs], None, 0);
         while let Some(mut batch) = batches.pop()
-            && failures.len() < MOST_FAILURES
+            && refusals < MOST_REFUSALS
         {
             match self.sweep(batch.clone(), cutoff).await {
                 Ok(()) => {}
@@ -120,13 +120,16 @@ impl Sweeper {
                             batches.push(batch.split_off(&middle));
                             batches.push(batch);
                         }
-                        _ => failures.push(error),
+                        _ => {
+                            refusals += usize::from(matches!(error, MetadataError::Database(_)));
+                            failure = Some(error);
+                        }
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
-        failures.pop().map_or(Ok(()), Err)
+        failure.map_or(Ok(()), Err)
     }
 
     async fn sweep(
@@ -309,8 +312,9 @@ const BATCH: usize = 64;
 /// A step takes about fifteen round trips, one after the other. The region's copier takes about eight for the 512
 /// blobs that it has in flight, and must not be faster.
 const BATCH_ON_POSTGRES: usize = 1024;
-/// A step ends when so many blobs have failed alone: then the cause is hardly a damaged row.
-const MOST_FAILURES: usize = 4;
+/// A step ends when the database has refused so many blobs alone: then the cause is hardly in their rows. Damaged rows
+/// don't count, because they stay at the front of every step.
+const MOST_REFUSALS: usize = 4;
 /// The same behind rows of other regions, of which there may be very many while one is away.
 const BATCH_OF_OTHERS: usize = 1000;
 /// Blobs whose fragments are deleted at once: at 4+2 about a hundred deletes in flight.

@@ -367,3 +367,22 @@ async fn each_blob_of_a_batch_has_its_own_outcome() {
     }
     assert_eq!((sweeper.swept, garbage(&world).await), (2, 1));
 }
+
+#[tokio::test]
+async fn several_damaged_rows_do_not_hold_up_the_blobs_behind_them() {
+    let world = World::new().await;
+    let mut blobs = Vec::new();
+    for number in 0..=MOST_REFUSALS {
+        let key = format!("film {number}");
+        blobs.push(world.put(&key).await);
+        world.delete(&key).await;
+    }
+    blobs.sort_unstable();
+    let intact = blobs.pop().unwrap();
+    for blob in blobs {
+        world.set_layout(blob, "?").await;
+    }
+    world.clock.advance_ms(2 * HOUR_MS);
+    sweeper(&world).work().await.unwrap_err();
+    assert_eq!(world.fragments(intact).await, 0);
+}
