@@ -57,7 +57,7 @@ struct Round {
     began: Instant,
     /// When it starts over.
     restart: Instant,
-    /// The time since the last start that went into blobs that could not be repaired.
+    /// The time since the last start that repaired nothing, with the rests that followed it.
     in_vain: Duration,
     has_swept: bool,
     settled: u64,
@@ -79,6 +79,17 @@ impl Round {
             error: None,
             last_written: None,
         }
+    }
+
+    /// Counts the part of a step that a new start would repeat: its failed jobs, or all of it if it only read pages.
+    fn count_step(&mut self, worked: Duration, pace_percent: u8, outcomes: &[Outcome]) {
+        let took = worked * 100 / u32::from(pace_percent);
+        let failed = outcomes.iter().filter(|it| it.error.is_some()).count();
+        self.in_vain += match outcomes.len() {
+            0 if self.selection.is_at_end() => Duration::ZERO,
+            0 => took,
+            all => took * failed as u32 / all as u32,
+        };
     }
 
     /// Blobs that can't be repaired are tried again after each start. So the next start comes later the more time they
@@ -195,9 +206,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Queues the next blobs, and repairs a task of them.
-    async fn repair(&mut self, round: &mut Round) -> Result<(), WorkError> {
-        let began = Instant::now();
+    /// Queues the next blobs, and repairs a task of them, in the step that `began`.
+    async fn repair(&mut self, round: &mut Round, began: Instant) -> Result<(), WorkError> {
         let drives = self.crew.mover.store.known_drives();
         for _ in 0..PAGES_PER_STEP {
             if round.selection.is_at_end() || !self.crew.wants_jobs() {
@@ -259,7 +269,7 @@ impl Repairer {
         self.chunks.avoid(&refused.collect::<Vec<_>>());
         round.settled += written + found_intact;
         round.blocked += sum(|it| it.blocked);
-        round.in_vain += began.elapsed() * failed as u32 / outcomes.len().max(1) as u32;
+        round.count_step(began.elapsed(), self.crew.style.pace_percent, outcomes);
         // The rest before this step is a part of what it takes.
         let rate = (bytes > 0).then(|| {
             let since = round.last_written.replace(Instant::now()).unwrap_or(began);
@@ -286,6 +296,7 @@ impl Repairer {
 
     /// One step of a round; whether the round is over.
     async fn step(&mut self, round: &mut Round) -> Result<bool, WorkError> {
+        let began = Instant::now();
         self.step_count().await?;
         self.step_strays().await?;
         if !round.selection.is_at_end() || !self.crew.is_idle() {
@@ -297,7 +308,7 @@ impl Repairer {
                 self.begin_count();
                 self.begin_strays().await?;
             }
-            self.repair(round).await?;
+            self.repair(round, began).await?;
             return Ok(false);
         }
         if !std::mem::replace(&mut round.has_swept, true) {

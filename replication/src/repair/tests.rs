@@ -106,6 +106,22 @@ async fn what_can_be_repaired_does_not_wait_for_what_cannot() {
     assert_eq!(debts(&world).await, 3 * beyond_help.len() as u64);
 }
 
+/// Otherwise a throttled repair, or one behind a long queue of the index, starts over before it gets any further.
+#[test]
+fn rests_and_pages_without_debts_postpone_the_next_start_of_a_round() {
+    let (mut round, second) = (Round::new(), Duration::from_secs(1));
+    let blocked = Outcome {
+        error: Some("no drive".to_owned()),
+        ..Outcome::default()
+    };
+    round.count_step(second, 10, &[Outcome::default()]);
+    assert_eq!(round.in_vain, Duration::ZERO);
+    round.count_step(second, 10, &[blocked, Outcome::default()]);
+    assert_eq!(round.in_vain, 5 * second);
+    round.count_step(second, 50, &[]);
+    assert_eq!(round.in_vain, 7 * second);
+}
+
 #[tokio::test]
 async fn what_a_drive_lost_is_written_there_again() {
     let world = World::new().await;
