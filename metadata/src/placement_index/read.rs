@@ -127,22 +127,27 @@ pub(crate) async fn damaged_sets(
 }
 
 macro_rules! sets_on_drives {
-    ($position:literal) => {
+    ($has_number:literal) => {
         ListSql::new(
             &[Bytes("number")],
             select_sets!(
                 "set_id > $2 AND region = $3 AND (layout = '?' OR EXISTS (SELECT 1 FROM listed WHERE ",
-                $position,
-                " > 0)) ORDER BY set_id LIMIT $4"
+                $has_number,
+                ")) ORDER BY set_id LIMIT $4"
             ),
         )
     };
 }
-static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number)");
-static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!("position(number IN drives)");
+static ON_DRIVES_SQLITE: ListSql = sets_on_drives!("instr(drives, number) > 0");
+/// The bytes of drive 256 also occur in every set of drive 1. Pages of such sets would keep the walk over an empty drive
+/// from being complete for as long as the index is updated.
+static ON_DRIVES_POSTGRES: ListSql = sets_on_drives!(
+    "position(number IN drives) > 0 AND (SELECT bool_or(substr(drives, byte, 4) = number) \
+     FROM generate_series(1, length(drives), 4) AS byte)"
+);
 
-/// A region's sets that may name one of the drives with these numbers, by id. The match is by bytes, so the caller
-/// checks each set again.
+/// A region's sets that may name one of the drives with these numbers, by id. SQLite matches at any offset, so the
+/// caller checks each set again.
 pub(crate) async fn sets_on_drives(
     tx: &mut Tx<'_>,
     region: &Region,
