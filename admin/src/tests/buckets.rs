@@ -28,7 +28,7 @@ async fn policies_and_buckets_are_listed() {
         policies,
         json!({"policies": [{
             "name": "default", "layout": "4+2", "copies_up_to_bytes": 65536,
-            "small_layout": "copies:3", "protect": "drive", "generation": 1,
+            "small_layout": "copies:3", "protect": "drive", "drive_class": "default", "generation": 1,
             "quorum": null, "rules": [], "regions": [], "commit": "async",
             "filters": [], "objective_seconds": null,
         }]})
