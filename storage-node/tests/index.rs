@@ -7,7 +7,7 @@ mod common;
 
 use std::sync::Arc;
 
-use common::{Lab, drive, drive_config, large, run};
+use common::{Lab, drive, drive_config, large, run, small};
 use futures::future::join_all;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Disk, Fault, LookDisk, SimOp, Survival};
@@ -179,6 +179,47 @@ fn a_missing_or_damaged_index_is_rebuilt() {
         }
         assert!(found_while_open > 0);
     });
+}
+
+#[test]
+fn records_that_a_rebuild_could_not_read_are_found_once_they_can_be_read() {
+    run(async {
+        let lab = Lab::new().indexed();
+        // Three full segments, none of which is compacted if it loses a record.
+        let kept: Vec<_> = (0..12).map(|number| small(3 + 7 * number)).collect();
+        let store = lab.open().await;
+        for sample in &kept {
+            lab.put(&store, sample).await.unwrap();
+        }
+        drop(store);
+        lab.disk.kill();
+        lab.forget_checkpoint();
+
+        let flip = || (lab.disk).flip_bit("segments/0000000000000001.seg", 4096 + 10, 0);
+        flip();
+        let mut indexes = Vec::new();
+        for _start in 0..2 {
+            let store = open_and_count(&lab, kept.len() - 1).await;
+            assert_eq!(stats(&store).bad_records, 1);
+            drop(store);
+            lab.disk.kill();
+            let mut files = index_files(&lab);
+            files.retain(|(path, _)| path.starts_with("staging/checkpoint-"));
+            indexes.push(files);
+        }
+        assert!(!indexes[0].is_empty());
+        assert!(indexes[0] == indexes[1], "lasting damage causes no rebuild");
+
+        flip();
+        let store = open_and_count(&lab, kept.len()).await;
+        assert!(kept[0].read(&store, lab.id).await.unwrap() == kept[0].whole());
+    });
+}
+
+async fn open_and_count(lab: &Lab, fragments: usize) -> LocalStore {
+    let store = lab.open().await;
+    assert_eq!(list(lab, &store).await.unwrap().len(), fragments);
+    store
 }
 
 #[test]

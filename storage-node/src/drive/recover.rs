@@ -99,6 +99,7 @@ fn resume<'r>(
     if let Some(number) = covered.iter().find(|it| !replay.segments.contains_key(it)) {
         return Err(Unused::Stale(format!("segment {number:x} is not in it")));
     }
+    replay.check_damaged(covered)?;
     for (expected, number) in (horizon.segment..).zip(later) {
         if *number != expected {
             return Err(Unused::Stale(format!("segment {expected:x} is missing")));
@@ -225,10 +226,27 @@ impl<'r> Replay<'r> {
         scan::read(self.owner, self.health, number, newest)
     }
 
+    /// Reads the segments again that were damaged when they were indexed. If the cause has gone, such as a bad cable, they
+    /// have records that the index lacks and that compaction would delete.
+    fn check_damaged(&mut self, covered: &[u64]) -> Result<(), Unused> {
+        for number in covered {
+            if self.segments.get(number).is_some_and(|it| it.is_damaged) {
+                let contents = self.read(*number).map_err(Unused::Unusable)?;
+                if !contents.segment.is_damaged {
+                    let reason = format!("segment {number:x} is no longer damaged");
+                    return Err(Unused::Stale(reason));
+                }
+                self.damaged += contents.damaged;
+            }
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, number: u64, contents: scan::Contents) -> Result<(), Failure> {
         // The checkpoint has the counts of the segment that its horizon is in.
-        let len = contents.segment.len;
-        self.segments.entry(number).or_insert(contents.segment).len = len;
+        let (len, is_damaged) = (contents.segment.len, contents.segment.is_damaged);
+        let segment = self.segments.entry(number).or_insert(contents.segment);
+        (segment.len, segment.is_damaged) = (len, is_damaged);
         for record in contents.records {
             let (at, len) = (record.place.at, record.len() as u32);
             match record.body {

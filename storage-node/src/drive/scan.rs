@@ -138,6 +138,7 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
     while let Some(record) = scanner.next()? {
         records.push(record);
     }
+    let mut has_read_errors = !scanner.failures.is_empty();
     for failure in scanner.failures.drain(..) {
         health.note(&failure, &tree.counters);
     }
@@ -173,14 +174,22 @@ fn scan_one(tree: &Tree, health: &Health, mut scanner: Scanner) -> Result<Conten
         .or_else(|| records.iter().any(is_long).then_some(Version::V2));
     records.retain(|record| {
         let offset = record.place.at.offset;
-        let is_torn = offset >= proven && !scanner.is_whole(record);
+        if offset < proven {
+            return true;
+        }
+        let is_whole = scanner.is_whole(record);
+        has_read_errors |= is_whole.is_err();
+        let is_torn = !is_whole.unwrap_or(false);
         if is_torn {
             tracing::info!(segment = scanner.path, offset, "torn record");
         }
         !is_torn
     });
     Ok(Contents {
-        segment: Segment::new(scanner.end, version, scanner.generation),
+        segment: Segment {
+            is_damaged: damaged > 0 || has_read_errors,
+            ..Segment::new(scanner.end, version, scanner.generation)
+        },
         records,
         damaged: damaged as u64,
     })
@@ -338,21 +347,19 @@ impl Scanner {
     }
 
     /// Whether all blocks of a record are as they were written.
-    fn is_whole(&self, record: &Record) -> bool {
+    fn is_whole(&self, record: &Record) -> Result<bool, Failure> {
         let Body::Put { header, table } = &record.body else {
-            return true;
+            return Ok(true);
         };
-        let Ok(payload) = self.payload(record) else {
-            return false;
-        };
+        let payload = self.payload(record)?;
         if payload.len() != record.payload_len {
-            return false;
+            return Ok(false);
         }
         let checksum = BlockChecksum::new(&header.id);
         let mut rest = Bytes::from(payload);
-        (0..).zip(table).all(|(number, expected)| {
+        Ok((0..).zip(table).all(|(number, expected)| {
             let block = rest.split_to(header.block_len(number) as usize);
             checksum.holds(number, &block, *expected)
-        })
+        }))
     }
 }

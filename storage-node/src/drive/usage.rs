@@ -22,6 +22,8 @@ pub(crate) struct Segment {
     pub(crate) graves: Graves,
     /// It belongs to another drive, and is left alone.
     pub(crate) is_foreign: bool,
+    /// A part of it could not be read or did not verify when it was indexed, so the index may lack some of its records.
+    pub(crate) is_damaged: bool,
     /// Not to be compacted: something in it can't be read.
     pub(crate) pinned: bool,
 }
@@ -78,6 +80,7 @@ impl Segment {
             live_records: 0,
             graves: Graves::default(),
             is_foreign: false,
+            is_damaged: false,
             pinned: false,
         }
     }

@@ -25,6 +25,7 @@ const VERSION: u64 = 1;
 const PREFIX: &str = "checkpoint-";
 const HAS_GENERATION: u64 = 1;
 const FOREIGN: u64 = 2;
+const DAMAGED: u64 = 4;
 
 /// A checkpoint without its segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +66,8 @@ pub(crate) fn encode(it: &Checkpoint, segments: &BTreeMap<u64, Segment>) -> Vec<
     for (number, segment) in segments {
         let version = segment.version.map_or(0, |version| version as u64);
         let flags = u64::from(segment.generation.is_some()) * HAS_GENERATION
-            + u64::from(segment.is_foreign) * FOREIGN;
+            + u64::from(segment.is_foreign) * FOREIGN
+            + u64::from(segment.is_damaged) * DAMAGED;
         let generation = segment.generation.unwrap_or(0);
         add(
             &mut out,
@@ -138,6 +140,7 @@ impl<'b> Words<'b> {
         let generation = (flags & HAS_GENERATION != 0).then_some(generation);
         let mut segment = Segment::new(len, version, generation);
         segment.is_foreign = flags & FOREIGN != 0;
+        segment.is_damaged = flags & DAMAGED != 0;
         (segment.live_bytes, segment.live_records) = (self.next()?, self.next()?);
         segment.graves.count = self.next()?;
         for _ in 0..self.next()? {
