@@ -12,7 +12,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::object_lock::sql;
-use super::world::{HOUR_MS, World, region};
+use super::world::{HOUR_MS, World, on_postgres, region};
 
 super::on_both! {
     sets_and_members_match_the_tables_after_any_change,
@@ -215,4 +215,21 @@ async fn an_older_store_is_indexed_in_steps_and_read_meanwhile(world: World) {
     );
     assert_eq!(sets(&world, SetFilter::All).await.len(), 2);
     assert_matches(&world, new, 512).await;
+}
+
+/// The bytes of drive 256 occur in every set of drive 1, a byte further on.
+#[test]
+fn a_drive_is_not_found_across_two_numbers() {
+    on_postgres(|world| async move {
+        world.bucket("b").await;
+        world.put("b", "first", 100, "e").await;
+        while world.metadata.update_placement_index().await.unwrap() {}
+        let shifted = "INSERT INTO placement_sets \
+             (region, layout, drives, damaged, debts, blobs, bytes, oldest_ms, changed_in) \
+             SELECT region, layout, decode('00', 'hex') || drives || decode('000000', 'hex'), \
+             0, 0, 1, 1, 0, 0 FROM placement_sets";
+        sql(&world, shifted).await;
+        let found = sets(&world, SetFilter::OnDrives(vec![world.drives[0]])).await;
+        assert_eq!(found.len(), 1);
+    });
 }
