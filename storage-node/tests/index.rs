@@ -223,6 +223,19 @@ async fn open_and_count(lab: &Lab, fragments: usize) -> LocalStore {
 }
 
 #[test]
+fn a_drive_that_lost_all_its_fragment_files_lists_none_of_them() {
+    run(async {
+        let (lab, mut contents) = drive_with_index().await;
+        let is_file = |it: &Sample| lab.disk.peek(&file_of(&it.header.id)).is_some();
+        (contents.gone, contents.kept) = contents.kept.into_iter().partition(is_file);
+        assert!(!contents.gone.is_empty());
+        lab.disk.erase("fragments");
+        let store = lab.open().await;
+        contents.check(&lab, &store, "no files").await.unwrap();
+    });
+}
+
+#[test]
 fn a_drive_that_an_older_release_wrote_to_again_is_right() {
     run(async {
         let (mut lab, mut contents) = drive_with_index().await;

@@ -117,6 +117,10 @@ fn resume<'r>(
         return Err(Unused::Stale(format!("segment {number:x} is missing")));
     }
     replay.segments.retain(|number, _| !is_gone(number));
+    // Holdfast never removes a folder of fragments, but a file system check or an operator may.
+    if replay.files > 0 && owner.tree.list(FRAGMENTS)?.is_empty() {
+        return Err(Unused::Stale(format!("{FRAGMENTS}/ is empty")));
+    }
     replay.set_counts();
     replay.check_changing()?;
     Ok(Some(replay))
