@@ -67,9 +67,10 @@ impl Crew {
         }
     }
 
-    /// Whether the next step could use more jobs.
+    /// Whether the next step could use more jobs. None are planned while helpers give back more than this process can run.
     pub(crate) fn wants_jobs(&self) -> bool {
-        self.queue.len() < self.task_len * (1 + self.wanted_waiting())
+        let wanted = self.task_len * (1 + self.wanted_waiting());
+        self.queue.len() < wanted && self.returned.len() < wanted
     }
 
     /// Queues a job, unless its blob has one.
