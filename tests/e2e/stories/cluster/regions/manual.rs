@@ -193,6 +193,7 @@ fn run_replication_page(shell: &Shell) {
     for heading in [
         "Filters",
         "Objectives",
+        "Copies on demand",
         "Rules of a bucket",
         "What is not copied yet",
         "Bandwidth limits",
