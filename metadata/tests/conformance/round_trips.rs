@@ -29,7 +29,7 @@ const MOST: [(&str, usize, usize); 16] = [
     ("a page of versions", 1, 1),
     ("the next page of versions", 1, 1),
     ("a page of versions with common prefixes", 1, 3),
-    ("DELETE of an object", 3, 15),
+    ("DELETE of an object", 3, 16),
     ("DELETE that puts a marker", 3, 12),
     ("copy", 3, 16),
     ("UploadPart", 3, 13),

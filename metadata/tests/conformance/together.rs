@@ -71,7 +71,9 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     fallbacks, regions_down, missed_objectives, group_writes; \
     ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
     DROP TABLE bandwidth_limits, reencode_regions; \
-    DROP TABLE demand_copies, demand_totals, read_reports; \
+    DROP TABLE demand_copies, demand_totals, read_reports, deleted_keys, head_floor, head_backfill; \
+    DROP TABLE placement_sets, set_members, changed_blobs, placement_index, move_tasks; \
+    DROP FUNCTION holdfast_note_changed_blob CASCADE; \
     ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
     ALTER TABLE drives DROP COLUMN class; \
     DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \

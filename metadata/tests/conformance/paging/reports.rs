@@ -61,6 +61,7 @@ pub(super) async fn are_bounded(meter: &mut Meter) {
     meter
         .sql("TRUNCATE lost_blobs; DELETE FROM buckets WHERE bucket_id > 2")
         .await;
+    meter.sql("VACUUM ANALYZE buckets").await;
     let (exact, _) = lags(meter, 100 * ALL).await;
     let (exact, (cut, rows)) = (&exact.owed[0], lags(meter, 200).await);
     assert!(rows < ROWS * 3 / 4, "{rows} rows");
