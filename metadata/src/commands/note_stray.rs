@@ -3,7 +3,7 @@
 //!
 //! An id that has no row is condemned in the very table whose primary key a publish inserts, so
 //! that exactly one of the two can win. What is noted is deleted by nobody before its quarantine is
-//! over, and then only after [`super::strays::JudgeStray`] has asked all of this again.
+//! over, and then only after [`super::strays::JudgeStrays`] has asked all of this again.
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};

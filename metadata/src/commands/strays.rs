@@ -1,85 +1,123 @@
 //! A stray is doomed under its blob's lock before it is deleted, so that a repair and a sweep can't
-//! both have it.
+//! both have it. Each command takes a batch of one drive's strays, and sends the same few statements whatever its size.
+
+use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{DriveId, FragmentId};
 
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::queries::{horizon, marks};
-use crate::repair::{Stray, StrayVerdict};
+use crate::repair::StrayVerdict;
 use crate::sql::Tx;
+use crate::tables::placements::number_at;
 use crate::tables::{blobs, debts, placements, strays};
 
-/// Asks whether a stray may be deleted from a drive that has this mark.
-pub(crate) struct JudgeStray(pub(crate) Stray, pub(crate) Option<Mark>);
+/// Asks which of these strays may be deleted from a drive that has this mark.
+pub(crate) struct JudgeStrays {
+    pub(crate) drive: DriveId,
+    pub(crate) mark: Option<Mark>,
+    pub(crate) fragments: Vec<FragmentId>,
+}
 
-/// Says that a doomed stray is gone from its drive.
-pub(crate) struct ForgetStray(pub(crate) Stray);
+/// Says that doomed strays are gone from their drive.
+pub(crate) struct ForgetStrays(pub(crate) DriveId, pub(crate) Vec<FragmentId>);
 
 #[async_trait]
-impl Apply for JudgeStray {
-    type Outcome = StrayVerdict;
+impl Apply for JudgeStrays {
+    type Outcome = Vec<StrayVerdict>;
 
-    async fn apply(&self, tx: &mut Tx<'_>) -> Result<StrayVerdict, MetadataError> {
-        let Stray { drive, fragment } = &self.0;
-        if let Some(mark) = self.1
-            && !marks::is_current(tx, *drive, mark).await?
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<StrayVerdict>, MetadataError> {
+        if let Some(mark) = self.mark
+            && !marks::is_current(tx, self.drive, mark).await?
         {
-            return Ok(StrayVerdict::Kept);
+            return Ok(vec![StrayVerdict::Kept; self.fragments.len()]);
         }
-        let number = tx.drives().stored_number(Some(*drive))?;
-        let state = blobs::lock(tx, &fragment.blob).await?;
-        // An id whose row has expired is condemned again, so that nobody can publish it now.
-        if state.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
-            return Ok(StrayVerdict::Kept);
+        let number = tx.drives().stored_number(Some(self.drive))?;
+        let (placed, unwanted) = self.sort(tx, number).await?;
+        for fragment in &placed {
+            strays::forget_placed(tx, number, fragment).await?;
         }
-        let is_live = state.as_deref() == Some("live");
-        let placed = placements::drive_of(tx, fragment).await?;
-        // Of a blob that is not live, or a generation that is past, nothing is needed. (A stray
-        // is recorded only for a blob that was published or condemned, and a dead or condemned id
-        // never lives.)
-        if let (true, Some(placed)) = (is_live, placed) {
-            if placed == number {
-                strays::forget_placed(tx, number, fragment).await?;
-                return Ok(StrayVerdict::Placed);
-            }
-            // While the fragment is owed, this may be the only one there is.
-            let owed = debts::meant_for(tx, fragment).await?;
-            let is_nowhere = placed == 0;
-            if (owed.is_some() || is_nowhere) && !mutant::active(Mutant::IgnoreOwed) {
-                return Ok(StrayVerdict::Kept);
-            }
-        }
-        // A generation before a re-encode, or after a backup that was restored: while anything of the
-        // one that is known is missing, it may be all that there is of the blob.
-        if is_live && debts::is_other_generation_owed(tx, fragment).await? {
-            return Ok(StrayVerdict::Kept);
-        }
-        let due_ms = horizon::due_ms(tx).await?;
-        if due_ms == horizon::NOTHING {
-            return Ok(StrayVerdict::Kept);
-        }
-        let due_ms = if mutant::active(Mutant::IgnoreIntents) {
-            u64::MAX >> 1
-        } else {
-            due_ms
+        let doomed = doom(tx, number, &unwanted).await?;
+        let verdict = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
+            (true, _) => StrayVerdict::Placed,
+            (_, true) => StrayVerdict::Doomed,
+            _ => StrayVerdict::Kept,
         };
-        Ok(if strays::doom(tx, number, fragment, due_ms).await? {
-            StrayVerdict::Doomed
-        } else {
-            StrayVerdict::Kept
-        })
+        Ok(self.fragments.iter().map(verdict).collect())
     }
 }
 
+impl JudgeStrays {
+    /// Locks the blobs. Returns the fragments that a placement names on this drive, and those that nothing needs.
+    async fn sort(
+        &self,
+        tx: &mut Tx<'_>,
+        number: u32,
+    ) -> Result<(BTreeSet<FragmentId>, Vec<FragmentId>), MetadataError> {
+        let ids: Vec<_> = self.fragments.iter().map(|it| it.blob).collect();
+        let locked = placements::lock_all(tx, ids.clone()).await?;
+        let debts = debts::of_blobs(tx, &ids).await?;
+        let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
+        for fragment in &self.fragments {
+            let is_live = locked.is_live(fragment.blob);
+            // An id whose row has expired is condemned again, so that nobody can publish it now.
+            if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {
+                continue;
+            }
+            // Nothing is needed of a blob that is not live, or of a past generation. (A stray is recorded only for a
+            // blob that was published or condemned, and a dead or condemned id never lives.)
+            let drives = locked.drives(fragment.blob, &fragment.region, fragment.generation);
+            if let Some(home) = drives.and_then(|drives| number_at(drives, fragment.index)) {
+                if home == number {
+                    placed.insert(fragment.clone());
+                    continue;
+                }
+                // While the fragment has a debt or no drive, this may be its only copy.
+                if (debts.contains(fragment) || home == 0) && !mutant::active(Mutant::IgnoreOwed) {
+                    continue;
+                }
+            }
+            // A generation from before a re-encode, or from after a restored backup: while the current one has a
+            // debt, it may be all that is left of the blob.
+            let is_of_other_generation = |debt: &FragmentId| {
+                (debt.blob, &debt.region) == (fragment.blob, &fragment.region)
+                    && debt.generation != fragment.generation
+            };
+            if is_live != Some(true) || !debts.iter().any(is_of_other_generation) {
+                unwanted.push(fragment.clone());
+            }
+        }
+        Ok((placed, unwanted))
+    }
+}
+
+/// Dooms those of the fragments that are due, and returns them.
+async fn doom(
+    tx: &mut Tx<'_>,
+    drive: u32,
+    fragments: &[FragmentId],
+) -> Result<BTreeSet<FragmentId>, MetadataError> {
+    if fragments.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let due_ms = match horizon::due_ms(tx).await? {
+        horizon::NOTHING => return Ok(BTreeSet::new()),
+        _ if mutant::active(Mutant::IgnoreIntents) => u64::MAX >> 1,
+        due_ms => due_ms,
+    };
+    strays::doom_all(tx, drive, fragments, due_ms).await
+}
+
 #[async_trait]
-impl Apply for ForgetStray {
+impl Apply for ForgetStrays {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let number = tx.drives().stored_number(Some(self.0.drive))?;
-        strays::forget_deleted(tx, number, &self.0.fragment).await
+        let number = tx.drives().stored_number(Some(self.0))?;
+        strays::forget_deleted(tx, number, &self.1).await
     }
 }

@@ -1,17 +1,17 @@
 //! What a repair asks and tells: see [`crate::repair`] for the order.
 
 use holdfast_types::mark::Mark;
-use holdfast_types::{BlobId, DriveId};
+use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::commands::repair::{ReserveAll, SettleAll};
-use crate::commands::strays::{ForgetStray, JudgeStray};
+use crate::commands::strays::{ForgetStrays, JudgeStrays};
 use crate::queries::housekeeping;
 use crate::repair::{
     OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
     StrayVerdict,
 };
-use crate::tables::{debts, strays};
+use crate::tables::{debts, placements, strays};
 
 /// Debts that a page of [`Metadata::owed_page`] has at least room for: two placements of the widest
 /// layout, so that a page always holds one blob whole.
@@ -125,34 +125,50 @@ impl Metadata {
         query!(self.reader, strays::count())
     }
 
+    /// For each fragment, the drive that a live blob's placement names for it.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    pub async fn homes_of(&self, fragments: &[FragmentId]) -> Result<Vec<Option<DriveId>>> {
+        let homes = query!(self.reader, placements::homes(fragments))?;
+        self.named(|numbers| homes.iter().map(|home| numbers.drive(*home)).collect())
+            .await
+    }
+
     /// Asks whether a stray may be deleted. `Doomed` is for ever.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
-        self.judge_marked_stray(stray, None).await
+        let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment]);
+        Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
     }
 
-    /// The same for a drive whose mark was just read. The stray is kept if this database has not issued the
-    /// mark, so no delete can come before a rollback is detected.
+    /// The same for several strays of a drive whose mark was just read; the verdicts are in their order. All are kept
+    /// if this database has not issued the mark, so no delete can come before a rollback is detected.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
-    pub async fn judge_marked_stray(
+    pub async fn judge_strays(
         &self,
-        stray: Stray,
+        drive: DriveId,
         mark: Option<Mark>,
-    ) -> Result<StrayVerdict> {
-        self.number_drives(std::iter::once(Some(stray.drive)))
-            .await?;
-        self.run(JudgeStray(stray, mark)).await
+        fragments: Vec<FragmentId>,
+    ) -> Result<Vec<StrayVerdict>> {
+        self.number_drives(std::iter::once(Some(drive))).await?;
+        self.run(JudgeStrays {
+            drive,
+            mark,
+            fragments,
+        })
+        .await
     }
 
-    /// Says that a doomed stray is gone from its drive.
+    /// Says that doomed strays are gone from their drive.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
-    pub async fn forget_stray(&self, stray: Stray) -> Result<()> {
-        self.run(ForgetStray(stray)).await
+    pub async fn forget_strays(&self, drive: DriveId, fragments: Vec<FragmentId>) -> Result<()> {
+        self.run(ForgetStrays(drive, fragments)).await
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Placement, Region};
 
 use super::placements::{self, PackedBlob};
-use super::{listed_fragment, place_after, read_fragment, strays};
+use super::{BLOB, blob_list, listed_fragment, place_after, read_fragment, strays};
 use crate::error::MetadataError;
 use crate::model::{Debt, DebtKind};
 use crate::repair::OwedFragment;
@@ -144,23 +144,19 @@ pub(crate) async fn meant_for(
     row.map(|row| row.small(0)).transpose()
 }
 
-/// Whether something is owed of the fragment's blob in another generation than its own.
-pub(crate) async fn is_other_generation_owed(
+static OF_BLOBS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, region, generation, fragment_index FROM debts WHERE blob_id {IN_LIST}",
+);
+
+/// The fragments of these blobs that have a debt.
+pub(crate) async fn of_blobs(
     tx: &mut Tx<'_>,
-    fragment: &FragmentId,
-) -> Result<bool, MetadataError> {
-    let owed = tx
-        .fetch_one(
-            "SELECT debts.generation FROM debts WHERE debts.blob_id = $1 \
-             AND debts.region = $2 AND debts.generation <> $3 LIMIT 1",
-            values![
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0
-            ],
-        )
-        .await?;
-    Ok(owed.is_some())
+    blobs: &[BlobId],
+) -> Result<Vec<FragmentId>, MetadataError> {
+    let (sql, blobs) = (OF_BLOBS.text(tx.dialect()), blob_list(blobs)?);
+    let rows = tx.fetch(sql, values![&blobs]).await?;
+    rows.iter().map(read_fragment).collect()
 }
 
 static SETTLE_ALL: ListSql = ListSql::new(

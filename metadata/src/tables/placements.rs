@@ -242,11 +242,38 @@ pub(crate) async fn drive_of(
     Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
 }
 
+static OF_LIVE_BLOBS: ListSql = ListSql::new(
+    BLOB,
+    "SELECT blob_id, region, generation, drives FROM placements WHERE blob_id {IN_LIST} \
+     AND (SELECT state FROM blobs WHERE blobs.blob_id = placements.blob_id) = 'live'",
+);
+
+/// For each fragment, the number of the drive that its placement names. 0 if there is none, or the blob is not live.
+pub(crate) async fn homes(
+    tx: &mut Tx<'_>,
+    fragments: &[FragmentId],
+) -> Result<Vec<u32>, MetadataError> {
+    let blobs: Vec<BlobId> = fragments.iter().map(|it| it.blob).collect();
+    let (sql, blobs) = (OF_LIVE_BLOBS.text(tx.dialect()), blob_list(&blobs)?);
+    let mut placed: HashMap<Key, Vec<u8>> = HashMap::new();
+    for row in tx.fetch(sql, values![&blobs]).await? {
+        let key = (row.blob(0)?, row.text(1)?, Generation(row.small(2)?));
+        placed.insert(key, row.bytes(3)?);
+    }
+    let home = |id: &FragmentId| {
+        let drives = placed.get(&(id.blob, id.region.as_str().to_owned(), id.generation))?;
+        number_at(drives, id.index)
+    };
+    Ok(fragments.iter().map(|id| home(id).unwrap_or(0)).collect())
+}
+
 /// A placement's blob, region and generation.
 type Key = (BlobId, String, Generation);
 
 /// The placements of live blobs whose rows this transaction has locked.
 pub(crate) struct Locked {
+    /// Whether each blob that has a row is live.
+    blobs: HashMap<BlobId, bool>,
     /// The layout and the packed drives of each.
     rows: HashMap<Key, (String, Vec<u8>)>,
     changed: BTreeSet<Key>,
@@ -278,11 +305,12 @@ static SAVE: ListSql = ListSql::new(
 
 /// Locks the rows of `blobs` in the order of their ids, and then the placements of those that are live.
 pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Locked, MetadataError> {
-    let (dialect, blobs, mut live) = (tx.dialect(), blob_list(&blobs)?, Vec::new());
-    for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&blobs]).await? {
-        if row.str(1)? == "live" {
-            live.push(row.blob(0)?);
-        }
+    let (dialect, listed) = (tx.dialect(), blob_list(&blobs)?);
+    let (mut blobs, mut live) = (HashMap::new(), Vec::new());
+    for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&listed]).await? {
+        let (blob, is_live) = (row.blob(0)?, row.str(1)? == "live");
+        blobs.insert(blob, is_live);
+        live.extend(is_live.then_some(blob));
     }
     let (live, mut rows) = (blob_list(&live)?, HashMap::new());
     for row in tx
@@ -293,10 +321,19 @@ pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Lock
         rows.insert(key, (row.text(3)?, row.bytes(4)?));
     }
     let changed = BTreeSet::new();
-    Ok(Locked { rows, changed })
+    Ok(Locked {
+        blobs,
+        rows,
+        changed,
+    })
 }
 
 impl Locked {
+    /// `None` if the blob has no row.
+    pub(crate) fn is_live(&self, blob: BlobId) -> Option<bool> {
+        self.blobs.get(&blob).copied()
+    }
+
     /// The packed drives of a placement; `None` if it is gone or its blob is not live.
     pub(crate) fn drives(
         &self,

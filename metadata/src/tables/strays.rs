@@ -360,51 +360,45 @@ impl<'v> Reservation<'v> {
     }
 }
 
-/// Dooms a stray that nothing wants, if its time is not after `due_ms` or it was doomed before;
-/// whether it is doomed now. The caller has locked the blob's row.
-pub(crate) async fn doom(
-    tx: &mut Tx<'_>,
-    drive: u32,
-    fragment: &FragmentId,
-    due_ms: u64,
-) -> Result<bool, MetadataError> {
-    let doomed = tx
-        .execute(
-            "UPDATE strays SET doomed = 1 WHERE drive_number = $1 AND blob_id = $2 \
-             AND region = $3 AND generation = $4 AND fragment_index = $5 \
-             AND (doomed = 1 OR not_before_ms <= $6)",
-            values![
-                drive,
-                &fragment.blob,
-                fragment.region.as_str(),
-                fragment.generation.0,
-                u32::from(fragment.index.0),
-                due_ms
-            ],
-        )
-        .await?;
-    Ok(doomed == 1)
+fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String, MetadataError> {
+    key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
-/// Forgets a doomed stray that is off its drive.
+static DOOM_ALL: ListSql = ListSql::new(
+    KEY,
+    "UPDATE strays SET doomed = 1 WHERE {ROW_IN_LIST strays} AND (doomed = 1 OR not_before_ms <= $2) \
+     RETURNING blob_id, region, generation, fragment_index",
+);
+
+/// Dooms the strays whose time is not after `due_ms`. Returns them, and those that were doomed before. The caller has
+/// locked the blobs' rows, and has checked that nothing needs these fragments.
+pub(crate) async fn doom_all(
+    tx: &mut Tx<'_>,
+    drive: u32,
+    fragments: &[FragmentId],
+    due_ms: u64,
+) -> Result<BTreeSet<FragmentId>, MetadataError> {
+    let (sql, listed) = (DOOM_ALL.text(tx.dialect()), on_drive(drive, fragments)?);
+    let rows = tx.fetch(sql, values![&listed, due_ms]).await?;
+    rows.iter().map(read_fragment).collect()
+}
+
+static FORGET_DELETED: ListSql = ListSql::new(
+    KEY,
+    "DELETE FROM strays WHERE {ROW_IN_LIST strays} AND doomed = 1",
+);
+
+/// Forgets doomed strays that are off their drive.
 pub(crate) async fn forget_deleted(
     tx: &mut Tx<'_>,
     drive: u32,
-    fragment: &FragmentId,
+    fragments: &[FragmentId],
 ) -> Result<(), MetadataError> {
-    tx.execute(
-        "DELETE FROM strays WHERE drive_number = $1 AND blob_id = $2 AND region = $3 \
-         AND generation = $4 AND fragment_index = $5 AND doomed = 1",
-        values![
-            drive,
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0)
-        ],
-    )
-    .await?;
-    Ok(())
+    let (sql, listed) = (
+        FORGET_DELETED.text(tx.dialect()),
+        on_drive(drive, fragments)?,
+    );
+    tx.execute(sql, values![&listed]).await.map(drop)
 }
 
 /// Forgets a note of a fragment that is where the placement wants it.

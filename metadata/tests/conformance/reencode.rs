@@ -217,7 +217,8 @@ async fn a_new_generation_takes_the_old_ones_place(world: World) {
         let due = world.metadata.due_strays(drive, None, 10).await.unwrap();
         assert_eq!(due, [stray(blob, 0, index, drive)]);
         assert_eq!(judge(&world, &due[0]).await, StrayVerdict::Doomed);
-        world.metadata.forget_stray(due[0].clone()).await.unwrap();
+        let gone = vec![due[0].fragment.clone()];
+        world.metadata.forget_strays(drive, gone).await.unwrap();
     }
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     assert_eq!(placement(&world, blob).await, now);

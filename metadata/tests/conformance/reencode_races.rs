@@ -295,7 +295,10 @@ async fn sweep_strays(metadata: &Metadata, scene: &Scene, drive: DriveId, cue: &
             scene.note(|outcomes| outcomes.doomed += 1);
             scene.take(drive, stray.fragment.generation.0, stray.fragment.index.0);
             cue.wait().await;
-            metadata.forget_stray(stray).await.unwrap();
+            metadata
+                .forget_strays(drive, vec![stray.fragment])
+                .await
+                .unwrap();
         }
     }
 }

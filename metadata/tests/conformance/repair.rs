@@ -15,6 +15,7 @@ use super::world::{HOUR_MS, World, region};
 super::on_both! {
     owed_fragments_come_with_their_blob,
     a_repaired_fragment_moves_and_leaves_a_stray,
+    each_stray_of_a_batch_gets_its_own_verdict,
     what_has_changed_since_is_not_settled,
     a_late_writer_leaves_a_stray,
     a_doomed_stray_is_never_taken_in,
@@ -89,6 +90,11 @@ async fn strays(world: &World, drive: DriveId) -> Vec<Stray> {
 
 async fn judge(world: &World, stray: &Stray) -> StrayVerdict {
     world.metadata.judge_stray(stray.clone()).await.unwrap()
+}
+
+async fn forget(world: &World, Stray { drive, fragment }: Stray) {
+    let forgotten = world.metadata.forget_strays(drive, vec![fragment]);
+    forgotten.await.unwrap();
 }
 
 async fn drives_of(world: &World, blob: BlobId) -> Vec<Option<DriveId>> {
@@ -171,9 +177,42 @@ async fn a_repaired_fragment_moves_and_leaves_a_stray(world: World) {
     assert_eq!(strays(&world, old).await, std::slice::from_ref(&left));
     assert_eq!(judge(&world, &left).await, StrayVerdict::Doomed);
     assert_eq!(judge(&world, &left).await, StrayVerdict::Doomed, "again");
-    world.metadata.forget_stray(left).await.unwrap();
+    forget(&world, left).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     invariants::check(&world).await;
+}
+
+async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
+    use StrayVerdict::{Doomed, Kept, Placed};
+    world.bucket("b").await;
+    let (old, new) = (world.drives[2], DriveId::generate());
+    let moved = async |key: &str| {
+        let blob = damaged(&world, key).await;
+        reserve(&world, blob, 2, new).await;
+        settle(&world, blob, Some(old), new).await;
+        stray(blob, old).fragment
+    };
+    let (due, last_copy) = (moved("due").await, moved("last copy").await);
+    let debt = Debt {
+        fragment: last_copy.clone(),
+        drive: Some(new),
+        kind: DebtKind::Missing,
+    };
+    let report = ReportDebts { debts: vec![debt] };
+    world.metadata.report_debts(report).await.unwrap();
+    world.clock.advance_ms(GRACE_MS);
+    let recent = moved("recent").await;
+    let placed = stray(damaged(&world, "placed").await, old).fragment;
+    let unknown = stray(BlobId::generate(), old).fragment;
+
+    let all = vec![recent, placed, due, unknown, last_copy];
+    let homes = world.metadata.homes_of(&all).await.unwrap();
+    assert_eq!(homes, [Some(new), Some(old), Some(new), None, Some(new)]);
+    let verdicts = world.metadata.judge_strays(old, None, all.clone()).await;
+    assert_eq!(verdicts.unwrap(), [Kept, Placed, Doomed, Kept, Kept]);
+    world.metadata.forget_strays(old, all).await.unwrap();
+    let left = world.metadata.stray_count().await.unwrap();
+    assert_eq!(left, 2, "only the doomed one is forgotten");
 }
 
 async fn what_has_changed_since_is_not_settled(world: World) {
@@ -269,7 +308,7 @@ async fn a_doomed_stray_is_never_taken_in(world: World) {
         settle(&world, blob, Some(new), old).await,
         Settlement::Made(vec![false])
     );
-    world.metadata.forget_stray(stray(blob, old)).await.unwrap();
+    forget(&world, stray(blob, old)).await;
     assert_eq!(
         reserve(&world, blob, 2, old).await,
         Reservation::Made(vec![true]),
@@ -347,7 +386,7 @@ async fn repair_delete_and_sweep_come_in_any_order(world: World) {
                 _ => {
                     if verdict == Some(StrayVerdict::Doomed) {
                         on_disk.remove(&new);
-                        world.metadata.forget_stray(stray(blob, new)).await.unwrap();
+                        forget(&world, stray(blob, new)).await;
                     }
                 }
             }
@@ -395,7 +434,7 @@ async fn clear(
             assert_eq!(stray.fragment.blob, blob);
             assert_eq!(judge(world, &stray).await, StrayVerdict::Doomed);
             on_disk.remove(&drive);
-            world.metadata.forget_stray(stray).await.unwrap();
+            forget(world, stray).await;
         }
     }
 }

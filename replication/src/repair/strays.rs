@@ -3,18 +3,19 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{Stray, StrayVerdict};
 use holdfast_types::mark::Mark;
-use holdfast_types::{DriveId, StoreError};
+use holdfast_types::{DriveId, FragmentId, StoreError};
 
 use crate::marks::Marks;
 use crate::moves::Mover;
 use crate::worker::WorkError;
 
 /// Strays of one step.
-const STRAYS: usize = 64;
+const STRAYS: usize = 128;
 const STRAYS_AT_ONCE: usize = 16;
 /// A pass reads the strays that are not due too. If that takes longer than this, passes become rarer.
 const SLOW_SCAN: Duration = Duration::from_secs(1);
@@ -62,12 +63,20 @@ impl StrayPass {
             return Ok(self.drives.is_empty());
         };
         self.after = Some(last);
-        let results: Vec<Result<(), WorkError>> = stream::iter(due)
-            .map(|stray| delete(mover, stray, mark))
-            .buffer_unordered(STRAYS_AT_ONCE)
-            .collect()
-            .await;
-        results.into_iter().collect::<Result<(), WorkError>>()?;
+        let strays: Vec<FragmentId> = due.into_iter().map(|it| it.fragment).collect();
+        match delete(mover, drive, mark, strays.clone()).await {
+            Err(MetadataError::Corrupt(_)) => {}
+            done => return Ok(done.map(|()| false)?),
+        }
+        // A damaged row must not keep the other strays. `admin verify` reports it.
+        for stray in strays {
+            match delete(mover, drive, mark, vec![stray.clone()]).await {
+                Err(error @ MetadataError::Corrupt(_)) => {
+                    tracing::warn!(%drive, blob = %stray.blob, %error, "a surplus fragment is kept");
+                }
+                done => done?,
+            }
+        }
         Ok(false)
     }
 
@@ -80,44 +89,72 @@ impl StrayPass {
     }
 }
 
-async fn delete(mover: &Mover, stray: Stray, mark: Option<Mark>) -> Result<(), WorkError> {
+/// Deletes those of a drive's strays that nothing needs.
+async fn delete(
+    mover: &Mover,
+    drive: DriveId,
+    mark: Option<Mark>,
+    strays: Vec<FragmentId>,
+) -> Result<(), MetadataError> {
     let metadata = &mover.metadata;
-    if !is_surplus(mover, &stray).await?
-        || metadata.judge_marked_stray(stray.clone(), mark).await? != StrayVerdict::Doomed
-    {
+    let surplus = surplus(mover, drive, strays).await?;
+    if surplus.is_empty() {
         return Ok(());
     }
-    let blobs = mover.blobs.under(metadata.term()?);
-    let deletion = blobs.delete([(stray.drive, stray.fragment.clone())]).await;
-    if deletion.unreached.is_empty() {
-        metadata.forget_stray(stray).await?;
+    let verdicts = metadata.judge_strays(drive, mark, surplus.clone()).await?;
+    let doomed: Vec<_> = std::iter::zip(surplus, verdicts)
+        .filter(|(_, verdict)| *verdict == StrayVerdict::Doomed)
+        .map(|(fragment, _)| (drive, fragment))
+        .collect();
+    let gone = mover
+        .blobs
+        .under(metadata.term()?)
+        .delete(doomed)
+        .await
+        .gone;
+    if !gone.is_empty() {
+        let gone = gone.into_iter().map(|(_, fragment)| fragment);
+        metadata.forget_strays(drive, gone.collect()).await?;
     }
     Ok(())
 }
 
-/// Whether the drive that should have the fragment confirms that it has. Otherwise this may be the last
-/// one, whatever the placement says. A fragment that no placement needs is surplus anyway.
-async fn is_surplus(mover: &Mover, Stray { drive, fragment }: &Stray) -> Result<bool, WorkError> {
-    let placed = mover.metadata.placement(fragment.blob, fragment.generation);
-    let home = placed.await?.and_then(|placed| {
-        let drives = placed.placement.drives;
-        drives.get(usize::from(fragment.index.0)).copied().flatten()
-    });
-    let Some(home) = home.filter(|home| home != drive) else {
-        return Ok(true);
-    };
-    let kind = match mover.store.stat(home, fragment).await {
-        Ok(_) => return Ok(true),
-        Err(StoreError::NotFound { .. }) => DebtKind::Missing,
-        Err(StoreError::Corrupt { .. }) => DebtKind::Corrupt,
-        Err(_) => return Ok(false),
-    };
-    let debt = Debt {
-        fragment: fragment.clone(),
-        drive: Some(home),
-        kind,
-    };
-    let report = ReportDebts { debts: vec![debt] };
-    mover.metadata.report_debts(report).await?;
-    Ok(false)
+/// The strays whose proper drive confirms that it has the fragment. Any other may be the last copy, whatever the
+/// placement says. A fragment that no placement needs is surplus anyway.
+async fn surplus(
+    mover: &Mover,
+    drive: DriveId,
+    strays: Vec<FragmentId>,
+) -> Result<Vec<FragmentId>, MetadataError> {
+    let homes = mover.metadata.homes_of(&strays).await?;
+    let mut answers = stream::iter(std::iter::zip(strays, homes))
+        .map(|(fragment, home)| async move {
+            let answer = match home.filter(|home| *home != drive) {
+                Some(home) => mover.store.stat(home, &fragment).await.map(drop),
+                None => Ok(()),
+            };
+            (fragment, home, answer)
+        })
+        .buffered(STRAYS_AT_ONCE);
+    let (mut surplus, mut debts) = (Vec::new(), Vec::new());
+    while let Some((fragment, drive, answer)) = answers.next().await {
+        let kind = match answer {
+            Ok(()) => {
+                surplus.push(fragment);
+                continue;
+            }
+            Err(StoreError::NotFound { .. }) => DebtKind::Missing,
+            Err(StoreError::Corrupt { .. }) => DebtKind::Corrupt,
+            Err(_) => continue,
+        };
+        debts.push(Debt {
+            fragment,
+            drive,
+            kind,
+        });
+    }
+    if !debts.is_empty() {
+        mover.metadata.report_debts(ReportDebts { debts }).await?;
+    }
+    Ok(surplus)
 }

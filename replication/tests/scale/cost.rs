@@ -4,6 +4,9 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::load::Size;
+use crate::phases::DELETION;
+
 /// Counters that only rise.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Counters {
@@ -23,7 +26,7 @@ pub(crate) struct Cost {
     pub(crate) phase: &'static str,
     pub(crate) units: u64,
     pub(crate) unit: &'static str,
-    pub(crate) tuples: u64,
+    pub(crate) size: Size,
     pub(crate) before: Counters,
     pub(crate) after: Counters,
     pub(crate) elapsed: Duration,
@@ -39,20 +42,40 @@ const TOLERATED_FACTOR: f64 = 1.5;
 /// Below this, a count per unit is a few fixed requests.
 const TOLERATED_PER_UNIT: f64 = 0.005;
 /// A phase may read all placement sets a few times: they grow with the drives alone. A drain does it four times.
-const TOLERATED_SET_WALKS: u64 = 8;
+const TOLERATED_SET_WALKS: u32 = 8;
+/// Strays are deleted in batches of one drive. In a small store each drive has only one batch, of a few.
+const STATEMENTS_PER_DELETION: usize = 12;
+const MOST_STATEMENTS_PER_FRAGMENT: f64 = 2.0;
 
 impl Cost {
     fn per_unit(&self, counter: Counter) -> f64 {
         counter(&self.after).saturating_sub(counter(&self.before)) as f64 / self.units as f64
     }
 
-    pub(crate) fn statements(&self) -> f64 {
+    fn statements(&self) -> f64 {
         self.per_unit(|it| it.statements)
+    }
+
+    /// The statements per unit that the number of drives explains.
+    fn statements_for_drives(&self) -> f64 {
+        match self.phase {
+            DELETION => (STATEMENTS_PER_DELETION * self.size.drives) as f64 / self.units as f64,
+            _ => 0.0,
+        }
+    }
+
+    /// A complaint if the phase sent too many statements per fragment.
+    pub(crate) fn excess(&self) -> Option<String> {
+        let statements = self.statements();
+        let most = MOST_STATEMENTS_PER_FRAGMENT + self.statements_for_drives();
+        (self.unit == "fragments" && statements > most)
+            .then(|| format!("{}: {statements:.2} statements per fragment", self.phase))
     }
 
     /// The counts per unit that are higher than in the same phase of a smaller store.
     pub(crate) fn growth_since(&self, smaller: &Self) -> Vec<String> {
-        let set_walks = (TOLERATED_SET_WALKS * self.tuples) as f64 / self.units as f64;
+        let set_walks =
+            f64::from(TOLERATED_SET_WALKS * self.size.tuple_count()) / self.units as f64;
         let counts: [(&str, Counter, f64); 4] = [
             (
                 "rows without sets",
@@ -60,7 +83,11 @@ impl Cost {
                 TOLERATED_PER_UNIT,
             ),
             ("rows of sets", |it| it.set_rows, set_walks),
-            ("statements", |it| it.statements, TOLERATED_PER_UNIT),
+            (
+                "statements",
+                |it| it.statements,
+                TOLERATED_PER_UNIT + self.statements_for_drives(),
+            ),
             ("requests", |it| it.requests, TOLERATED_PER_UNIT),
         ];
         let mut grown = Vec::new();

@@ -28,7 +28,6 @@ const TEST_SIZES: &str = "1000:16 10000:160";
 const OBJECTS_PER_DRIVE: usize = 10_000;
 /// One node is lost, and the others must still have a place for each fragment.
 const FEWEST_NODES: usize = 8;
-const MOST_STATEMENTS_PER_REPAIR: f64 = 2.0;
 
 fn is_benchmark() -> bool {
     std::env::var_os(SIZES).is_some()
@@ -76,19 +75,7 @@ async fn no_cost_per_unit_grows_with_the_store() {
         for (cost, smaller) in store.costs.iter().zip(&smaller) {
             faults.extend(cost.growth_since(smaller));
         }
-        for cost in store
-            .costs
-            .iter()
-            .filter(|it| phases::REPAIRS.contains(&it.phase))
-        {
-            if cost.statements() > MOST_STATEMENTS_PER_REPAIR {
-                faults.push(format!(
-                    "{}: {:.2} statements per fragment",
-                    cost.phase,
-                    cost.statements()
-                ));
-            }
-        }
+        faults.extend(store.costs.iter().filter_map(cost::Cost::excess));
         smaller = store.costs;
     }
     assert!(faults.is_empty(), "{faults:#?}");

@@ -14,9 +14,7 @@ use crate::load::{self, WIDTH};
 use crate::store::{Process, Store};
 
 const DAY_MS: u64 = 24 * 3_600_000;
-
-/// The phases that must take two statements a fragment at most.
-pub(crate) const REPAIRS: [&str; 2] = ["repair drive", "repair node"];
+pub(crate) const DELETION: &str = "delete moved";
 
 impl Store {
     pub(crate) async fn run_all_phases(&mut self) {
@@ -26,9 +24,9 @@ impl Store {
         self.lose("find drive", &first[..1]).await;
         let risk = self.census("census at risk").await;
         assert_eq!(risk.at_risk(), self.nodes.fragments_on(&first[..1]));
-        self.repair(REPAIRS[0], &first[..1]).await;
+        self.repair("repair drive", &first[..1]).await;
         self.lose("find node", &second).await;
-        self.repair(REPAIRS[1], &second).await;
+        self.repair("repair node", &second).await;
 
         let drained = self.drives_of_node(2)[0];
         self.drain(drained).await;
@@ -154,7 +152,7 @@ impl Store {
         self.database.clock.advance_ms(DAY_MS);
         let all: Vec<DriveId> = self.nodes.drives().iter().map(|drive| drive.id).collect();
         let surplus = self.nodes.fragments_on(&all) - self.fragments();
-        self.measure("delete moved", "fragments", async |process, nodes| {
+        self.measure(DELETION, "fragments", async |process, nodes| {
             let before = nodes.deleted();
             let is_done = async || nodes.deleted() - before == surplus;
             process.run_until(&mut process.repairer().0, is_done).await;

@@ -88,7 +88,7 @@ impl Store {
             phase,
             units,
             unit,
-            tuples: self.size.tuple_count().into(),
+            size: self.size,
             before,
             after,
             elapsed,
