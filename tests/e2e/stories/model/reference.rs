@@ -273,7 +273,7 @@ impl Bucket {
     pub(crate) fn changed_since(&self, upload: &Upload) -> Is {
         match self.current(&upload.key) {
             Some(object) if object.sent_ms > upload.begun.answered_ms => Is::Yes,
-            Some(object) if object.sent_ms < upload.begun.answered_ms => Is::No,
+            Some(object) if object.sent_ms < upload.begun.sent_ms => Is::No,
             None if !self.deleted.contains(&upload.key) => Is::No,
             _ => Is::Unclear,
         }
