@@ -199,6 +199,22 @@ async fn quiet(lab: &Lab) {
     }
 }
 
+/// Waits until the drive's own threads have done `what`, or the power is cut. On a busy machine, a thread that has not
+/// started yet looks quiet.
+async fn wait_for(lab: &Lab, what: &str, is_done: impl Fn() -> bool) {
+    for _ in 0..10_000 {
+        quiet(lab).await;
+        if lab.disk.is_cut() || is_done() {
+            return;
+        }
+    }
+    panic!("the drive did not get to {what}");
+}
+
+fn has_compacted(store: &LocalStore) -> bool {
+    store.stats()[0].1.compactions > 0
+}
+
 fn some(kind: fn(u64) -> Sample, seeds: std::ops::Range<u64>) -> Vec<Sample> {
     seeds.map(kind).collect()
 }
@@ -288,12 +304,12 @@ fn files_and_records_that_change_across_checkpoints_and_merges() {
         cut_everywhere("index", &lab, &Ledger::default(), |lab, store, ledger| {
             async move {
                 let samples = [large(0), large(1), small(2), large(3)];
-                ledger.put_all(lab, store, &samples[..3]).await;
+                ledger.put_all(lab, store, &samples[..2]).await;
+                // After the files, so that the log's thread finds the recent changes at their limit.
+                ledger.put_all(lab, store, &samples[2..3]).await;
                 ledger.delete_all(lab, store, &samples[1..3]).await;
                 ledger.put_all(lab, store, &samples[3..]).await;
-                quiet(lab).await;
-                let runs = lab.disk.names("index");
-                assert!(lab.disk.is_cut() || !runs.is_empty(), "it wrote an index");
+                wait_for(lab, "an index", || !lab.disk.names("index").is_empty()).await;
             }
             .boxed()
         })
@@ -334,9 +350,7 @@ fn long_records_that_are_summed_up_freed_and_compacted() {
                     ledger.put_all(lab, store, some).await;
                 }
                 ledger.delete_all(lab, store, &samples[2..4]).await;
-                quiet(lab).await;
-                let stats = store.stats()[0].1;
-                assert!(lab.disk.is_cut() || stats.compactions > 0, "{stats:?}");
+                wait_for(lab, "a compaction", || has_compacted(store)).await;
             }
             .boxed()
         })
@@ -379,12 +393,7 @@ fn compact(lab: Lab) {
                 }
                 let last: Vec<Sample> = samples(kept).take(1).collect();
                 ledger.delete_all(lab, store, &last).await;
-                quiet(lab).await;
-                let stats = store.stats()[0].1;
-                assert!(
-                    lab.disk.is_cut() || stats.compactions > 0,
-                    "it did compact: {stats:?}"
-                );
+                wait_for(lab, "a compaction", || has_compacted(store)).await;
             }
             .boxed()
         })
