@@ -19,7 +19,7 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use super::destinations::copy_west;
 use super::lifecycle::{drops, rule, set_rules};
 use super::postgres_server;
-use super::world::{Place, World, on_postgres, region};
+use super::world::{Place, World, alone_on_postgres, region};
 
 const ROWS: usize = 2000;
 /// A query that starts each page at the table's beginning, or reads on to its end, reads 40 rows for each entry.
@@ -27,7 +27,7 @@ const PAGE: usize = 25;
 
 #[test]
 fn postgres_reads_no_more_for_a_page_or_a_report_than_it_needs() {
-    on_postgres(|world| async move {
+    alone_on_postgres(|world| async move {
         let buckets = [
             world.bucket("b").await,
             world.versioned_bucket("deep").await,

@@ -15,7 +15,13 @@ pub(crate) mod server;
 pub(crate) struct Server {
     server: server::Server,
     databases: AtomicU32,
+    /// A second server, which has only the database [`ALONE`].
+    alone: OnceLock<server::Server>,
 }
+
+/// A database for the one test that counts rows exactly. An open transaction in any database of a server makes scans
+/// in all others read the index entries of deleted rows again.
+pub(crate) const ALONE: &str = "alone";
 
 /// The server, started by the first test that asks; `None` where there is no PostgreSQL.
 pub(crate) fn server() -> Option<&'static Server> {
@@ -44,11 +50,16 @@ impl Server {
         Some(Self {
             server,
             databases: AtomicU32::new(0),
+            alone: OnceLock::new(),
         })
     }
 
     /// The address of a database, for a client that calls itself `application`.
     pub(crate) fn url(&self, database: &str, application: &str) -> String {
+        if database == ALONE {
+            let server = self.alone.get_or_init(|| server::Server::start().unwrap());
+            return server.url("postgres", application);
+        }
         self.server.url(database, application)
     }
 

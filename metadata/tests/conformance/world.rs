@@ -80,6 +80,14 @@ pub(crate) fn on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F
     });
 }
 
+/// The same on a server that no other test uses. Only one test may call this.
+pub(crate) fn alone_on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
+    if postgres_server::server().is_some() {
+        let place = Place::Postgres(postgres_server::ALONE.to_owned());
+        runtime().block_on(async { story(World::new(place).await).await });
+    }
+}
+
 /// What holds back readers of change logs: the transactions with the lowest ids, in any database.
 async fn oldest_transactions() -> Vec<String> {
     let Some(server) = postgres_server::server() else {

@@ -1,8 +1,8 @@
 //! The PostgreSQL server, and what is measured of one of its databases.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,14 +14,15 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use crate::postgres_server::server::{Server, new_folder};
 use crate::{load, postgres_server};
 
+const NAME: &str = "scale";
 /// The benchmark's server is larger than that of the tests, is on a disk, and vacuums as a real one does.
 const BENCHMARK: &str = "-c shared_buffers=2GB -c max_wal_size=8GB -c autovacuum=on -c deadlock_timeout=1s \
      -c shared_preload_libraries=pg_stat_statements";
 
-/// An empty store in a database of its own.
+/// An empty store on a server of its own. Another test's open transactions would make scans read deleted rows again.
 pub(crate) struct Database {
-    server: &'static (Server, PathBuf),
-    name: String,
+    server: Server,
+    folder: PathBuf,
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) sent: Arc<Sent>,
 }
@@ -56,7 +57,10 @@ impl StatementHook for Sent {
 
 fn start_server() -> Option<(Server, PathBuf)> {
     let (folder, arguments) = if crate::is_benchmark() {
-        let folder = std::env::temp_dir().join(format!("holdfast-scale-{}", std::process::id()));
+        static MADE: AtomicU32 = AtomicU32::new(0);
+        let number = MADE.fetch_add(1, Ordering::Relaxed);
+        let name = format!("holdfast-scale-{}-{number}", std::process::id());
+        let folder = std::env::temp_dir().join(name);
         std::fs::create_dir(&folder).unwrap();
         (folder, BENCHMARK)
     } else {
@@ -72,16 +76,15 @@ fn start_server() -> Option<(Server, PathBuf)> {
 impl Database {
     /// With these drives and one bucket, `b`. `None` where PostgreSQL is not installed.
     pub(crate) async fn new(drives: Vec<Drive>, protect: FailureDomain) -> Option<Self> {
-        static SERVER: OnceLock<Option<(Server, PathBuf)>> = OnceLock::new();
-        static MADE: AtomicU32 = AtomicU32::new(0);
+        let (server, folder) = start_server()?;
         let database = Self {
-            server: SERVER.get_or_init(start_server).as_ref()?,
-            name: format!("scale_{}", MADE.fetch_add(1, Ordering::Relaxed)),
+            server,
+            folder,
             clock: Arc::new(ManualClock::new(load::NOW_MS)),
             sent: Arc::default(),
         };
         database
-            .execute_in("postgres", format!("CREATE DATABASE {}", database.name))
+            .execute_in("postgres", format!("CREATE DATABASE {NAME}"))
             .await;
         if crate::is_benchmark() {
             let extension = "CREATE EXTENSION IF NOT EXISTS pg_stat_statements".to_owned();
@@ -100,7 +103,7 @@ impl Database {
         let config = MetadataConfig {
             postgres_connections: 8,
             in_regions: true,
-            ..MetadataConfig::new(self.server.0.url(&self.name, "worker"))
+            ..MetadataConfig::new(self.server.url(NAME, "worker"))
         };
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let hook = Arc::clone(&self.sent) as Arc<dyn StatementHook>;
@@ -110,11 +113,11 @@ impl Database {
     }
 
     pub(crate) async fn connect(&self) -> PgConnection {
-        self.connect_to(&self.name).await
+        self.connect_to(NAME).await
     }
 
     async fn connect_to(&self, database: &str) -> PgConnection {
-        PgConnection::connect(&self.server.0.url(database, "meter"))
+        PgConnection::connect(&self.server.url(database, "meter"))
             .await
             .unwrap()
     }
@@ -128,18 +131,10 @@ impl Database {
         connection.close().await.unwrap();
     }
 
-    /// Does what autovacuum would have done while the store grew.
-    pub(crate) async fn vacuum(&self) {
-        self.execute_in(&self.name, "VACUUM ANALYZE".to_owned())
+    /// Does what autovacuum would have done meanwhile to these tables, or to all if none is named.
+    pub(crate) async fn vacuum(&self, tables: &str) {
+        self.execute_in(NAME, format!("VACUUM ANALYZE {tables}"))
             .await;
-    }
-
-    pub(crate) async fn remove(&self) {
-        self.execute_in(
-            "postgres",
-            format!("DROP DATABASE {} WITH (FORCE)", self.name),
-        )
-        .await;
     }
 
     /// The rows and index entries that the server has read, also those that it filtered out: of all tables, and of
@@ -167,7 +162,7 @@ impl Database {
 
     /// The server's first process.
     pub(crate) fn process(&self) -> String {
-        let file = std::fs::read_to_string(self.server.1.join("data/postmaster.pid")).unwrap();
+        let file = std::fs::read_to_string(self.folder.join("data/postmaster.pid")).unwrap();
         file.lines().next().unwrap().to_owned()
     }
 

@@ -84,6 +84,5 @@ async fn repair_time(count: usize) -> Option<Duration> {
         workers.stop(DEADLINE).await;
         process.metadata.close().await;
     }
-    store.database.remove().await;
     Some(elapsed)
 }

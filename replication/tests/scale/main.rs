@@ -71,7 +71,6 @@ async fn no_cost_per_unit_grows_with_the_store() {
         };
         println!("{}", cost::HEADING);
         store.run_all_phases().await;
-        store.database.remove().await;
         for (cost, smaller) in store.costs.iter().zip(&smaller) {
             faults.extend(cost.growth_since(smaller));
         }

@@ -22,6 +22,8 @@ impl Store {
         let (first, second) = (self.drives_of_node(0), self.drives_of_node(1));
 
         self.lose("find drive", &first[..1]).await;
+        // The first scan of the emptied queue would read its dead rows, which are the previous phase's cost.
+        self.database.vacuum("changed_blobs").await;
         let risk = self.census("census at risk").await;
         assert_eq!(risk.at_risk(), self.nodes.fragments_on(&first[..1]));
         self.repair("repair drive", &first[..1]).await;
@@ -48,7 +50,7 @@ impl Store {
     async fn index(&mut self) {
         let objects = self.size.objects.into();
         self.measure("index", "objects", async |_, _| objects).await;
-        self.database.vacuum().await;
+        self.database.vacuum("").await;
     }
 
     async fn lose(&mut self, phase: &'static str, drives: &[DriveId]) {

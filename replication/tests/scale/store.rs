@@ -39,7 +39,7 @@ impl Store {
         let mut connection = database.connect().await;
         load::insert_objects(&mut connection, size, &nodes.drives()).await;
         connection.close().await.unwrap();
-        database.vacuum().await;
+        database.vacuum("").await;
         Some(Self {
             size,
             nodes,
