@@ -161,6 +161,11 @@ pub(crate) const ADVISORY_LOCK: &str = "SELECT pg_advisory_xact_lock(75242488940
 const FOREIGN_META: &str = "its table `meta` belongs to another application: give Holdfast a database or \
                             a schema of its own";
 
+const MIGRATION_ATTEMPTS: u32 = 10;
+
+/// PostgreSQL's code for `deadlock_detected`.
+const DEADLOCK: &str = "40P01";
+
 /// This binary's schema.
 pub(crate) const NEWEST: u64 = u64::MAX;
 
@@ -193,6 +198,21 @@ pub(crate) async fn migrate_sqlite_to(
 
 /// See [`migrate_sqlite`].
 pub(crate) async fn migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
+    // Running processes lock tables in many orders, so PostgreSQL may end the migration to break a deadlock.
+    for _ in 1..MIGRATION_ATTEMPTS {
+        match try_migrate_postgres(connection).await {
+            Err(OpenError::Database(sqlx::Error::Database(error)))
+                if error.code().is_some_and(|code| code == DEADLOCK) =>
+            {
+                tracing::info!("the migration met a deadlock and starts again");
+            }
+            done => return done,
+        }
+    }
+    try_migrate_postgres(connection).await
+}
+
+async fn try_migrate_postgres(connection: &mut sqlx::PgConnection) -> Result<(), OpenError> {
     // At a stricter level the versions would be read as they were before the lock was waited for.
     sqlx::raw_sql("BEGIN ISOLATION LEVEL READ COMMITTED")
         .execute(&mut *connection)
@@ -308,7 +328,8 @@ async fn make_way(connection: &mut sqlx::PgConnection, only_add: bool) -> Result
     if !only_add {
         return exclude_all(connection).await;
     }
-    sqlx::raw_sql("SET LOCAL lock_timeout = '5s'")
+    // Writers of objects lock their bucket first. With that table locked, none is between two of the other tables.
+    sqlx::raw_sql("SET LOCAL lock_timeout = '5s'; LOCK TABLE buckets")
         .execute(connection)
         .await?;
     Ok(())

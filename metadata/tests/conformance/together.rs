@@ -66,17 +66,11 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
     });
 }
 
-/// Has a database say that the step was never made from which on locks are others.
-const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blobs, \
-    fallbacks, regions_down, missed_objectives, group_writes; \
-    ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
-    DROP TABLE bandwidth_limits, reencode_regions; \
+const BACK_TO_SCHEMA_11: &str = "\
     DROP TABLE demand_copies, demand_totals, read_reports, deleted_keys, head_floor, head_backfill; \
     DROP TABLE placement_sets, set_members, changed_blobs, placement_index, move_tasks; \
     DROP FUNCTION holdfast_note_changed_blob CASCADE; \
-    ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
     ALTER TABLE drives DROP COLUMN class; \
-    DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     DROP TABLE layout_checks; ALTER TABLE changes DROP COLUMN storage_class; \
     DROP TABLE accounts, iam_entities, iam_policy_versions, iam_members, iam_inline_policies, \
     iam_attachments, key_uses; DROP FUNCTION holdfast_replace_generation CASCADE; \
@@ -84,7 +78,75 @@ const OLDER: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blob
     ALTER TABLE access_keys DROP COLUMN status, DROP COLUMN account_id, DROP COLUMN user_id, \
     DROP COLUMN expires_ms, DROP COLUMN key_limit, DROP COLUMN sealed_secret, \
     DROP COLUMN root_fingerprint; \
+    UPDATE meta SET value = '11' WHERE name = 'schema_version'";
+
+/// From schema 11 to the last one before the locks changed.
+const BACK_TO_SCHEMA_3: &str = "DROP TABLE regions, owed_copies, region_searches, lost_blobs, \
+    fallbacks, regions_down, missed_objectives, group_writes; \
+    ALTER TABLE buckets DROP COLUMN regions, DROP COLUMN replication; \
+    DROP TABLE bandwidth_limits, reencode_regions; \
+    ALTER TABLE reencode_jobs DROP COLUMN first_region_done; \
+    DROP TABLE drive_marks; ALTER TABLE processes DROP COLUMN reads; \
     UPDATE meta SET value = '3' WHERE name = 'schema_version'";
+
+/// Waits until another session waits for a lock on this table.
+fn until_awaited(table: &str) -> String {
+    format!(
+        "DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted \
+         AND relation = '{table}'::regclass \
+         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())) \
+         LOOP PERFORM pg_sleep(0.01); END LOOP; END $$"
+    )
+}
+
+/// Migrates from schema 11 beside other transactions. Each has run its first statements before, and runs the others
+/// meanwhile.
+async fn migrate_beside(world: World, transactions: Vec<(&str, String)>) {
+    let Place::Postgres(database) = &world.place else {
+        return;
+    };
+    let url = postgres_server::server().unwrap().url(database, "older");
+    let run = async |mut connection: sqlx::PgConnection, sql: String| {
+        let done = sqlx::raw_sql(sqlx::AssertSqlSafe(sql)).execute(&mut connection);
+        done.await.unwrap();
+        connection
+    };
+    let connect = async || sqlx::PgConnection::connect(&url).await.unwrap();
+    run(connect().await, BACK_TO_SCHEMA_11.to_owned()).await;
+    let mut others = Vec::new();
+    for (before, meanwhile) in transactions {
+        let connection = run(connect().await, format!("BEGIN; {before}")).await;
+        others.push(run(connection, format!("{meanwhile}; COMMIT")));
+    }
+    let config = world.place.config("newer");
+    let open = Metadata::open(&config, region(), world.clock.clone());
+    let migrate = async { open.await.unwrap() };
+    tokio::join!(migrate, futures::future::join_all(others));
+}
+
+#[test]
+fn a_migration_lets_a_running_write_finish() {
+    let write = "LOCK TABLE changes IN ROW EXCLUSIVE MODE NOWAIT";
+    let write = format!("{}; {write}", until_awaited("buckets"));
+    on_postgres(|world| migrate_beside(world, vec![("SELECT FROM buckets", write.clone())]));
+}
+
+#[test]
+fn a_migration_starts_again_after_a_deadlock() {
+    on_postgres(|world| {
+        // It leaves the search for deadlocks to the migration.
+        let reader = (
+            "SET deadlock_timeout = '1h'; SELECT FROM access_keys",
+            format!("{}; SELECT FROM buckets", until_awaited("changes")),
+        );
+        // It holds the migration between the reader's two tables, until the reader waits.
+        let brake = (
+            "SELECT FROM changes",
+            format!("{}; {}", until_awaited("changes"), until_awaited("buckets")),
+        );
+        migrate_beside(world, vec![reader, brake])
+    });
+}
 
 #[test]
 fn a_schema_is_not_made_newer_below_those_who_would_not_survive_it() {
@@ -95,7 +157,9 @@ fn a_schema_is_not_made_newer_below_those_who_would_not_survive_it() {
         let url = postgres_server::server().unwrap().url(database, "older");
         let running = world.metadata.serve_together().await.unwrap();
         let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
-        sqlx::raw_sql(OLDER).execute(&mut connection).await.unwrap();
+        for step in [BACK_TO_SCHEMA_11, BACK_TO_SCHEMA_3] {
+            sqlx::raw_sql(step).execute(&mut connection).await.unwrap();
+        }
 
         let config = world.place.config("newer");
         let open = async || Metadata::open(&config, region(), world.clock.clone()).await;
