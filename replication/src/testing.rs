@@ -142,10 +142,16 @@ impl World {
 
     /// Gives the placement of a blob a layout, as its row has it: `?` is none, and can't be read.
     pub(crate) async fn set_layout(&self, blob: BlobId, layout: &str) {
+        self.damage("placements", blob, &format!("layout = '{layout}'"))
+            .await;
+    }
+
+    /// Changes the one row that a table has for a blob, by an SQL assignment.
+    pub(crate) async fn damage(&self, table: &str, blob: BlobId, assignment: &str) {
         let options = SqliteConnectOptions::new().filename(self.database());
         let mut connection = options.connect().await.unwrap();
-        let changed = sqlx::query("UPDATE placements SET layout = $1 WHERE blob_id = $2")
-            .bind(layout)
+        let sql = format!("UPDATE {table} SET {assignment} WHERE blob_id = $1");
+        let changed = sqlx::query(sqlx::AssertSqlSafe(sql))
             .bind(blob.as_bytes().as_slice())
             .execute(&mut connection)
             .await

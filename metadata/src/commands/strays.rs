@@ -62,7 +62,10 @@ impl JudgeStrays {
         let locked = placements::lock_all(tx, ids.clone()).await?;
         let debts = debts::of_blobs(tx, &ids).await?;
         let (mut placed, mut unwanted) = (BTreeSet::new(), Vec::new());
-        for fragment in &self.fragments {
+        // A damaged placement can't say which fragments are needed.
+        let damaged = locked.damaged();
+        let judged = |it: &&FragmentId| !damaged.contains(&it.blob);
+        for fragment in self.fragments.iter().filter(judged) {
             let is_live = locked.is_live(fragment.blob);
             // An id whose row has expired is condemned again, so that nobody can publish it now.
             if is_live.is_none() && !blobs::condemn_unknown(tx, &fragment.blob).await? {

@@ -164,6 +164,25 @@ impl Metadata {
         .await
     }
 
+    /// Those of these strays that were doomed earlier. None if this database has not issued the drive's mark.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`.
+    pub async fn doomed_strays(
+        &self,
+        drive: DriveId,
+        mark: Option<Mark>,
+        fragments: &[FragmentId],
+    ) -> Result<Vec<FragmentId>> {
+        let Some(number) = self.inner.drives.number(drive) else {
+            return Ok(Vec::new());
+        };
+        query!(
+            self.reader,
+            housekeeping::doomed_strays(drive, number, mark, fragments)
+        )
+    }
+
     /// Says that doomed strays are gone from their drive.
     ///
     /// # Errors

@@ -1,10 +1,11 @@
 //! Garbage, the usage of buckets, and the change log.
 
+use holdfast_types::mark::Mark;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobId, DriveId, Region};
+use holdfast_types::{BlobId, DriveId, FragmentId, Region};
 use uuid::Uuid;
 
-use super::horizon;
+use super::{horizon, marks};
 use crate::error::MetadataError;
 use crate::model::{
     BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Usage, VersionId,
@@ -87,6 +88,20 @@ pub(crate) async fn due_strays(
     match horizon::due_ms(tx).await? {
         horizon::NOTHING => Ok(Vec::new()),
         due_ms => strays::due_page(tx, drive, number, after, due_ms, limit).await,
+    }
+}
+
+/// Those of a drive's strays that are doomed; none if this database has not issued the drive's mark.
+pub(crate) async fn doomed_strays(
+    tx: &mut Tx<'_>,
+    drive: DriveId,
+    number: u32,
+    mark: Option<Mark>,
+    fragments: &[FragmentId],
+) -> Result<Vec<FragmentId>, MetadataError> {
+    match mark {
+        Some(mark) if !marks::is_current(tx, drive, mark).await? => Ok(Vec::new()),
+        _ => strays::doomed_among(tx, number, fragments).await,
     }
 }
 

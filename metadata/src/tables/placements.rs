@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Placement, Region};
+use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Layout, Placement, Region};
 
 use super::{BLOB, blob_list};
 use crate::drive_numbers::{NUMBER_LEN, PackedPlacement};
@@ -345,6 +345,16 @@ impl Locked {
             .rows
             .get(&(blob, region.as_str().to_owned(), generation));
         row.map(|(_, drives)| drives.as_slice())
+    }
+
+    /// The blobs that have a placement whose layout can't be read, or does not fit its list of drives.
+    pub(crate) fn damaged(&self) -> BTreeSet<BlobId> {
+        let is_whole = |(layout, drives): &(String, Vec<u8>)| {
+            let width = layout.parse().map(|it: Layout| usize::from(it.width()));
+            width.is_ok_and(|width| drives.len() == width * NUMBER_LEN)
+        };
+        let damaged = self.rows.iter().filter(|(_, row)| !is_whole(row));
+        damaged.map(|((blob, ..), _)| *blob).collect()
     }
 
     /// Changes the packed drives of a fragment's placement, for [`Locked::save`].

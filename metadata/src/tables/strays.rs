@@ -383,6 +383,23 @@ pub(crate) async fn doom_all(
     rows.iter().map(read_fragment).collect()
 }
 
+static DOOMED: ListSql = ListSql::new(
+    KEY,
+    "SELECT blob_id, region, generation, fragment_index FROM strays \
+     WHERE {ROW_IN_LIST strays} AND doomed = 1",
+);
+
+/// Those of a drive's strays that are doomed.
+pub(crate) async fn doomed_among(
+    tx: &mut Tx<'_>,
+    drive: u32,
+    fragments: &[FragmentId],
+) -> Result<Vec<FragmentId>, MetadataError> {
+    let (sql, listed) = (DOOMED.text(tx.dialect()), on_drive(drive, fragments)?);
+    let rows = tx.fetch(sql, values![&listed]).await?;
+    rows.iter().map(read_fragment).collect()
+}
+
 static FORGET_DELETED: ListSql = ListSql::new(
     KEY,
     "DELETE FROM strays WHERE {ROW_IN_LIST strays} AND doomed = 1",
@@ -475,7 +492,7 @@ pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>, MetadataError> {
 }
 
 /// Strays on one drive that are doomed or whose time is not after `due_ms`, in order, after one of
-/// them.
+/// them. Damaged rows are logged and left out.
 pub(crate) async fn due_page(
     tx: &mut Tx<'_>,
     drive: DriveId,
@@ -495,14 +512,16 @@ pub(crate) async fn due_page(
             values![number, blob, region, generation, index, due_ms, limit],
         )
         .await?;
-    rows.iter()
-        .map(|row| {
-            Ok(Stray {
-                drive,
-                fragment: read_fragment(row)?,
-            })
-        })
-        .collect()
+    let mut page = Vec::new();
+    for row in &rows {
+        match read_fragment(row) {
+            Ok(fragment) => page.push(Stray { drive, fragment }),
+            Err(error) => {
+                tracing::warn!(%drive, %error, "a damaged row of the table `strays` is skipped");
+            }
+        }
+    }
+    Ok(page)
 }
 
 /// All strays, due or not.

@@ -58,26 +58,25 @@ impl StrayPass {
             _ => Ok(None),
         };
         let (Some(last), Ok(mark)) = (due.last().cloned(), mark) else {
-            self.drives.pop();
-            self.after = None;
-            return Ok(self.drives.is_empty());
+            return Ok(self.next_drive());
         };
         self.after = Some(last);
-        let strays: Vec<FragmentId> = due.into_iter().map(|it| it.fragment).collect();
-        match delete(mover, drive, mark, strays.clone()).await {
-            Err(MetadataError::Corrupt(_)) => {}
-            done => return Ok(done.map(|()| false)?),
-        }
-        // A damaged row must not keep the other strays. `admin verify` reports it.
-        for stray in strays {
-            match delete(mover, drive, mark, vec![stray.clone()]).await {
-                Err(error @ MetadataError::Corrupt(_)) => {
-                    tracing::warn!(%drive, blob = %stray.blob, %error, "a surplus fragment is kept");
-                }
-                done => done?,
+        let strays = due.into_iter().map(|it| it.fragment).collect();
+        match delete_around_damage(mover, drive, mark, strays).await {
+            // A row that stays locked must not delay the other drives. Other errors, such as a lost lease, end the pass.
+            Err(error @ MetadataError::Unavailable(_)) => {
+                tracing::warn!(%drive, %error, "surplus fragments stay on this drive until the next pass");
+                Ok(self.next_drive())
             }
+            done => Ok(done.map(|()| false)?),
         }
-        Ok(false)
+    }
+
+    /// Whether the pass is over.
+    fn next_drive(&mut self) -> bool {
+        self.drives.pop();
+        self.after = None;
+        self.drives.is_empty()
     }
 
     /// How long to wait before the next pass.
@@ -89,23 +88,51 @@ impl StrayPass {
     }
 }
 
-/// Deletes those of a drive's strays that nothing needs.
-async fn delete(
+/// [`delete`], one stray at a time if a blob's rows are damaged.
+async fn delete_around_damage(
     mover: &Mover,
     drive: DriveId,
     mark: Option<Mark>,
     strays: Vec<FragmentId>,
 ) -> Result<(), MetadataError> {
+    match delete(mover, drive, mark, strays.clone()).await {
+        Err(MetadataError::Corrupt(_)) => {}
+        done => return done,
+    }
+    for stray in strays {
+        match delete(mover, drive, mark, vec![stray.clone()]).await {
+            Err(error @ MetadataError::Corrupt(_)) => {
+                tracing::warn!(%drive, blob = %stray.blob, %error, "a surplus fragment is kept");
+            }
+            done => done?,
+        }
+    }
+    Ok(())
+}
+
+/// Deletes those of a drive's strays that nothing needs.
+async fn delete(
+    mover: &Mover,
+    drive: DriveId,
+    mark: Option<Mark>,
+    mut strays: Vec<FragmentId>,
+) -> Result<(), MetadataError> {
     let metadata = &mover.metadata;
-    let surplus = surplus(mover, drive, strays).await?;
-    if surplus.is_empty() {
+    let surplus = surplus(mover, drive, strays.clone()).await?;
+    let mut doomed = Vec::new();
+    if !surplus.is_empty() {
+        let verdicts = metadata.judge_strays(drive, mark, surplus.clone()).await?;
+        let judged = std::iter::zip(surplus, verdicts);
+        doomed.extend(
+            judged.filter_map(|(it, verdict)| (verdict == StrayVerdict::Doomed).then_some(it)),
+        );
+    }
+    strays.retain(|stray| !doomed.contains(stray));
+    doomed.extend(blocking_a_repair(mover, drive, mark, &strays).await?);
+    if doomed.is_empty() {
         return Ok(());
     }
-    let verdicts = metadata.judge_strays(drive, mark, surplus.clone()).await?;
-    let doomed: Vec<_> = std::iter::zip(surplus, verdicts)
-        .filter(|(_, verdict)| *verdict == StrayVerdict::Doomed)
-        .map(|(fragment, _)| (drive, fragment))
-        .collect();
+    let doomed = doomed.into_iter().map(|it| (drive, it)).collect::<Vec<_>>();
     let gone = mover
         .blobs
         .under(metadata.term()?)
@@ -119,7 +146,48 @@ async fn delete(
     Ok(())
 }
 
-/// The strays whose proper drive confirms that it has the fragment. Any other may be the last copy, whatever the
+/// Those of the `kept` strays whose deletion was interrupted, and whose fragment has been lost since. The repair can't
+/// use a doomed stray or write to its drive, which may be the only one left. So the deletion is finished, provided that
+/// k other fragments are present.
+async fn blocking_a_repair(
+    mover: &Mover,
+    drive: DriveId,
+    mark: Option<Mark>,
+    kept: &[FragmentId],
+) -> Result<Vec<FragmentId>, MetadataError> {
+    if kept.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut blocking = Vec::new();
+    for stray in mover.metadata.doomed_strays(drive, mark, kept).await? {
+        let Some(placed) = mover.metadata.placed_blobs(&[stray.blob]).await?.pop() else {
+            continue;
+        };
+        let has_debt = |index| placed.owed.iter().any(|debt| debt.index == index);
+        let placement = &placed.blob.placement;
+        if (&placement.region, placement.generation) != (&stray.region, stray.generation)
+            || placed
+                .blob
+                .fragments()
+                .any(|it| it == (drive, stray.clone()))
+            || !has_debt(stray.index)
+        {
+            continue;
+        }
+        let mut present = 0;
+        for (home, other) in placed.blob.fragments() {
+            if !has_debt(other.index) && mover.store.stat(home, &other).await.is_ok() {
+                present += 1;
+            }
+        }
+        if present >= placement.layout.k() {
+            blocking.push(stray);
+        }
+    }
+    Ok(blocking)
+}
+
+/// The strays whose proper drive confirms that it has the fragment's header. Any other may be the last copy, whatever the
 /// placement says. A fragment that no placement needs is surplus anyway.
 async fn surplus(
     mover: &Mover,

@@ -13,6 +13,8 @@ use crate::lost::LostDrives;
 use crate::sweep::Sweeper;
 use crate::testing::{HOUR_MS, World, rounds};
 
+mod strays;
+
 /// Long enough that what comes before it is over.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 

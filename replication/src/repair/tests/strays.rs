@@ -1,0 +1,77 @@
+//! The deletion of strays after crashes and beside damaged rows.
+
+use holdfast_metadata::repair::{Stray, StrayVerdict};
+
+use super::*;
+
+const LAST: u8 = 5;
+
+/// Puts objects on six drives, and has the repair move the last fragment of each to a seventh. Their strays are due.
+async fn moved(world: &World, objects: usize) -> (Vec<Stray>, DriveId) {
+    let mut blobs = Vec::new();
+    for number in 0..objects {
+        blobs.push(world.put(&format!("film {number}")).await);
+    }
+    let (new, mut strays) = (add_drive(world), Vec::new());
+    for blob in blobs {
+        let drive = report(world, blob, LAST, DebtKind::Missing).await;
+        world.store.set_state(drive, DriveState::Missing, "");
+        rounds(&mut repairer(world).0).await;
+        world.store.set_state(drive, DriveState::Online, "");
+        assert_eq!(drives_of(world, blob).await[usize::from(LAST)], new);
+        let fragment = fragment(world, blob, LAST);
+        strays.push(Stray { drive, fragment });
+    }
+    world.clock.advance_ms(HOUR_MS);
+    (strays, new)
+}
+
+fn is_there(world: &World, stray: &Stray) -> bool {
+    world.store.has(stray.drive, &stray.fragment)
+}
+
+#[tokio::test]
+async fn an_interrupted_deletion_does_not_block_a_repair() {
+    let world = World::new().await;
+    let (strays, new) = moved(&world, 1).await;
+    let (stray, blob) = (&strays[0], strays[0].fragment.blob);
+    let verdict = world.metadata.judge_stray(stray.clone()).await.unwrap();
+    assert_eq!(verdict, StrayVerdict::Doomed);
+    world.store.set_state(new, DriveState::Missing, "");
+    report(&world, blob, LAST, DebtKind::Missing).await;
+
+    let others = drives_of(&world, blob).await;
+    for drive in &others[..2] {
+        world.store.set_state(*drive, DriveState::Missing, "");
+    }
+    rounds(&mut repairer(&world).0).await;
+    assert!(is_there(&world, stray), "only three others are present");
+
+    for drive in &others[..2] {
+        world.store.set_state(*drive, DriveState::Online, "");
+    }
+    // One round deletes, and the next repairs.
+    for _ in 0..2 {
+        rounds(&mut repairer(&world).0).await;
+    }
+    assert_eq!(debts(&world).await, 0);
+    assert_whole(&world, blob).await;
+}
+
+#[tokio::test]
+async fn damaged_rows_keep_their_own_strays_and_no_others() {
+    let world = World::new().await;
+    let (strays, _) = moved(&world, 12).await;
+    let damages = [
+        ("strays", "fragment_index = 300"),
+        ("placements", "drives = substr(drives, 1, 20)"),
+        ("placements", "layout = '?'"),
+    ];
+    for (stray, (table, damage)) in strays.iter().zip(damages) {
+        world.damage(table, stray.fragment.blob, damage).await;
+    }
+    rounds(&mut repairer(&world).0).await;
+    for (number, stray) in strays.iter().enumerate() {
+        assert_eq!(is_there(&world, stray), number < damages.len(), "{number}");
+    }
+}
