@@ -102,6 +102,8 @@ def test_it_opens_whole(unpacked):
         [rule] = s3.get_bucket_lifecycle_configuration(Bucket="copies")["Rules"]
         found = s3.head_object(Bucket="copies", Key="c")
         assert rule["Transitions"][0]["StorageClass"] == found["StorageClass"] == expected["transitioned_to"]
+    if "glacier_drive_class" in expected:
+        assert expected["glacier_drive_class"] in store.admin("policy", "list")
     keys = store.admin("key", "list")
     assert "SECONDKEY00000000001" in keys
     assert expected.get("limited_key", "") in keys

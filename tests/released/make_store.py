@@ -201,6 +201,9 @@ def fill(store):
     for number in range(40):
         put("plain", f"many/{number:03}", f"small {number}".encode())
 
+    s3.put_object(Bucket="plain", Key="deleted", Body=b"its head waits to be reclaimed")
+    s3.delete_object(Bucket="plain", Key="deleted")
+
     store.admin("key", "create", "--access-key", "SECONDKEY00000000001",
                 "--secret-key", "secondsecretsecondsecretsecondsecret0001")
     store.admin("key", "create", "--access-key", "LIMITEDKEY0000000001", "--read-only",
@@ -216,7 +219,7 @@ def fill(store):
     group = ElementTree.fromstring(store.send("POST", "/plain?x-holdfast-group")).findtext("{*}GroupId")
     store.send("PUT", "/plain/staged", b"in a group", {"x-holdfast-group": group})
     # The policy needs more drives than there are, so the blob stays queued.
-    store.admin("policy", "create", "glacier", "--erasure", "12+3", "--force")
+    store.admin("policy", "create", "glacier", "--erasure", "12+3", "--drive-class", "hdd", "--force")
     cold = {"ID": "cold", "Status": "Enabled", "Filter": {"Prefix": "c"},
             "Transitions": [{"Date": "2020-01-01T00:00:00Z", "StorageClass": "GLACIER"}]}
     s3.put_bucket_lifecycle_configuration(Bucket="copies", LifecycleConfiguration={"Rules": [cold]})
@@ -225,7 +228,7 @@ def fill(store):
     buckets = ["plain", "versions", "locked", "copies", "sealed"]
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
-            "access": fill_access(store),
+            "glacier_drive_class": "hdd", "access": fill_access(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 

@@ -25,6 +25,7 @@ use crate::support::xml::Element;
 /// Written by release 0.4.0.
 const SCHEMA_10: &str = "tests/released/cluster-07bf9d8.tar.xz";
 const WITH_MARKS: &str = "tests/released/cluster-ebd0129.tar.xz";
+const WITH_PLACEMENT_SETS: &str = "tests/released/cluster-2e13cd5.tar.xz";
 const EAST: &str = "us-east-1";
 const BUCKETS: [&str; 3] = ["films", "sealed", "versions"];
 
@@ -74,6 +75,11 @@ fn a_released_cluster_opens_whole_and_finishes_its_copies() {
 #[test]
 fn a_cluster_with_marks_opens_whole_and_finishes_its_copies() {
     opens_whole_and_finishes_its_copies(WITH_MARKS);
+}
+
+#[test]
+fn a_cluster_with_placement_sets_opens_whole_and_finishes_its_copies() {
+    opens_whole_and_finishes_its_copies(WITH_PLACEMENT_SETS);
 }
 
 fn opens_whole_and_finishes_its_copies(fixture: &str) {
