@@ -3,3 +3,4 @@
 # that nothing is built twice. The mutants are in it, and off unless HOLDFAST_MUTANT names one.
 # shellcheck disable=SC2034
 BUILD=(--workspace --features "holdfast/mutants,holdfast-storage-node/mutants")
+export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/support/rustc-wrapper
