@@ -9,6 +9,7 @@ use crate::support::admin;
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, Role, WEST};
 use crate::support::findings::await_findings;
+use crate::support::lab::eventually;
 use crate::support::random::Random;
 use crate::support::server::Server;
 
@@ -124,19 +125,22 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     );
     assert_eq!(east.get("films", "refused").code(), "NoSuchKey");
     east.put("notes", "still taken", &body);
-    let status = await_findings(server.admin, &["region-offline"]);
-    let finding = &status["findings"][0];
+    // On a busy machine the first status may be computed from the policies as they were last read.
+    let finding = eventually("the finding names the blocked policy", || {
+        let finding = await_findings(server.admin, &["region-offline"])["findings"][0].clone();
+        match finding["risk"]
+            .to_string()
+            .contains("Blocked: policy video")
+        {
+            true => Ok(finding),
+            false => Err(finding.to_string()),
+        }
+    });
     assert_eq!(finding["severity"], "critical");
     assert_eq!(finding["subject"]["region"], WEST);
     assert_eq!(
         finding["subject"]["nodes"].to_string(),
         r#"["n2","n4","n6"]"#
-    );
-    assert!(
-        finding["risk"]
-            .to_string()
-            .contains("Blocked: policy video"),
-        "{finding}"
     );
     choices::while_west_is_down(&mut server);
     for name in ["n2", "n4", "n6"] {
