@@ -183,6 +183,9 @@ pub(crate) struct S3Args {
         value_delimiter = ','
     )]
     pub(crate) website_domain: Vec<String>,
+    /// Where users reach S3, such as https://s3.example.com. The console's share links use it.
+    #[arg(long, value_name = "URL", env = "HOLDFAST_PUBLIC_URL")]
+    pub(crate) public_url: Option<String>,
     /// Also accept Signature Version 2, which signs less of a request than Version 4.
     #[arg(
         long,

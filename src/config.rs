@@ -26,7 +26,7 @@ use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};
 use serde::{Deserialize, Deserializer};
 
-pub(crate) use self::edge::{ClientAddress, TLS_CERT, TLS_KEY, TlsConfig, proxies};
+pub(crate) use self::edge::{ClientAddress, TLS_CERT, TLS_KEY, TlsConfig, proxies, public_url};
 pub(crate) use self::listener::{listener, reachable};
 pub(crate) use self::metadata::{METADATA_URL, MetadataConfig};
 pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gateway_files};
@@ -104,6 +104,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) domains: Vec<String>,
     /// Names below which host names are the websites of buckets.
     pub(crate) website_domains: Vec<String>,
+    /// Where users reach S3, for the console's share links.
+    pub(crate) public_url: String,
     /// Whether Signature Version 2 is accepted.
     pub(crate) signature_v2: bool,
     /// Whether new buckets are `ObjectWriter` and have no public access block.
@@ -127,6 +129,7 @@ impl Default for GatewayConfig {
             listen: SocketAddr::from(([127, 0, 0, 1], 9000)),
             domains: Vec::new(),
             website_domains: Vec::new(),
+            public_url: String::new(),
             signature_v2: false,
             new_bucket_acls: false,
             client_address: ClientAddress::Peer,
@@ -145,6 +148,8 @@ pub(crate) struct AdminConfig {
     /// Where the admin API, health and metrics are served; each command has a default of its own.
     #[serde(deserialize_with = "listener::read_some")]
     pub(crate) listen: Option<SocketAddr>,
+    /// Whether `serve` or a gateway has the web console there; by default it has.
+    pub(crate) console: Option<bool>,
     /// A file with the token that lets its bearer read the metrics.
     pub(crate) metrics_token_file: Option<PathBuf>,
     /// Addresses and networks that may read the metrics without a token.
@@ -272,6 +277,8 @@ impl Config {
         let each = websites.iter().try_for_each(|domain| check_domain(domain));
         each.and_then(|()| check_distinct(&self.gateway.domains, websites))
             .map_err(|reason| found(text, ["gateway", "website_domains"], reason))?;
+        public_url(&self.gateway.public_url)
+            .map_err(|reason| found(text, ["gateway", "public_url"], reason))?;
         self.tls
             .files()
             .map_err(|(field, reason)| found(text, ["tls", field], reason))?;

@@ -2,6 +2,7 @@
 //! answers S3, the worker does background work. [`Roles`] is all three in one process.
 
 pub(crate) mod admin;
+pub(crate) mod console;
 pub(crate) mod gateway;
 pub(crate) mod reads;
 mod storage_node;
@@ -9,7 +10,7 @@ pub(crate) mod worker;
 
 use std::sync::Arc;
 
-use holdfast_admin::{Admin, Api};
+use holdfast_admin::{Admin, AdminService, Api};
 use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
@@ -19,6 +20,7 @@ use holdfast_types::{Clock, ClusterId, Layout, Region};
 use tokio_util::sync::CancellationToken;
 
 use self::admin::Administered;
+use self::console::Addresses;
 use self::gateway::Gateway;
 use self::reads::ReadsReporter;
 use self::storage_node::StorageNode;
@@ -121,14 +123,15 @@ impl Roles {
         Pressure::new(move || blobs.write_memory_is_exhausted())
     }
 
-    /// What the S3 listener serves.
-    pub(crate) fn s3_service(&self, settings: &Settings) -> Arc<Pipeline> {
-        self.gateway.service(&settings.s3)
-    }
-
-    /// What the admin listener serves.
-    pub(crate) fn admin_service(&self) -> Arc<Api> {
-        Arc::new(Api::new(Arc::clone(&self.admin)))
+    /// What the S3 listener and the admin listener serve.
+    pub(crate) fn services(
+        &self,
+        settings: &Settings,
+        addresses: Addresses,
+        stop: &CancellationToken,
+    ) -> (Arc<Pipeline>, Arc<dyn AdminService>) {
+        let admin = Arc::new(Api::new(Arc::clone(&self.admin)));
+        self.gateway.services(admin, settings, addresses, stop)
     }
 
     /// Stops everything, after the listeners have stopped: background work first, then what requests

@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use crate::block_on;
 use crate::cli::ServeArgs;
 use crate::roles::Roles;
+use crate::roles::console::Addresses;
 use crate::start::{
     Banner, Settings, buckets, check_plan, has_store, prepare, process, root_key, stop,
 };
@@ -51,8 +52,10 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
     // Addresses first: a port that is taken must not leave a half-made store behind.
     let s3_listener = listen(settings.listen, "S3").await?;
     let admin_listener = listen(settings.admin_listen, "the admin API").await?;
-    let s3_address = s3_listener.local_addr()?;
-    let admin_address = admin_listener.local_addr()?;
+    let addresses = Addresses {
+        s3: s3_listener.local_addr()?,
+        admin: admin_listener.local_addr()?,
+    };
 
     let mut prepared = prepare(&settings, environment_key).await?;
     let sole = prepared.sole.take();
@@ -63,7 +66,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
             stop.cancel();
         });
     }
-    let banner = Banner::new(&prepared, s3_address, admin_address, tls.is_some()).await;
+    let banner = Banner::new(&prepared, &settings, addresses).await;
     let metadata = prepared.metadata.clone();
     let roles = Roles::start(prepared, &settings).await?;
     roles.stop_when_refused(&stop);
@@ -82,10 +85,11 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
         stop_deadline: settings.stop_timeout,
         ..process::limits()
     };
+    let (s3_service, admin_service) = roles.services(&settings, addresses, &stop);
     let s3 = listeners::serve_s3(
         s3_listener,
         transport(settings.proxies.clone()),
-        roles.s3_service(&settings),
+        s3_service,
         limits.clone(),
         stop.clone(),
     );
@@ -93,7 +97,7 @@ async fn serve(settings: Settings) -> anyhow::Result<()> {
         admin_listener,
         // Who asks from this machine may ask without a key: nobody else is believed to.
         transport(Proxies::default()),
-        roles.admin_service(),
+        admin_service,
         limits,
         stop,
     );

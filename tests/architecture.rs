@@ -7,7 +7,7 @@
 //! 4. A storage node does not know what an object is: it keeps fragments.
 //! 5. `replication` is the only other place that sees both metadata and bytes, and looks after the
 //!    drives of its own process; the gateway does not import it. `admin` may see all that it
-//!    administers, and only `src/` imports it. `src/` joins them all, and nothing imports it.
+//!    administers, and only `console` and `src/` import it. `src/` joins them all, and nothing imports it.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 14] = [
+const MAY_IMPORT: [(&str, &[&str]); 15] = [
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
     ("holdfast-digest", &["holdfast-types"]),
@@ -84,8 +84,19 @@ const MAY_IMPORT: [(&str, &[&str]); 14] = [
         ],
     ),
     (
+        "holdfast-console",
+        &[
+            "holdfast-identity",
+            "holdfast-net",
+            "holdfast-metadata",
+            "holdfast-gateway",
+            "holdfast-admin",
+        ],
+    ),
+    (
         "holdfast",
         &[
+            "holdfast-console",
             "holdfast-types",
             "holdfast-identity",
             "holdfast-codec",

@@ -1,9 +1,12 @@
 //! Authorization: whether the caller of an admin request has the route's action.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
+use holdfast_net::server::Scheme;
 
+use crate::api;
 use crate::error::AdminError;
 use crate::open::Openness;
 use crate::origin::Origin;
@@ -40,6 +43,36 @@ pub(crate) fn authorize(route: &Route, request: &Checked) -> Result<(), AdminErr
         (None, Openness::Whole | Openness::Word) => return Ok(()),
         (None, Openness::Signed) => return Err(AdminError::denied("the request is not signed")),
     };
+    authorize_caller(route, caller)
+}
+
+/// The actions of all routes that `identity` may call from `address`.
+#[must_use]
+pub fn allowed_actions(
+    identity: &Arc<Identity>,
+    address: IpAddr,
+    scheme: Scheme,
+    now_ms: u64,
+) -> Vec<&'static str> {
+    let caller = Caller {
+        identity: Arc::clone(identity),
+        origin: Some(Origin {
+            address: address.to_canonical(),
+            is_tls: scheme == Scheme::Https,
+        }),
+        now_ms,
+    };
+    let allowed = api::routes()
+        .filter(|route| !is_for_s3_only(identity) && authorize_caller(route, &caller).is_ok());
+    allowed.map(|route| route.action).collect()
+}
+
+/// A root key with a limit has no admin actions, whatever the limit allows.
+pub(crate) const fn is_for_s3_only(identity: &Identity) -> bool {
+    identity.user.is_none() && identity.key_limit.is_some()
+}
+
+fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
     let (identity, action) = (&*caller.identity, route.action);
     let refusal = |reason: String| AdminError::denied(format!("{}: {reason}", identity.arn()));
     if !identity.account.id.is_first() {

@@ -34,6 +34,8 @@ topics![
     regions,
     regions::outage,
     status,
+    topology,
+    traffic,
     verification,
     webhooks,
     webhooks::dead_letters,

@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Limited};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::access::is_for_s3_only;
 use super::error::AdminError;
 
 /// The longest body: a key with its description is far below.
@@ -27,7 +28,7 @@ pub(super) async fn authenticate(
 ) -> Result<(Arc<Identity>, [u8; 32]), AdminError> {
     let authenticated = verifier.authenticate(head).await?;
     let identity = authenticated.identity;
-    if identity.user.is_none() && identity.key_limit.is_some() {
+    if is_for_s3_only(&identity) {
         return Err(AdminError::denied(
             "this access key is limited to S3: admin requests need a key without limits",
         ));

@@ -22,7 +22,7 @@ use crate::{Catalog, DEFAULT_POLICY, account_limits, api};
 endpoints! {
     on Catalog;
     /// Lists one page of buckets.
-    ListBuckets(; after, limit): GET "/admin/v1/buckets",
+    ListBuckets(; after, limit, prefix): GET "/admin/v1/buckets",
         () => BucketsView, list;
     /// Creates a bucket.
     CreateBucket: POST "/admin/v1/buckets",
@@ -96,12 +96,18 @@ pub struct BucketChange {
     pub account: Option<String>,
 }
 
-/// A page: `?after=NAME&limit=N`.
+/// A page: `?prefix=TEXT&after=NAME&limit=N`.
 async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<BucketsView> {
     let limit = page_limit(call.params.limit.as_deref(), MAX_BUCKETS, MAX_BUCKETS)?;
     let after = call.params.after.clone();
+    let prefix = call.params.prefix.as_deref().unwrap_or_default();
+    if prefix.contains(char::is_control) {
+        return Err(AdminError::invalid("`prefix` has a control character"));
+    }
     // One more than asked for says whether there is another page.
-    let found = catalog.metadata.buckets("", after.as_deref(), limit + 1);
+    let found = catalog
+        .metadata
+        .buckets(prefix, after.as_deref(), limit + 1);
     let mut found = found.await?;
     let more = found.len() > limit;
     found.truncate(limit);

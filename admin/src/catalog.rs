@@ -10,6 +10,7 @@ use holdfast_metadata::Metadata;
 use holdfast_types::Clock;
 
 use crate::AdminFacts;
+use crate::traffic::TrafficHistory;
 
 /// What every process that serves the admin API has.
 pub struct Catalog {
@@ -21,6 +22,8 @@ pub struct Catalog {
     pub rate_limits: Arc<RateLimitKeeper>,
     /// Checks signatures for [`crate::ADMIN_SERVICE`].
     pub verifier: Verifier,
+    /// The recent S3 traffic of this process.
+    pub traffic: Arc<TrafficHistory>,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }

@@ -5,11 +5,13 @@
 //! With a worker in the same process there is still one listener. It chooses a worker as every gateway does, so that
 //! all machines give the same answers. Its own worker answers requests that were forwarded already, and the probes.
 
+mod traffic;
 mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
 use holdfast_erasure::Blobs;
@@ -17,20 +19,20 @@ use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_net::client::Connector;
-use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
+use holdfast_net::server::RequestId;
 use holdfast_net::{HttpUrl, Wire};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::{Leases, MOVING, Notifier};
 use holdfast_types::{FragmentStore as _, Region};
 use http::header::{CACHE_CONTROL, HeaderValue, TRANSFER_ENCODING};
 use http::uri::Scheme;
-use http::{Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use uuid::Uuid;
 
-use crate::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
+use crate::api::{GetHealth, GetMetrics, GetReadiness, GetTraffic, TakeBackup};
 use crate::auth::MAX_BODY_LEN;
 use crate::endpoint::{Endpoint as _, WorkerChoice};
 use crate::error::AdminError;
@@ -42,12 +44,16 @@ use crate::probes::{health_answer, metrics_answer, ready_answer};
 use crate::readiness::{Readiness, readiness};
 use crate::route::Route;
 use crate::workers::lease_holder;
-use crate::{AdminFacts, Api, PolicyCache, metrics, verification, with_common_headers};
+use crate::{
+    AdminFacts, AdminService, Api, PolicyCache, metrics, verification, with_common_headers,
+};
 
 pub use self::waiting::WaitingFront;
 
 /// See the module.
 pub struct GatewayFront {
+    /// Its id in the table of processes.
+    pub id: Option<Uuid>,
     /// What does not change.
     pub facts: AdminFacts,
     /// Says which workers there are.
@@ -77,7 +83,7 @@ pub struct LocalWorker {
 }
 
 impl GatewayFront {
-    async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Body>, AdminError> {
+    async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, AdminError> {
         let (mut head, body) = request.into_parts();
         let origin = Origin::of_connection(&head);
         let openness = self.facts.metrics_readers.openness(&head, origin).await;
@@ -90,6 +96,12 @@ impl GatewayFront {
             if head.headers.contains_key(FORWARDED) || is_local || is_signed_probe {
                 return Ok(local.api.handle(Request::from_parts(head, body)).await);
             }
+        }
+        if head.method == Method::GET
+            && head.uri.path() == GetTraffic::PATH
+            && !head.headers.contains_key(FORWARDED)
+        {
+            return self.traffic_of_all(head).await;
         }
         if Route::find(&head.method, head.uri.path()).is_some_and(|it| !it.needs_worker()) {
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
@@ -337,10 +349,9 @@ const LIVES_MS: u64 = 20_000;
 /// The longest that an admin request takes: a backup of the metadata.
 const DEADLINE: Duration = Duration::from_secs(3600);
 
-impl HttpService for GatewayFront {
-    type Body = Body;
-
-    async fn call(&self, request: Request<RequestBody>) -> Response<Body> {
+#[async_trait]
+impl AdminService for GatewayFront {
+    async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
         match self.answer(request).await {
@@ -355,15 +366,6 @@ impl HttpService for GatewayFront {
             }
         }
     }
-
-    fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Body> {
-        refused(&refusal, id)
-    }
-}
-
-fn refused(refusal: &Refusal, id: RequestId) -> Response<Body> {
-    let error = AdminError::new(refusal.status(), "BadRequest", refusal.to_string());
-    with_common_headers(error.response(id).map(Body::new), id)
 }
 
 #[cfg(test)]

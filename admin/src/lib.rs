@@ -24,6 +24,7 @@ pub mod drives;
 pub mod endpoint;
 pub mod error;
 pub mod findings;
+pub mod forecast;
 mod front;
 pub mod iam;
 pub mod keys;
@@ -48,6 +49,8 @@ mod sampled;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod topology;
+pub mod traffic;
 pub mod units;
 pub mod upkeep;
 pub mod verification;
@@ -58,10 +61,11 @@ mod writability;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
+use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
-use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
+use holdfast_net::server::RequestId;
 use holdfast_replication::{Risk, WebhookBoard};
 use holdfast_types::{ClusterId, FragmentStore, Layout, Region};
 use http::header::{CACHE_CONTROL, HeaderValue};
@@ -81,10 +85,11 @@ use self::route::Checked;
 use self::upkeep::Upkeep;
 use self::verification::LiveVerification;
 
+pub use self::access::allowed_actions;
 pub use self::catalog::Catalog;
 pub use self::front::{GatewayFront, LocalWorker, WaitingFront};
 pub use self::keys::{KeyPair, ROOT_KEY_DESCRIPTION};
-pub use self::listener::serve_admin;
+pub use self::listener::{AdminService, serve_admin};
 pub use self::open::{MetricsReaders, check_token_file};
 pub use self::readiness::Readiness;
 pub use self::writability::PolicyCache;
@@ -146,6 +151,8 @@ pub struct Admin {
     pub metrics: metrics::Sources,
     /// State that only the findings need.
     pub findings: findings::Sources,
+    /// How fast the drives fill.
+    pub space_history: Arc<forecast::SpaceHistory>,
 }
 
 impl std::ops::Deref for Admin {
@@ -241,16 +248,10 @@ impl Api {
     }
 }
 
-impl HttpService for Api {
-    type Body = Body;
-
-    async fn call(&self, request: Request<RequestBody>) -> Response<Body> {
+#[async_trait]
+impl AdminService for Api {
+    async fn respond(&self, request: Request<Body>) -> Response<Body> {
         self.handle(request).await
-    }
-
-    fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Body> {
-        let error = AdminError::new(refusal.status(), "BadRequest", refusal.to_string());
-        with_common_headers(error.response(id).map(Body::new), id)
     }
 }
 

@@ -1,25 +1,53 @@
-//! What listens for operators.
+//! The admin listener.
 //!
-//! Here, and not where it is started, so that the way of a request is compiled with this crate: a
-//! future is compiled by whoever polls it.
+//! It is here, and not where it is started, so that the path of a request is compiled with this crate: a future is
+//! compiled by the crate that polls it.
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use axum::body::Body;
 use futures::future::BoxFuture;
-use holdfast_net::server::{Limits, Stopped, Transport, serve};
+use holdfast_net::server::{
+    HttpService, Limits, Refusal, RequestBody, RequestId, Stopped, Transport, serve,
+};
+use http::{Request, Response};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::Api;
+use crate::error::AdminError;
+use crate::with_common_headers;
 
-/// Serves the admin API until `stop`: see [`serve`].
+/// What an admin listener serves.
+#[async_trait]
+pub trait AdminService: Send + Sync + 'static {
+    /// Responds to a request with the extensions that [`HttpService`] describes.
+    async fn respond(&self, request: Request<Body>) -> Response<Body>;
+}
+
+/// Serves `service` until `stop`: see [`serve`].
 pub fn serve_admin(
     listener: TcpListener,
     transport: Transport,
-    service: Arc<Api>,
+    service: Arc<dyn AdminService>,
     limits: Limits,
     stop: CancellationToken,
 ) -> BoxFuture<'static, Stopped> {
-    let stop = stop.cancelled_owned();
+    let (service, stop) = (Arc::new(Served(service)), stop.cancelled_owned());
     Box::pin(serve(listener, transport, service, limits, stop))
+}
+
+struct Served(Arc<dyn AdminService>);
+
+impl HttpService for Served {
+    type Body = Body;
+
+    async fn call(&self, request: Request<RequestBody>) -> Response<Body> {
+        self.0.respond(request.map(Body::new)).await
+    }
+
+    fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Body> {
+        let error = AdminError::new(refusal.status(), "BadRequest", refusal.to_string());
+        with_common_headers(error.response(id).map(Body::new), id)
+    }
 }

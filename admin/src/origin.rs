@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_net::server::Scheme;
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::uri::Scheme;
 use sha2::Sha256;
 
 /// Its value is `ACCESS_KEY ADDRESS SCHEME HMAC`.
@@ -28,7 +28,7 @@ impl Origin {
     pub(crate) fn of_connection(head: &Parts) -> Option<Self> {
         Some(Self {
             address: head.extensions.get::<SocketAddr>()?.ip().to_canonical(),
-            is_tls: head.extensions.get::<Scheme>() == Some(&Scheme::HTTPS),
+            is_tls: head.extensions.get::<Scheme>() == Some(&Scheme::Https),
         })
     }
 

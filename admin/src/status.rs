@@ -18,6 +18,7 @@ use crate::clock::ClockView;
 use crate::drives::DriveView;
 use crate::endpoint::endpoints;
 use crate::findings::{Finding, Verdict, evaluate};
+use crate::forecast::ForecastView;
 use crate::master_keys::secrets;
 use crate::readiness::Readiness;
 use crate::room::RoomView;
@@ -56,6 +57,9 @@ pub struct StatusView {
     pub drives: Vec<DriveView>,
     /// The space on the file systems of all readable drives.
     pub space: SpaceView,
+    /// When the drives will be full; `null` for ten minutes after a start or a change of the drives.
+    #[serde(default)]
+    pub space_forecast: Option<ForecastView>,
     /// How much more can be stored under each policy.
     #[serde(default)]
     pub room: Vec<RoomView>,
@@ -284,6 +288,7 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
             .host
             .space(&admin.drives.drives())
             .into(),
+        space_forecast: admin.space_history.forecast(&admin.drives.drives()),
         room: admin.room().await?,
         buckets: totals.buckets,
         objects: totals.usage.into(),

@@ -37,6 +37,7 @@ services:
       HOLDFAST_ADMIN_ENDPOINT: http://balancer:9001
       START_TIMEOUT: ${HOLDFAST_START_TIMEOUT:-300}
       S3_PORT: ${HOLDFAST_S3_PORT:-9000}
+      ADMIN_PORT: ${HOLDFAST_ADMIN_PORT:-9001}
       GRAFANA_PORT: ${GRAFANA_PORT:-3000}
     healthcheck: {disable: true}
     depends_on: *after_setup

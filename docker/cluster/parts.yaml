@@ -47,13 +47,14 @@ services:
     environment: &environment
       HOLDFAST_CONFIG: /cluster/gateway.toml
       HOLDFAST_METRICS_TOKEN_FILE: /data/metrics-token
+      HOLDFAST_PUBLIC_URL: http://127.0.0.1:${HOLDFAST_S3_PORT:-9000}
     networks: [cluster, metadata]
     volumes: ["./:/cluster:ro"]
 
   worker:
     <<: *holdfast
     command: [/cluster/run.sh, worker]
-    environment: {<<: *environment, HOLDFAST_CONFIG: /cluster/worker.toml, HOLDFAST_LISTEN: ""}
+    environment: {<<: *environment, HOLDFAST_CONFIG: /cluster/worker.toml, HOLDFAST_LISTEN: "", HOLDFAST_PUBLIC_URL: ""}
 
   node:
     <<: *holdfast

@@ -158,6 +158,25 @@ impl Metrics {
         self.debts_reported.with_label_values(&[kind]).inc_by(count);
     }
 
+    /// The requests so far: all, those that got a 4xx status, and those that got a 5xx status.
+    #[must_use]
+    pub fn request_totals(&self) -> [u64; 3] {
+        let mut totals = [0; 3];
+        for family in self.requests.collect() {
+            for metric in family.get_metric() {
+                let count = metric.get_counter().get_value() as u64;
+                let status = metric.get_label().iter().find(|it| it.name() == "status");
+                totals[0] += count;
+                match status.and_then(|it| it.value().bytes().next()) {
+                    Some(b'4') => totals[1] += count,
+                    Some(b'5') => totals[2] += count,
+                    _ => {}
+                }
+            }
+        }
+        totals
+    }
+
     /// All of it as the text that Prometheus reads.
     ///
     /// # Errors

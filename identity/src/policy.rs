@@ -112,6 +112,13 @@ impl AccessPolicy {
         self.with_effect(Effect::Deny).next().is_some()
     }
 
+    /// The `Resource` patterns of its Allow statements, as they were written.
+    pub fn allowed_resources(&self) -> impl Iterator<Item = &str> {
+        let allows = self.with_effect(Effect::Allow).map(|(_, it)| &it.resources);
+        let listed = allows.filter(|it| !it.is_negated);
+        listed.flat_map(|it| &it.patterns).map(Pattern::text)
+    }
+
     /// The condition keys and variables that it uses, spelled as for
     /// [`Conditions::get`](crate::Conditions::get). Keys may repeat.
     pub fn condition_keys(&self) -> impl Iterator<Item = &str> {

@@ -284,6 +284,7 @@ mod buckets;
 mod cached_contexts;
 mod clock;
 mod cluster;
+mod console;
 mod copying;
 mod dead_letters;
 mod demand;

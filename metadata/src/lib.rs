@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod command;
 mod commands;
 mod config;
+pub mod console;
 mod context_cache;
 pub mod copying;
 pub mod demand;

@@ -21,6 +21,19 @@ pub struct KnownRegion {
     pub added_ms: u64,
 }
 
+/// An object version that depends on one region for some of its bytes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ExposedVersion {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The key.
+    pub key: Vec<u8>,
+    /// The version's id.
+    pub version_id: String,
+    /// Its length.
+    pub size: u64,
+}
+
 /// What a region gets first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Turn {

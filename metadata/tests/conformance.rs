@@ -43,6 +43,8 @@ mod cached_contexts;
 mod changes;
 #[path = "conformance/clock.rs"]
 mod clock;
+#[path = "conformance/console.rs"]
+mod console;
 #[path = "conformance/copied_parts.rs"]
 mod copied_parts;
 #[path = "conformance/copying.rs"]

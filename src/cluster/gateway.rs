@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::{Api, GatewayFront, LocalWorker, PolicyCache};
+use holdfast_admin::{Api, GatewayFront, LocalWorker, PolicyCache, serve_admin};
 use holdfast_gateway::listeners;
 use holdfast_net::server::{Limits, Pressure, Transport};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use super::announce;
 use super::joined::Joined;
 use super::server::Listeners;
-use super::{announce, serve_until};
 use crate::config::reachable;
 use crate::roles::admin::catalog;
+use crate::roles::console::Addresses;
 use crate::roles::gateway::Gateway;
 use crate::start::Settings;
 
@@ -35,6 +36,7 @@ impl Served<'_> {
     ) {
         let (settings, joined, gateway) = (self.settings, self.joined, self.gateway);
         let front = GatewayFront {
+            id: joined.gateway_id,
             facts: joined.facts.clone(),
             metadata: joined.cluster.metadata.clone(),
             drives: joined.nodes.store.in_region(joined.cluster.region.clone()),
@@ -64,16 +66,20 @@ impl Served<'_> {
             tls: listeners.tls.clone(),
             proxies: settings.proxies.clone(),
         };
-        let service = gateway.service(&settings.s3);
-        let s3 = listeners::serve_s3(s3_listener, transport, service, limits, stop.clone());
-        let front = Arc::new(front);
-        let admin = serve_until(
-            listeners.admin,
-            listeners.tls,
-            front,
-            listeners.limits,
-            stop,
+        let addresses = Addresses {
+            s3: s3_address,
+            admin: listeners.admin_address,
+        };
+        let (service, front) = gateway.services(Arc::new(front), settings, addresses, stop);
+        let s3 = listeners::serve_s3(
+            s3_listener,
+            transport,
+            service,
+            limits.clone(),
+            stop.clone(),
         );
+        let transport = listeners.admin_transport();
+        let admin = serve_admin(listeners.admin, transport, front, limits, stop.clone());
         tokio::join!(s3, admin);
     }
 }

@@ -109,6 +109,8 @@ pub(super) struct Joined {
     pub(super) facts: AdminFacts,
     /// The worker's id in the table of processes, if this process has a worker.
     pub(super) worker_id: Option<Uuid>,
+    /// The same of its gateway.
+    pub(super) gateway_id: Option<Uuid>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
@@ -164,8 +166,8 @@ impl Joined {
             master_keys: None,
         };
         let rows: Vec<ClusterProcess> = roles.iter().map(row).collect();
-        let worker = rows.iter().find(|row| row.role == ProcessRole::Worker);
-        let worker_id = worker.map(|row| row.id);
+        let id_of = |role| rows.iter().find(|row| row.role == role).map(|row| row.id);
+        let (worker_id, gateway_id) = (id_of(ProcessRole::Worker), id_of(ProcessRole::Gateway));
         let reads = roles
             .contains(&ProcessRole::Gateway)
             .then(|| ReadsReporter::new(config.garbage_grace_seconds));
@@ -209,6 +211,7 @@ impl Joined {
             marker,
             facts,
             worker_id,
+            gateway_id,
             sharing,
             presence,
         })

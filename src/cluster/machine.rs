@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use holdfast_admin::WaitingFront;
+use holdfast_admin::{WaitingFront, serve_admin};
 use holdfast_metadata::{Metadata, OpenError};
 use holdfast_net::server::Limits;
 use holdfast_types::Region;
@@ -15,9 +15,9 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::joined::Joining;
+use super::listen;
 use super::server::{self, Listeners};
 use super::storage_node::OpenNode;
-use super::{listen, serve_until};
 use crate::config::{DEFAULT_REGION, Role};
 use crate::start::{Settings, process, stop};
 
@@ -75,9 +75,15 @@ async fn serve(
     let admin = listeners.admin.into_std()?;
     let interim = TcpListener::from_std(admin.try_clone()?)?;
     listeners.admin = TcpListener::from_std(admin)?;
-    let (opened, tls) = (stop.child_token(), listeners.tls.clone());
+    let (opened, transport) = (stop.child_token(), listeners.admin_transport());
     let (front, limits) = (Arc::new(WaitingFront), listeners.limits.clone());
-    tokio::spawn(serve_until(interim, tls, front, limits, &opened));
+    tokio::spawn(serve_admin(
+        interim,
+        transport,
+        front,
+        limits,
+        opened.clone(),
+    ));
     let metadata = stop.run_until_cancelled(wait_for_database(&joining)).await;
     opened.cancel();
     let Some(metadata) = metadata.transpose()? else {

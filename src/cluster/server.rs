@@ -36,7 +36,7 @@ pub(super) async fn run(role: Role, settings: Settings) -> anyhow::Result<()> {
 /// The admin listener, and what it has in common with the S3 listener.
 pub(super) struct Listeners {
     pub(super) admin: TcpListener,
-    admin_address: SocketAddr,
+    pub(super) admin_address: SocketAddr,
     pub(super) tls: Option<Tls>,
     pub(super) limits: Limits,
 }
@@ -55,6 +55,13 @@ impl Listeners {
 
     pub(super) const fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    pub(super) fn admin_transport(&self) -> Transport {
+        Transport {
+            tls: self.tls.clone(),
+            ..Transport::default()
+        }
     }
 
     pub(super) fn admin_url(&self) -> String {
@@ -98,10 +105,7 @@ pub(super) async fn serve(
         };
         served.serve(s3, listeners, stop).await;
     } else if let Some(api) = api {
-        let transport = Transport {
-            tls: listeners.tls,
-            ..Transport::default()
-        };
+        let transport = listeners.admin_transport();
         let (listener, limits) = (listeners.admin, listeners.limits);
         serve_admin(listener, transport, Arc::new(api), limits, stop.clone()).await;
     }

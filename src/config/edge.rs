@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use holdfast_net::HttpUrl;
 use holdfast_net::server::{NamedBy, Network, Proxies, TlsFiles};
 use serde::{Deserialize, Deserializer};
 
@@ -98,6 +99,21 @@ pub(crate) fn proxies(
     }
 }
 
+/// `gateway.public_url`; `None` for the empty text.
+pub(crate) fn public_url(text: &str) -> Result<Option<HttpUrl>, String> {
+    let text = text.trim();
+    match HttpUrl::parse(text) {
+        _ if text.is_empty() => Ok(None),
+        Ok(url) if url.path_and_query() == "/" => Ok(Some(url)),
+        Ok(_) => Err(format!(
+            "`{text}` has a path, but S3 must be served from the root of its host"
+        )),
+        Err(_) => Err(format!(
+            "`{text}` is not an address like https://s3.example.com"
+        )),
+    }
+}
+
 /// Networks, from texts.
 pub(super) fn networks<'de, D: Deserializer<'de>>(
     deserializer: D,
@@ -125,6 +141,21 @@ mod tests {
             Some("f.key".into()),
             "an empty variable says nothing"
         );
+    }
+
+    #[test]
+    fn a_public_url_is_a_host_without_a_path() {
+        assert_eq!(public_url(" "), Ok(None));
+        assert_eq!(
+            public_url("https://s3.example/ ").unwrap().unwrap().port(),
+            443
+        );
+        assert!(
+            public_url("https://example/s3")
+                .unwrap_err()
+                .contains("has a path")
+        );
+        assert!(public_url("s3.example").unwrap_err().contains("https://"));
     }
 
     #[test]

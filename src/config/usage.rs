@@ -192,7 +192,8 @@ const USAGE: &[Group] = &[
         names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 \
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
-                HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_NEW_BUCKET_ACLS",
+                HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_NEW_BUCKET_ACLS \
+                gateway.public_url HOLDFAST_PUBLIC_URL admin.console",
         roles: &[Serve, Gateway, Cluster],
         reason: "it does not serve S3",
     },

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use holdfast_admin::backups::Backups;
+use holdfast_admin::forecast::SpaceHistory;
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::metrics::Sources;
 use holdfast_admin::nodes::NodeSet;
@@ -72,6 +73,7 @@ impl Administered<'_> {
         };
         Arc::new(Admin {
             findings: findings::Sources::start(&fragments, self.worker_config),
+            space_history: SpaceHistory::start(&fragments),
             catalog: catalog(facts, cluster, gateway),
             drives: fragments,
             risk: worker.checking.risk.clone(),
@@ -122,6 +124,7 @@ pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -
         metadata: cluster.metadata.clone(),
         rate_limits: Arc::clone(&gateway.rate_limits),
         verifier: gateway.verifier(ADMIN_SERVICE),
+        traffic: Arc::clone(&gateway.traffic),
         clock: Arc::clone(&cluster.clock),
     })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use holdfast_admin::DEFAULT_POLICY;
+use holdfast_admin::traffic::TrafficHistory;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::Blobs;
 use holdfast_gateway::credentials::MetadataCredentials;
@@ -25,10 +26,11 @@ use crate::start::{S3Settings, Settings};
 
 /// See the module.
 pub(crate) struct Gateway {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     pub(crate) operations: ops::Gateway,
     pub(crate) blobs: Blobs,
     pub(crate) metrics: Metrics,
+    pub(crate) traffic: Arc<TrafficHistory>,
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitKeeper>,
     rate_reader: JoinHandle<()>,
@@ -72,6 +74,7 @@ impl Gateway {
             cluster: cluster.clone(),
             operations,
             blobs,
+            traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
             rate_reader: tokio::spawn(Arc::clone(&rate_limits).run()),
@@ -81,7 +84,7 @@ impl Gateway {
     }
 
     /// The request pipeline of the S3 listener.
-    pub(crate) fn service(&self, settings: &S3Settings) -> Arc<Pipeline> {
+    pub(super) fn pipeline(&self, settings: &S3Settings) -> Pipeline {
         let region = self.cluster.first_region.as_str().to_owned();
         let mut verifier = self.verifier(S3_SERVICE);
         if settings.signature_v2 {
@@ -107,7 +110,7 @@ impl Gateway {
         })
         .with_iam(iam)
         .with_websites(&settings.website_domains);
-        Arc::new(pipeline.with_read_modes(Arc::new(self.operations.clone())))
+        pipeline.with_read_modes(Arc::new(self.operations.clone()))
     }
 
     /// Checks requests that are signed for `service` by the keys that the metadata knows.

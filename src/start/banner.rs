@@ -2,24 +2,27 @@
 //! to paste.
 
 use std::collections::HashSet;
-use std::io::Write as _;
-use std::net::SocketAddr;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 
 use holdfast_admin::DEFAULT_POLICY;
+use holdfast_console::{SIGN_IN_LINK_MINUTES, sign_in_path};
 use holdfast_storage_node::folders::{FileSystems, disk_of};
 use holdfast_storage_node::read_identity;
 use holdfast_types::Layout;
 
-use super::Prepared;
 use super::buckets::ListedBucket;
 use super::database::Database;
 use super::root_key::Source;
+use super::{Prepared, Settings};
 use crate::config::{DEFAULT_REGION, reachable};
+use crate::roles::console::Addresses;
 
 pub(crate) struct Banner {
     s3_url: String,
     admin_url: String,
+    /// Empty if the console is off.
+    console: Vec<String>,
     region: String,
     data: String,
     layout: Layout,
@@ -33,9 +36,8 @@ pub(crate) struct Banner {
 impl Banner {
     pub(crate) async fn new(
         prepared: &Prepared,
-        s3: SocketAddr,
-        admin: SocketAddr,
-        https: bool,
+        settings: &Settings,
+        Addresses { s3, admin }: Addresses,
     ) -> Self {
         let file_systems = FileSystems::of(&prepared.drives).await;
         let system_disk = disk_of(Path::new("/")).ok();
@@ -59,11 +61,20 @@ impl Banner {
         // The default policy may have been given another layout since the first start.
         let policy = prepared.metadata.policy(DEFAULT_POLICY).await;
         let layout = policy.ok().flatten().map(|policy| policy.rule.layout);
-        let scheme = if https { "https" } else { "http" };
+        let scheme = if settings.tls.is_some() {
+            "https"
+        } else {
+            "http"
+        };
         let root = prepared.data.root().display();
+        let admin_url = format!("{scheme}://{}", reachable(admin));
         Self {
             s3_url: format!("{scheme}://{}", reachable(s3)),
-            admin_url: format!("{scheme}://{}", reachable(admin)),
+            console: match settings.has_console {
+                true => console_lines(prepared, &admin_url).await,
+                false => Vec::new(),
+            },
+            admin_url,
             region: prepared.fixed.region.to_string(),
             data: match &prepared.database {
                 Database::Embedded(_) => root.to_string(),
@@ -100,6 +111,7 @@ impl Banner {
             ("buckets", buckets_shown.collect()),
             ("admin", vec![self.admin_url.clone()]),
             ("root key", vec![self.key_place()]),
+            ("console", self.console.clone()),
         ] {
             for (index, line) in lines.iter().enumerate() {
                 let label = if index == 0 { label } else { "" };
@@ -183,6 +195,23 @@ impl Banner {
     }
 }
 
+/// The link that signs in as root is printed only to a terminal, so that it ends up in no log.
+async fn console_lines(prepared: &Prepared, admin_url: &str) -> Vec<String> {
+    let mut lines = vec![format!("{admin_url}{}", holdfast_console::PATH)];
+    if std::io::stdout().is_terminal() {
+        match sign_in_path(&prepared.metadata, &prepared.root.pair.access_key).await {
+            Ok(path) => lines.extend([
+                format!(
+                    "This link signs you in as root, once, within {SIGN_IN_LINK_MINUTES} minutes:"
+                ),
+                format!("{admin_url}{path}"),
+            ]),
+            Err(error) => tracing::warn!("can't create a sign-in link for the console: {error}"),
+        }
+    }
+    lines
+}
+
 /// A path, quoted for a shell if necessary.
 fn shell(path: &Path) -> String {
     let text = path.display().to_string();
@@ -202,6 +231,7 @@ mod tests {
         Banner {
             s3_url: "https://127.0.0.1:9000".to_owned(),
             admin_url: "https://[::1]:9001".to_owned(),
+            console: vec!["https://[::1]:9001/console/".to_owned()],
             region: "west".to_owned(),
             data: "/d".to_owned(),
             layout: layout.parse().unwrap(),
@@ -226,6 +256,7 @@ mod tests {
             Uploads need 2 drives online. 50% of the raw space is usable.
   admin     https://[::1]:9001
   root key  /it's/root-key.env (created)
+  console   https://[::1]:9001/console/
 
 Try it in another terminal:
   . '/it'\''s/root-key.env'

@@ -1,10 +1,11 @@
 //! The settings of the S3 listener that decide how it is addressed and what it accepts.
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use holdfast_identity::ObjectOwnership;
+use holdfast_net::HttpUrl;
 
 use crate::cli::S3Args;
-use crate::config::{GatewayConfig, check_distinct, check_domain};
+use crate::config::{GatewayConfig, check_distinct, check_domain, public_url};
 
 /// Flags and environment over the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub(crate) struct S3Settings {
     pub(crate) domains: Vec<String>,
     /// `BUCKET.DOMAIN` is a bucket's website. In lower case.
     pub(crate) website_domains: Vec<String>,
+    /// Where users reach S3.
+    pub(crate) public_url: Option<HttpUrl>,
     pub(crate) signature_v2: bool,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
@@ -20,7 +23,13 @@ pub(crate) struct S3Settings {
 
 impl S3Settings {
     pub(crate) fn new(args: S3Args, file: &GatewayConfig) -> anyhow::Result<Self> {
+        let url = args
+            .public_url
+            .as_ref()
+            .filter(|it| !it.is_empty())
+            .unwrap_or(&file.public_url);
         let settings = Self {
+            public_url: public_url(url).map_err(|reason| anyhow!("the public URL {reason}"))?,
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,
             signature_v2: args.signature_v2.unwrap_or(file.signature_v2),

@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) metadata_connections: u32,
     pub(crate) listen: SocketAddr,
     pub(crate) admin_listen: SocketAddr,
+    pub(crate) has_console: bool,
     pub(crate) s3: S3Settings,
     /// HTTPS, where it is asked for.
     pub(crate) tls: Option<TlsFiles>,
@@ -141,6 +142,7 @@ impl Settings {
                     Role::Worker => loopback(9201),
                     _ => ADMIN_LISTEN,
                 }),
+            has_console: config.admin.console.unwrap_or(true),
             s3,
             tls,
             proxies,

@@ -1,6 +1,6 @@
 """ffmpeg and Chromium against the real binary: `tests/run media`.
 
-The file's name keeps it out of `tests/run clients`, because installing the two programs takes minutes.
+The file's name keeps it out of `tests/run clients`, because installing ffmpeg takes minutes.
 """
 
 import contextlib
@@ -68,7 +68,7 @@ def in_chromium(tmp_path):
             threading.Thread(target=server.serve_forever, daemon=True).start()
             # The resolver rule keeps the browser from reaching anything but this machine.
             browser = subprocess.Popen(
-                ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking",
+                ["chromium-headless-shell", "--no-sandbox", "--disable-gpu", "--disable-background-networking",
                  "--no-first-run", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
                  f"--user-data-dir={tmp_path}", f"http://127.0.0.1:{server.server_port}/"], start_new_session=True)
             try:

@@ -1,7 +1,8 @@
 //! The admin listener of a process that serves its drives and waits for the metadata database.
 
+use async_trait::async_trait;
 use axum::body::Body;
-use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
+use holdfast_net::server::RequestId;
 use http::{Request, Response, StatusCode};
 
 use crate::api::{GetHealth, GetReadiness};
@@ -9,15 +10,14 @@ use crate::endpoint::Endpoint as _;
 use crate::error::AdminError;
 use crate::open::Openness;
 use crate::probes::{health_answer, ready_answer};
-use crate::{Readiness, with_common_headers};
+use crate::{AdminService, Readiness, with_common_headers};
 
 /// Alive but not ready. Without the database no client can be authenticated, so the details are only in the log.
 pub struct WaitingFront;
 
-impl HttpService for WaitingFront {
-    type Body = Body;
-
-    async fn call(&self, request: Request<RequestBody>) -> Response<Body> {
+#[async_trait]
+impl AdminService for WaitingFront {
+    async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
         let response = match request.uri().path() {
@@ -36,10 +36,6 @@ impl HttpService for WaitingFront {
             }
         };
         with_common_headers(response.map(Body::new), id)
-    }
-
-    fn refuse(&self, refusal: Refusal, id: RequestId) -> Response<Body> {
-        super::refused(&refusal, id)
     }
 }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use holdfast_identity::AccountId;
 use holdfast_metadata::identity::{AccountRecord, IamChange, IamUser, InlinePolicy};
 use holdfast_metadata::model::AccessKey;
+use holdfast_net::server::Scheme;
 use http::Request;
-use http::uri::Scheme;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
@@ -249,21 +249,21 @@ async fn conditions_are_about_the_client_and_not_the_gateway() {
     let request = || signed_by("allowed", "GET", "/admin/v1/clock");
     let gateway = "127.0.0.1:1";
     for (client, expected) in [
-        (("203.0.113.5:1", Scheme::HTTPS), 200),
-        (("203.0.113.5:1", Scheme::HTTP), 403),
-        (("192.0.2.7:1", Scheme::HTTPS), 403),
+        (("203.0.113.5:1", Scheme::Https), 200),
+        (("203.0.113.5:1", Scheme::Http), 403),
+        (("192.0.2.7:1", Scheme::Https), 403),
     ] {
         let request = forwarded(&server, request(), client).await;
         assert_eq!(server.send_from(request, gateway).await.0, expected);
     }
 
-    let mut altered = forwarded(&server, request(), ("192.0.2.7:1", Scheme::HTTPS)).await;
+    let mut altered = forwarded(&server, request(), ("192.0.2.7:1", Scheme::Https)).await;
     let claim = altered.headers()[FORWARDED].to_str().unwrap();
     let claim = claim.replace("192.0.2.7", "203.0.113.5").parse().unwrap();
     altered.headers_mut().insert(FORWARDED, claim);
     assert_eq!(server.send_from(altered, gateway).await.0, 403);
 
-    let client = ("192.0.2.7:1", Scheme::HTTP);
+    let client = ("192.0.2.7:1", Scheme::Http);
     let metrics = forwarded(&server, unsigned("GET", "/metrics"), client).await;
     let (status, _) = server.send_from(metrics, gateway).await;
     assert_eq!(

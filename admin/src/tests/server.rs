@@ -216,7 +216,12 @@ impl Server {
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
         let admin = Admin {
             findings: crate::findings::Sources::start(&drives, &Default::default()),
+            space_history: Arc::default(),
             catalog: Arc::new(crate::Catalog {
+                traffic: crate::traffic::TrafficHistory::start(
+                    Default::default(),
+                    Arc::clone(&clock),
+                ),
                 facts,
                 metadata: metadata.clone(),
                 rate_limits: Arc::new(RateLimitKeeper::new(metadata.clone())),

@@ -4,17 +4,21 @@
 //! `operation.rs`. Every response carries `x-amz-request-id` and `x-amz-id-2`.
 
 mod cached;
+mod console;
 mod operation;
 mod read_modes;
 mod rewind;
 mod website;
 
 use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_metadata::identity::BucketContext;
-use holdfast_net::server::{AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId};
+use holdfast_net::server::{
+    AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
+};
 use holdfast_types::Clock;
 use http::header::CONNECTION;
 use http::request::Parts;
@@ -37,6 +41,7 @@ use crate::iam::api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
 
+pub use self::console::InternalBody;
 pub use self::read_modes::LocalStore;
 
 /// What a pipeline is made of.
@@ -67,6 +72,7 @@ pub struct Pipeline {
     copy_budget: CopyBudget,
     iam: Option<IamApi>,
     websites: Option<website::Websites>,
+    console: Option<(Scheme, SocketAddr)>,
     verifier: Verifier,
     addressing: Addressing,
     region: Arc<str>,
@@ -86,6 +92,7 @@ impl Pipeline {
             copy_budget: CopyBudget::default(),
             iam: None,
             websites: None,
+            console: None,
             verifier: parts.verifier,
             addressing: parts.addressing,
             region: parts.region.into(),
@@ -162,6 +169,9 @@ impl Pipeline {
             }
             self.metrics.refused(operation, error.code().as_str());
             log(&error);
+            if let Some(page) = self.console_hint(&head, target.as_ref()) {
+                return page;
+            }
             let is_head = head.method == Method::HEAD;
             let mut response =
                 response::error(&error, is_head, head.uri.path(), &id, &self.host_id);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_types::{BlobId, BlobLocation, Generation, Layout};
+use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 
 use super::{Metadata, Result};
 use crate::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
@@ -78,6 +78,10 @@ impl Metadata {
         }
     }
 
+    fn region_of(&self, walk: &SetWalk) -> Region {
+        walk.region.as_ref().unwrap_or(&self.inner.region).clone()
+    }
+
     async fn start(&self, walk: &mut SetWalk) -> Result<Stage> {
         let state = query!(self.reader, read::state())?;
         walk.updates = state.updates;
@@ -113,7 +117,7 @@ impl Metadata {
     }
 
     async fn scan(&self, walk: &mut SetWalk, after: Option<BlobId>) -> Result<Stage> {
-        let (region, only_damaged) = (&self.inner.region, walk.filter == SetFilter::Damaged);
+        let (region, only_damaged) = (&self.region_of(walk), walk.filter == SetFilter::Damaged);
         let blobs = query!(self.reader, read::scan(region, only_damaged, after, PAGE))?;
         self.add_singly(walk, &blobs).await?;
         let after = blobs.last().copied();
@@ -125,7 +129,7 @@ impl Metadata {
 
     /// Adds each blob to the walk as a set of its own.
     async fn add_singly(&self, walk: &mut SetWalk, blobs: &[BlobId]) -> Result<()> {
-        let (placed, unreadable) = self.read_placed(blobs).await?;
+        let (placed, unreadable) = self.read_placed(&self.region_of(walk), blobs).await?;
         walk.unreadable += unreadable;
         let sets = placed.into_iter().map(PlacementSet::of_one);
         walk.ready
@@ -134,7 +138,8 @@ impl Metadata {
     }
 
     async fn read_sets(&self, walk: &mut SetWalk, after: (i64, i64)) -> Result<Stage> {
-        let rows = self.set_rows(&walk.filter, after).await?;
+        let region = &self.region_of(walk);
+        let rows = self.set_rows(region, &walk.filter, after).await?;
         self.learn_numbers(rows.iter().map(|row| &row.drives).collect())
             .await?;
         walk.set_pages += 1;
@@ -156,7 +161,7 @@ impl Metadata {
             if row.blobs == 0 {
                 continue;
             }
-            match self.unpack_set(&row) {
+            match self.unpack_set(region, &row) {
                 Some(set) if walk.filter.admits(&set) => walk.ready.push(set),
                 Some(_) => {}
                 None => walk.unreadable += row.blobs,
@@ -165,8 +170,13 @@ impl Metadata {
         Ok(next)
     }
 
-    async fn set_rows(&self, filter: &SetFilter, after: (i64, i64)) -> Result<Vec<SetRow>> {
-        let (region, known) = (&self.inner.region, &self.inner.drives);
+    async fn set_rows(
+        &self,
+        region: &Region,
+        filter: &SetFilter,
+        after: (i64, i64),
+    ) -> Result<Vec<SetRow>> {
+        let known = &self.inner.drives;
         match filter {
             SetFilter::All => query!(self.reader, read::all_sets(region, after.1, PAGE)),
             SetFilter::Damaged => query!(self.reader, read::damaged_sets(region, after, PAGE)),
@@ -183,10 +193,10 @@ impl Metadata {
         }
     }
 
-    fn unpack_set(&self, row: &SetRow) -> Option<PlacementSet> {
+    fn unpack_set(&self, region: &Region, row: &SetRow) -> Option<PlacementSet> {
         let layout: Layout = row.layout.parse().ok()?;
         let packed = PackedPlacement {
-            region: self.inner.region.clone(),
+            region: region.clone(),
             generation: Generation(0),
             layout,
             drives: row.drives.clone(),
@@ -224,13 +234,13 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
-        Ok(self.read_placed(blobs).await?.0)
+        Ok(self.read_placed(&self.inner.region, blobs).await?.0)
     }
 
-    /// The same, and the number that can't be read.
-    async fn read_placed(&self, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
+    /// The same in any region, and the number that can't be read.
+    async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
         let mut found = query!(self.reader, current::of_blobs(blobs))?;
-        found.retain(|it| it.region == self.inner.region.as_str());
+        found.retain(|it| it.region == region.as_str());
         found.sort_by_key(|it| it.blob);
         let readable: Vec<(BlobId, &Placed)> = found
             .iter()
@@ -253,6 +263,10 @@ impl Metadata {
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`. Some members are skipped then.
     pub async fn next_members(&self, walk: &mut MemberWalk, limit: usize) -> Result<Vec<OwedBlob>> {
+        let Some(first) = walk.sets.front() else {
+            return Ok(Vec::new());
+        };
+        let region = first.set.sample.placement.region.clone();
         let run = (limit / SETS_AT_ONCE).max(1);
         let (mut page, mut small) = (Vec::new(), Vec::new());
         let mut turns: HashMap<BlobId, Turn> = HashMap::new();
@@ -306,7 +320,7 @@ impl Metadata {
             }
         }
         let blobs: Vec<BlobId> = turns.keys().copied().collect();
-        for placed in self.placed_blobs(&blobs).await? {
+        for placed in self.read_placed(&region, &blobs).await?.0 {
             let turn = turns.get(&placed.blob.blob).copied();
             page.push((turn.unwrap_or_default(), placed));
         }

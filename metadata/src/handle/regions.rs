@@ -245,6 +245,19 @@ impl Metadata {
         self.run(FallBack { bucket, key }).await
     }
 
+    /// Up to `limit` versions with bytes in one of `blobs` that only `region` has.
+    ///
+    /// # Errors
+    /// See above; `Corrupt`.
+    pub async fn exposed_versions(
+        &self,
+        region: &Region,
+        blobs: &[BlobId],
+        limit: usize,
+    ) -> Result<Vec<crate::regions::ExposedVersion>> {
+        query!(self.reader, regions::exposed(region, blobs, limit))
+    }
+
     /// Looks at some versions of a bucket behind a key and sequence, for those with bytes that no other region has.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ pub(crate) mod update;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use holdfast_types::{BlobId, BlobLocation, DriveId};
+use holdfast_types::{BlobId, BlobLocation, DriveId, Region};
 
 use crate::error::MetadataError;
 use crate::repair::{OwedBlob, OwedFragment};
@@ -111,6 +111,8 @@ impl SetFilter {
 #[derive(Debug)]
 pub struct SetWalk {
     pub(crate) filter: SetFilter,
+    /// `None`: the region of the handle.
+    pub(crate) region: Option<Region>,
     pub(crate) stage: Stage,
     /// Sets that were read and not returned yet.
     pub(crate) ready: Vec<PlacementSet>,
@@ -151,6 +153,7 @@ impl SetWalk {
     pub fn new(filter: SetFilter) -> Self {
         Self {
             filter,
+            region: None,
             stage: Stage::Start,
             ready: Vec::new(),
             updates: 0,
@@ -160,6 +163,13 @@ impl SetWalk {
             is_exact: true,
             unreadable: 0,
         }
+    }
+
+    /// The same walk over the sets of `region`, which may be another than this process's.
+    #[must_use]
+    pub fn in_region(mut self, region: Region) -> Self {
+        self.region = Some(region);
+        self
     }
 
     /// Whether all sets were returned.
@@ -201,7 +211,7 @@ impl SetWalk {
     }
 }
 
-/// A walk over the members of chosen sets; see [`crate::Metadata::next_members`]. Sets of equal rank take turns, so
+/// A walk over the members of chosen sets of one region; see [`crate::Metadata::next_members`]. Sets of equal rank take turns, so
 /// that a page has blobs on many drives.
 #[derive(Debug, Default)]
 pub struct MemberWalk {

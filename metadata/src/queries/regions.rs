@@ -6,13 +6,14 @@ use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::versions::versions_after;
 use crate::regions::{
-    BytesOf, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise, StoredVersion,
+    BytesOf, ExposedVersion, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise,
+    StoredVersion,
 };
-use crate::sql::{Reads, Row, Statement, Tx, values};
-use crate::tables::copies;
+use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, values};
 use crate::tables::fallbacks::can_replace_lost;
 use crate::tables::intact::{is_damaged_copy, is_held, is_readable, protects};
 use crate::tables::placements::{self, PackedBlob};
+use crate::tables::{blob_list, copies};
 
 pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))
@@ -280,4 +281,40 @@ pub(crate) async fn only_in(
             .map(|row| Ok::<_, MetadataError>((row.bytes(0)?, row.number(1)?)))
             .transpose()?,
     })
+}
+
+static EXPOSED: ListSql = ListSql::new(
+    &[Column::Bytes("blob_id")],
+    concat!(
+        "SELECT buckets.name, versions.key, versions.version_id, versions.size FROM versions \
+         JOIN buckets ON buckets.bucket_id = versions.bucket_id \
+         WHERE versions.uid IN (SELECT slices.owner FROM slices WHERE slices.blob_id {IN_LIST} AND NOT ",
+        is_held!(
+            "slices.blob_id",
+            "<> $2 AND holder.region NOT IN (SELECT name FROM regions_down)"
+        ),
+        ") LIMIT $3"
+    ),
+);
+
+/// Versions with bytes in one of `blobs` that no region but `region` has, by the rule of [`only_in`].
+pub(crate) async fn exposed(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    blobs: &[BlobId],
+    limit: usize,
+) -> Result<Vec<ExposedVersion>, MetadataError> {
+    let (sql, blobs) = (EXPOSED.text(tx.dialect()), blob_list(blobs)?);
+    let rows = tx
+        .fetch(sql, values![&blobs, region.as_str(), limit])
+        .await?;
+    let version = |row: &Row| {
+        Ok(ExposedVersion {
+            bucket: row.text(0)?,
+            key: row.bytes(1)?,
+            version_id: row.text(2)?,
+            size: row.number(3)?,
+        })
+    };
+    rows.iter().map(version).collect()
 }

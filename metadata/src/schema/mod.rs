@@ -116,17 +116,23 @@ const STEPS: &[Step] = &[
             include_str!("0014_demand.sql")
         ),
     },
+    Step {
+        version: 15,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0015_console.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 15,
+        version: 16,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 16,
+        version: 17,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",

@@ -12,8 +12,9 @@ use super::STEPS;
 pub(crate) const RECORDED: &str = "tables";
 
 /// Tables that are rebuilt from the others or hold passing state. Images and journals leave them out.
-pub(crate) const DERIVED: [&str; 5] = [
+pub(crate) const DERIVED: [&str; 6] = [
     "changed_blobs",
+    "console_records",
     "move_tasks",
     "placement_index",
     "placement_sets",

@@ -8,6 +8,7 @@
 //! (`queries/audit.rs`), the totals, and the walks that begin at an object's references.
 
 pub(crate) mod blobs;
+pub(crate) mod console;
 pub(crate) mod copies;
 pub(crate) mod debts;
 pub(crate) mod demand;

@@ -68,6 +68,18 @@ impl Proxies {
         }
     }
 
+    /// The client of a request that arrived on a listener without proxies, and the scheme that the client used.
+    #[must_use]
+    pub fn client(
+        &self,
+        headers: &HeaderMap,
+        address: SocketAddr,
+        scheme: Scheme,
+    ) -> (SocketAddr, Scheme) {
+        let peer = self.client_of(headers, Peer { address, scheme });
+        (peer.address, peer.scheme)
+    }
+
     /// Each proxy appends whom it got the request from. What stands before the first address that
     /// is not a proxy's was written by who knows whom.
     fn nearest_untrusted(&self, hops: &[forwarded::Hop], peer: Peer) -> Peer {

@@ -38,7 +38,9 @@ use crate::s3::post::{Form, FormReader, PostObject, file_body};
 use crate::s3::query::Query;
 use crate::s3::response::ResponseBody;
 use crate::s3::route::{Route, is_bare_bucket};
-use crate::s3::sigv4::{AuthError, Payload, claimed_access_key, encode_query_component, is_signed};
+use crate::s3::sigv4::{
+    AuthError, Payload, SHARE_PARAMETER, claimed_access_key, encode_query_component, is_signed,
+};
 use crate::s3::time::Timestamp;
 
 /// A client that does not know a bucket's region signs GetBucketLocation for this one.
@@ -161,10 +163,17 @@ impl Pipeline {
             Some(route) if route.kind == OperationKind::GetBucketLocation => &regions[..],
             _ => &regions[..1],
         };
-        let credential = usable(&context, self.clock.now_ms());
+        let mut credential = usable(&context, self.clock.now_ms());
+        let share = route.map_or(Ok(None), |route| route.query.get(SHARE_PARAMETER))?;
+        if let (Some(credential), Some(id)) = (&mut credential, share) {
+            credential.secret = credential.secret.for_share(id);
+        }
         let authenticated = self
             .verifier
             .verify(head, regions, addressing, credential.as_ref())?;
+        if let Some(id) = share {
+            Box::pin(self.require_share(id)).await?;
+        }
         Ok(Sender {
             payload: Payload::from(&authenticated),
             principal: Principal::Signed(authenticated.identity),

@@ -17,6 +17,12 @@ impl SecretKey {
         Self(secret.into())
     }
 
+    /// The secret that the share link `id` is signed with. Releases that would not check whether the link was revoked
+    /// don't derive it, so they refuse the link.
+    pub(in crate::s3) fn for_share(&self, id: &str) -> Self {
+        Self(format!("{}\nshare {id}", self.0))
+    }
+
     pub(in crate::s3) fn expose(&self) -> &str {
         &self.0
     }

@@ -22,6 +22,7 @@ mod payload;
 mod policy;
 mod query;
 mod scope;
+mod signer;
 #[cfg(test)]
 pub(super) mod tests;
 mod verify;
@@ -35,4 +36,5 @@ pub use key::{SigningContext, SigningKey};
 pub use payload::{Payload, PayloadMode};
 pub use policy::PolicyClaim;
 pub use scope::{AmzDate, CredentialScope};
+pub use signer::{SHARE_PARAMETER, Signer};
 pub use verify::{AuthMethod, Authenticated, MAX_CLOCK_SKEW_SECS, MAX_PRESIGN_SECS, Verifier};

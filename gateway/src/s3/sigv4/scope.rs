@@ -37,6 +37,12 @@ impl AmzDate {
             .map(|at| Self(at.assume_utc()))
     }
 
+    /// The moment `secs` seconds after 1970 began; that beginning itself for a number beyond the year 9999.
+    pub(super) fn from_unix_secs(secs: u64) -> Self {
+        let at = OffsetDateTime::from_unix_timestamp(secs.cast_signed());
+        Self(at.unwrap_or(OffsetDateTime::UNIX_EPOCH))
+    }
+
     /// Seconds since 1970; 0 for anything before.
     #[must_use]
     pub fn unix_secs(self) -> u64 {

@@ -1,0 +1,241 @@
+//! The drives of all regions, and what the loss of a drive, a node or a zone would cost.
+//!
+//! The effect on writes comes from the code that places them, as for `policy check`. The effect on stored objects comes
+//! from the placement index, and from the rule by which `region plan` finds copies in other regions.
+
+use std::collections::{BTreeSet, HashSet};
+
+use holdfast_erasure::what_if::Writes;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::model::Policy;
+use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
+use holdfast_metadata::regions::ExposedVersion;
+use holdfast_types::{BlobId, Drive, DriveId, Region};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::drives::DriveView;
+use crate::endpoint::endpoints;
+use crate::error::AdminError;
+use crate::placement::{can_write, shortfall};
+use crate::route::{Call, Reply};
+use crate::{Admin, api};
+
+endpoints! {
+    /// Lists the drives of all regions.
+    GetTopology: GET "/admin/v1/topology",
+        () => TopologyView, topology;
+    /// Shows what the loss of a drive, a node or a zone would cost.
+    CheckLoss(; region, zone, node, drive): GET "/admin/v1/topology/loss",
+        () => LossView, loss;
+}
+
+/// The unreadable blobs whose objects are looked up.
+const MAX_CHECKED_BLOBS: usize = 1000;
+const MAX_LISTED_VERSIONS: usize = 100;
+
+/// `GET /admin/v1/topology`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TopologyView {
+    /// The region of the responding worker. Only its drives show the progress of a drain.
+    pub here: String,
+    /// All drives, by region, zone, node and folder.
+    pub drives: Vec<DriveView>,
+}
+
+/// `GET /admin/v1/topology/loss`. Drives that are offline now count as lost too.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LossView {
+    /// The drives that would be lost.
+    pub drives: u64,
+    /// The other drives of the region that are offline now.
+    pub offline_drives: u64,
+    /// What would happen to new writes in the region, for each policy that it can write now.
+    pub writes: Vec<WriteEffectView>,
+    /// Blobs with a fragment on the lost drives.
+    pub blobs: u64,
+    /// How many more fragments the worst of them could lose; negative: it could not be read. `null` without blobs.
+    pub fewest_spares: Option<i16>,
+    /// Those that the region could no longer read.
+    pub unreadable_blobs: u64,
+    /// Up to 100 object versions with such a blob that no other region has.
+    pub lost: Vec<LostVersionView>,
+    /// Whether `lost` is the whole list.
+    pub is_list_complete: bool,
+    /// Whether every blob was counted. If not, placements changed meanwhile or are damaged.
+    pub is_count_complete: bool,
+}
+
+/// What a loss does to the writes of a policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WriteEffectView {
+    /// The policy.
+    pub policy: String,
+    /// The effect.
+    pub effect: WriteEffect,
+    /// What the remaining drives lack; empty if writes are `unaffected`.
+    pub reason: String,
+}
+
+/// See [`WriteEffectView`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum WriteEffect {
+    /// They store all fragments.
+    Unaffected,
+    /// They succeed with fewer fragments.
+    Degraded,
+    /// They are refused.
+    Stopped,
+}
+
+/// An object version that would be lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LostVersionView {
+    /// The bucket.
+    pub bucket: String,
+    /// The key. Invalid UTF-8 is replaced.
+    pub key: String,
+    /// The version's id.
+    pub version_id: String,
+    /// Its length.
+    pub size: u64,
+}
+
+impl From<ExposedVersion> for LostVersionView {
+    fn from(version: ExposedVersion) -> Self {
+        Self {
+            bucket: version.bucket,
+            key: String::from_utf8_lossy(&version.key).into_owned(),
+            version_id: version.version_id,
+            size: version.size,
+        }
+    }
+}
+
+async fn topology(admin: &Admin, _: &Call<api::GetTopology>) -> Reply<TopologyView> {
+    let mut drives = admin.drive_views().await;
+    let elsewhere = admin.drives_of_all_regions().into_iter();
+    drives.extend(
+        elsewhere
+            .filter(|it| it.region != admin.facts.region)
+            .map(DriveView::from),
+    );
+    drives.sort_by(|a, b| {
+        (&a.region, &a.zone, &a.node, &a.path).cmp(&(&b.region, &b.zone, &b.node, &b.path))
+    });
+    let here = admin.facts.region.to_string();
+    Ok(TopologyView { here, drives })
+}
+
+async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
+    let unit = &call.params;
+    if unit.zone.is_none() && unit.node.is_none() && unit.drive.is_none() {
+        return Err(AdminError::invalid(
+            "name a `zone`, a `node` or a `drive`; for a whole region see `holdfast admin region plan`",
+        ));
+    }
+    admin.upkeep.drives.host.see_changes().await;
+    let mut drives = admin.drives_of_all_regions();
+    let region = unit
+        .region
+        .as_deref()
+        .unwrap_or(admin.facts.region.as_str());
+    drives.retain(|drive| drive.region.as_str() == region);
+    let (lost, left): (Vec<Drive>, Vec<Drive>) =
+        drives.iter().cloned().partition(|it| is_in(it, unit));
+    let Some(region) = lost.first().map(|it| it.region.clone()) else {
+        return Err(AdminError::not_found(format!(
+            "no drive of region {region} is in that zone, on that node, or has that id"
+        )));
+    };
+    let policies = admin.metadata.policies().await?;
+    let writable = policies
+        .iter()
+        .filter(|it| can_write(it, &region, &drives) || it.name == crate::DEFAULT_POLICY);
+    Ok(LossView {
+        drives: lost.len() as u64,
+        offline_drives: left.iter().filter(|it| !it.state.readable()).count() as u64,
+        writes: writable
+            .map(|it| write_effect(it, &region, &left))
+            .collect(),
+        ..stored_data(&admin.metadata, &region, &lost, &left).await?
+    })
+}
+
+fn is_in(drive: &Drive, unit: &api::CheckLoss) -> bool {
+    let fits = |given: &Option<String>, own: &str| given.as_ref().is_none_or(|given| given == own);
+    fits(&unit.zone, &drive.zone)
+        && fits(&unit.node, &drive.node)
+        && fits(&unit.drive, &drive.id.to_string())
+}
+
+fn write_effect(policy: &Policy, region: &Region, left: &[Drive]) -> WriteEffectView {
+    let lack = |tolerated, effect| {
+        Some((
+            effect,
+            shortfall(policy, region, left, tolerated)?.to_string(),
+        ))
+    };
+    let (effect, reason) = lack(Writes::Owing, WriteEffect::Stopped)
+        .or_else(|| lack(Writes::Whole, WriteEffect::Degraded))
+        .unwrap_or((WriteEffect::Unaffected, String::new()));
+    WriteEffectView {
+        policy: policy.name.clone(),
+        effect,
+        reason,
+    }
+}
+
+async fn stored_data(
+    metadata: &Metadata,
+    region: &Region,
+    lost: &[Drive],
+    left: &[Drive],
+) -> Reply<LossView> {
+    let readable: HashSet<DriveId> = left
+        .iter()
+        .filter(|it| it.state.readable())
+        .map(|it| it.id)
+        .collect();
+    let filter = SetFilter::OnDrives(lost.iter().map(|it| it.id).collect());
+    let mut walk = SetWalk::new(filter).in_region(region.clone());
+    let (mut view, mut members, mut chosen) = (LossView::default(), MemberWalk::default(), 0);
+    while !walk.is_at_end() {
+        for set in metadata.next_sets(&mut walk).await? {
+            let spares = set.spares(|it| readable.contains(&it));
+            view.blobs += set.blobs;
+            view.fewest_spares = Some(view.fewest_spares.map_or(spares, |it| it.min(spares)));
+            if spares < 0 {
+                view.unreadable_blobs += set.blobs;
+                if chosen < MAX_CHECKED_BLOBS as u64 {
+                    chosen += set.blobs;
+                    members.push(set, 0);
+                }
+            }
+        }
+    }
+    view.is_count_complete = walk.is_complete() && walk.unreadable() == 0;
+    let mut blobs = BTreeSet::<BlobId>::new();
+    while !members.is_empty() && blobs.len() < MAX_CHECKED_BLOBS {
+        let page = metadata
+            .next_members(&mut members, MAX_CHECKED_BLOBS)
+            .await?;
+        blobs.extend(page.iter().map(|it| it.blob.blob));
+    }
+    let blobs = Vec::from_iter(blobs);
+    let mut versions = metadata
+        .exposed_versions(region, &blobs, MAX_LISTED_VERSIONS + 1)
+        .await?;
+    view.is_list_complete = view.is_count_complete
+        && members.is_empty()
+        && chosen == view.unreadable_blobs
+        && versions.len() <= MAX_LISTED_VERSIONS;
+    versions.sort();
+    view.lost = versions
+        .into_iter()
+        .take(MAX_LISTED_VERSIONS)
+        .map(Into::into)
+        .collect();
+    Ok(view)
+}

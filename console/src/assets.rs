@@ -1,0 +1,118 @@
+//! The console's static files, which are compiled into the binary.
+
+use std::sync::LazyLock;
+
+use axum::body::Body;
+use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use http::{Method, Request, Response, StatusCode};
+use sha2::{Digest, Sha256};
+
+use crate::error::{ConsoleError, Reply};
+
+/// No inline script or style, nothing from other hosts, and no framing.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+macro_rules! files {
+    ($($name:literal,)+) => {
+        &[$(($name, include_str!(concat!("../web/", $name))),)+]
+    };
+}
+
+const FILES: &[(&str, &str)] = files![
+    "access/explain.js",
+    "access/keys.js",
+    "access/policy_editor.js",
+    "access/users.js",
+    "icon.svg",
+    "index.html",
+    "lib/api.js",
+    "lib/chart.js",
+    "lib/commands.js",
+    "lib/dialog.js",
+    "lib/dom.js",
+    "lib/format.js",
+    "lib/router.js",
+    "lib/ui.js",
+    "lib/xml.js",
+    "main.js",
+    "objects/actions.js",
+    "objects/browse.js",
+    "objects/buckets.js",
+    "objects/crc32.js",
+    "objects/files.js",
+    "objects/listing.js",
+    "objects/object.js",
+    "objects/preview.js",
+    "objects/shares.js",
+    "objects/transfer.js",
+    "objects/tray.js",
+    "objects/uploads.js",
+    "operations/drives.js",
+    "operations/loss.js",
+    "operations/overview.js",
+    "operations/replication.js",
+    "operations/topology.js",
+    "operations/work.js",
+    "settings/access.js",
+    "settings/kinds.js",
+    "settings/page.js",
+    "settings/rules.js",
+    "settings/setting.js",
+    "sign_in.js",
+    "style.css",
+];
+
+/// One tag for all files, so that a browser fetches all again after an upgrade.
+static TAG: LazyLock<String> = LazyLock::new(|| {
+    let hash = FILES
+        .iter()
+        .fold(Sha256::new(), |hash, file| hash.chain_update(file.1));
+    format!("\"{}\"", hex::encode(&hash.finalize()[..8]))
+});
+
+pub(crate) fn serve(path: &str, request: &Request<Body>) -> Reply {
+    let path = if path.is_empty() { "index.html" } else { path };
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let file = FILES.iter().find(|file| is_read && file.0 == path);
+    let (_, content) =
+        file.ok_or_else(|| ConsoleError::not_found("The console has no such file."))?;
+    let content_type = match path.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    let known = request.headers().get(IF_NONE_MATCH);
+    let (status, body) = match known.is_some_and(|it| it.as_bytes().ends_with(TAG.as_bytes())) {
+        true => (StatusCode::NOT_MODIFIED, Body::empty()),
+        false => (StatusCode::OK, Body::from(*content)),
+    };
+    let response = Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, content_type)
+        .header(CONTENT_SECURITY_POLICY, POLICY)
+        .header(CACHE_CONTROL, "no-cache")
+        .header(ETAG, &*TAG);
+    response.body(body).map_err(ConsoleError::internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_script_turns_text_into_markup() {
+        for (name, content) in FILES {
+            for sink in [
+                "innerHTML",
+                "outerHTML",
+                "insertAdjacentHTML",
+                "document.write",
+                "text/html",
+            ] {
+                assert!(!content.contains(sink), "{name} uses {sink}");
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The buckets that a user sees.
+//!
+//! A user who may list all buckets gets S3's list. Any other gets the buckets and folders that their own policies name
+//! and that they can in fact list.
+
+use std::collections::BTreeSet;
+
+use holdfast_gateway::s3::xml::Element;
+use holdfast_identity::{Identity, KeyLimit, arn};
+use http::{Method, StatusCode};
+use serde::Serialize;
+
+use crate::Console;
+use crate::error::{Reply, json};
+use crate::listing::Folder;
+use crate::request::ApiRequest;
+use crate::user::{User, document, s3_head};
+
+const PAGE: usize = 100;
+
+#[derive(Serialize)]
+struct BucketsView {
+    buckets: Vec<BucketView>,
+    /// The value of `after` for the next page.
+    next: Option<String>,
+    /// Whether these are all buckets of the account.
+    is_all: bool,
+}
+
+#[derive(Serialize)]
+struct BucketView {
+    name: String,
+    /// The folder to open, if the user can't list the whole bucket.
+    prefix: String,
+    created: Option<String>,
+}
+
+/// The part of a resource pattern before its first wildcard.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Named {
+    /// A bucket, and a folder in it or the empty prefix.
+    Folder(String, String),
+    /// The buckets whose names begin with this.
+    Buckets(String),
+}
+
+impl Console {
+    pub(crate) async fn buckets(&self, user: &User, request: &ApiRequest) -> Reply {
+        let (prefix, after) = (
+            request.parameter("prefix").unwrap_or_default(),
+            request.parameter("after"),
+        );
+        let view = match self.all_buckets(user, &prefix, after.as_deref()).await {
+            Err(error) if error.status == StatusCode::FORBIDDEN => {
+                self.named_buckets(user, &prefix, after.as_deref()).await
+            }
+            all => all,
+        };
+        Ok(json(&view?))
+    }
+
+    async fn all_buckets(
+        &self,
+        user: &User,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Reply<BucketsView> {
+        let limit = PAGE.to_string();
+        let mut query = vec![("max-buckets", limit.as_str()), ("prefix", prefix)];
+        query.extend(after.map(|token| ("continuation-token", token)));
+        let response = self
+            .call_s3(user, s3_head(Method::GET, "", "", &query)?)
+            .await?;
+        let mut list = document(response, "ListAllMyBucketsResult").await?;
+        let view = |mut bucket: Element| {
+            let (name, created) = (
+                bucket.require_text("Name")?,
+                bucket.take_text("CreationDate")?,
+            );
+            Ok(BucketView {
+                name,
+                prefix: String::new(),
+                created,
+            })
+        };
+        let buckets = list.require("Buckets")?.take_all("Bucket").into_iter();
+        Ok(BucketsView {
+            buckets: buckets.map(view).collect::<Reply<_>>()?,
+            next: list.take_text("ContinuationToken")?,
+            is_all: true,
+        })
+    }
+
+    /// Pages by position, so that `next` names no bucket that the user can't see.
+    async fn named_buckets(
+        &self,
+        user: &User,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Reply<BucketsView> {
+        let candidates = self.candidates(&user.key.identity, prefix).await?;
+        let start = after
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(0_usize)
+            .min(candidates.len());
+        let mut buckets: Vec<BucketView> = Vec::new();
+        for (bucket, prefix) in candidates.iter().skip(start).take(PAGE).cloned() {
+            if buckets
+                .last()
+                .is_some_and(|it| it.name == bucket && prefix.starts_with(&it.prefix))
+            {
+                continue;
+            }
+            let folder = Folder { bucket, prefix };
+            match self.list(user, &folder, "", 1).await {
+                Ok(_) => buckets.push(BucketView {
+                    name: folder.bucket,
+                    prefix: folder.prefix,
+                    created: None,
+                }),
+                Err(error) if error.status.is_client_error() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let next = (candidates.len() > start + PAGE).then(|| (start + PAGE).to_string());
+        Ok(BucketsView {
+            buckets,
+            next,
+            is_all: false,
+        })
+    }
+
+    async fn candidates(
+        &self,
+        identity: &Identity,
+        wanted: &str,
+    ) -> Reply<BTreeSet<(String, String)>> {
+        /// Of each pattern. A longer `wanted` finds the others.
+        const MAX_MATCHES: usize = 1000;
+        let mut candidates = BTreeSet::new();
+        for named in named_by(identity) {
+            match named {
+                Named::Folder(bucket, prefix) => drop(candidates.insert((bucket, prefix))),
+                Named::Buckets(start) => {
+                    let start = if wanted.starts_with(&start) {
+                        wanted
+                    } else {
+                        &start
+                    };
+                    if !start.contains(char::is_control) {
+                        let found = self.metadata().buckets_of(
+                            identity.account.id,
+                            start,
+                            None,
+                            MAX_MATCHES,
+                        );
+                        candidates
+                            .extend(found.await?.into_iter().map(|it| (it.name, String::new())));
+                    }
+                }
+            }
+        }
+        candidates.retain(|(bucket, _)| bucket.starts_with(wanted));
+        Ok(candidates)
+    }
+}
+
+fn named_by(identity: &Identity) -> BTreeSet<Named> {
+    let user = identity.user.as_ref().map_or("", |it| it.name.as_str());
+    let named = |resource| named(resource, user);
+    let granted = identity
+        .policies
+        .iter()
+        .flat_map(|it| it.document.allowed_resources());
+    let mut all: BTreeSet<Named> = granted.filter_map(named).collect();
+    if let Some(KeyLimit::Policy(limit)) = &identity.key_limit {
+        let of_limit: BTreeSet<Named> = limit.allowed_resources().filter_map(named).collect();
+        // The limit bounds the key, so its exact names make the user's patterns redundant.
+        if of_limit.iter().all(|it| matches!(it, Named::Folder(..))) {
+            all.retain(|it| matches!(it, Named::Folder(..)));
+        }
+        all.extend(of_limit);
+    }
+    all
+}
+
+fn named(resource: &str, user: &str) -> Option<Named> {
+    let path = if resource == "*" {
+        resource
+    } else {
+        resource.strip_prefix(arn::S3_PREFIX)?
+    };
+    let path = path.replace("${aws:username}", user);
+    let fixed = path.split(['*', '?', '$']).next().unwrap_or_default();
+    Some(match fixed.split_once('/') {
+        Some((bucket, key)) => {
+            let folder = key.rfind('/').map_or("", |end| &key[..=end]);
+            Named::Folder(bucket.to_owned(), folder.to_owned())
+        }
+        None if fixed == path => Named::Folder(path, String::new()),
+        None => Named::Buckets(fixed.to_owned()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_names_a_folder_or_some_buckets() {
+        let folder =
+            |bucket: &str, prefix: &str| Some(Named::Folder(bucket.to_owned(), prefix.to_owned()));
+        let buckets = |start: &str| Some(Named::Buckets(start.to_owned()));
+        for (resource, expected) in [
+            ("arn:aws:s3:::films", folder("films", "")),
+            ("arn:aws:s3:::films/*.mp4", folder("films", "")),
+            (
+                "arn:aws:s3:::home/${aws:username}/*",
+                folder("home", "ann/"),
+            ),
+            ("arn:aws:s3:::team-*/reports/*", buckets("team-")),
+            ("*", buckets("")),
+            ("arn:aws:iam::*:user/ann", None),
+        ] {
+            assert_eq!(named(resource, "ann"), expected, "{resource}");
+        }
+    }
+}

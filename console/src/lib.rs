@@ -1,0 +1,187 @@
+//! The web console, served at `/console/` on the admin listener.
+//!
+//! The pages are static files (`web/`). They call `api/`, which finds the session's access key, signs each request with
+//! it, and hands it to this process's S3 pipeline or admin API. So the console has no rights of its own and no second
+//! authorization: a user can do what the key can do, from the same address.
+//!
+//! All addresses in the pages are relative, so a proxy may serve them under any path.
+
+mod archive;
+mod assets;
+mod buckets;
+mod error;
+mod forward;
+mod jobs;
+mod listing;
+mod policies;
+mod request;
+mod session;
+mod shares;
+mod sign_in_limit;
+mod user;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::body::Body;
+use holdfast_admin::AdminService;
+use holdfast_gateway::s3::pipeline::Pipeline;
+use holdfast_metadata::Metadata;
+use holdfast_net::HttpUrl;
+use holdfast_net::server::{Proxies, RequestId, Routine, Scheme};
+use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, LOCATION};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use self::error::{ConsoleError, Reply};
+use self::request::ApiRequest;
+use self::sign_in_limit::SignInLimit;
+
+pub use self::session::{SIGN_IN_LINK_MINUTES, sign_in_path};
+
+/// Where the console is on its listener.
+pub const PATH: &str = "/console/";
+
+/// What a console is made of.
+pub struct ConsoleParts {
+    /// Holds its sessions, share links and jobs.
+    pub metadata: Metadata,
+    /// This process's S3 service.
+    pub s3: Arc<Pipeline>,
+    /// This process's admin API. It also gets the listener's requests that are not for the console.
+    pub admin: Arc<dyn AdminService>,
+    /// The region that requests are signed for.
+    pub region: String,
+    /// Tells this store's cookie from those of others on the same host.
+    pub cluster: String,
+    /// Where the S3 listener is.
+    pub s3_listener: (Scheme, SocketAddr),
+    /// Where users reach it, if the operator has said so.
+    pub public_url: Option<HttpUrl>,
+    /// The proxies whose headers name the client.
+    pub proxies: Proxies,
+    /// Stops the jobs.
+    pub stop: CancellationToken,
+}
+
+/// The admin listener's service, with the console in front of the admin API. Cheap to clone.
+#[derive(Clone)]
+pub struct Console {
+    parts: Arc<ConsoleParts>,
+    sign_ins: Arc<SignInLimit>,
+    archives: Arc<Semaphore>,
+}
+
+impl Console {
+    /// Starts no task: the console works only for requests.
+    #[must_use]
+    pub fn new(parts: ConsoleParts) -> Self {
+        Self {
+            parts: Arc::new(parts),
+            sign_ins: Arc::default(),
+            archives: Arc::new(Semaphore::new(archive::MAX_AT_ONCE)),
+        }
+    }
+
+    fn metadata(&self) -> &Metadata {
+        &self.parts.metadata
+    }
+
+    async fn api(&self, path: &str, request: Request<Body>) -> Reply {
+        let (request, body) = ApiRequest::new(request, &self.parts.proxies)?;
+        let method = request.head.method.clone();
+        if (&method, path) == (&Method::POST, "session") {
+            return self.sign_in(&request, body).await;
+        }
+        let session = self.session(&request).await?;
+        let user = &session.user;
+        match (method.as_str(), path) {
+            ("GET", "session") => Ok(self.describe(&session, &request)),
+            ("DELETE", "session") => self.sign_out(&session).await,
+            ("GET", "buckets") => self.buckets(user, &request).await,
+            ("GET", "archive") => self.archive(user, &request).await,
+            ("GET", "shares") => self.shares(user, &request).await,
+            ("POST", "shares") => self.share(user, &request, body).await,
+            ("DELETE", "shares") => self.revoke(user, &request).await,
+            ("GET", "jobs") => self.jobs(user).await,
+            ("POST", "jobs") => self.start_job(user, body).await,
+            ("DELETE", "jobs") => self.end_job(user, &request).await,
+            ("POST", "policy-check") => policies::check(body).await,
+            (_, "s3") => self.forward_to_s3(user, &request, body).await,
+            _ if path.starts_with("admin/v1/") => {
+                self.forward_to_admin(user, path, &request, body).await
+            }
+            _ => Err(ConsoleError::not_found("The console has no such route.")),
+        }
+    }
+}
+
+#[async_trait]
+impl AdminService for Console {
+    async fn respond(&self, request: Request<Body>) -> Response<Body> {
+        let path = request.uri().path().to_owned();
+        let Some(path) = path.strip_prefix(PATH) else {
+            return match is_for_start_page(&request) {
+                true => redirect_to_console(),
+                false => self.parts.admin.respond(request).await,
+            };
+        };
+        let id = request
+            .extensions()
+            .get()
+            .copied()
+            .unwrap_or_else(RequestId::generate);
+        let is_read = request.method() == Method::GET;
+        let reply = match path.strip_prefix("api/") {
+            Some(path) => self.api(path, request).await,
+            None => assets::serve(path, &request),
+        };
+        let mut response = reply.unwrap_or_else(|error| error.response(id));
+        // Open pages poll. Reads of objects are logged like those on the S3 listener.
+        if is_read && response.status().as_u16() < 400 && !["api/s3", "api/archive"].contains(&path)
+        {
+            response.extensions_mut().insert(Routine);
+        }
+        harden(&mut response);
+        response
+    }
+}
+
+fn is_for_start_page(request: &Request<Body>) -> bool {
+    let headers = request.headers();
+    let wants_page = headers
+        .get(ACCEPT)
+        .is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
+    let is_read = request.method() == Method::GET && !headers.contains_key(AUTHORIZATION);
+    is_read && (request.uri().path() == "/console" || request.uri().path() == "/" && wants_page)
+}
+
+fn redirect_to_console() -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    response
+        .headers_mut()
+        .insert(LOCATION, HeaderValue::from_static("console/"));
+    response
+}
+
+/// Only the console's own files set another content security policy. No other response can run in its origin.
+fn harden(response: &mut Response<Body>) {
+    let headers = response.headers_mut();
+    for (name, value) in [
+        (
+            CONTENT_SECURITY_POLICY.as_str(),
+            "sandbox; default-src 'none'; frame-ancestors 'none'",
+        ),
+        (CACHE_CONTROL.as_str(), "no-store"),
+        ("x-content-type-options", "nosniff"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("referrer-policy", "same-origin"),
+    ] {
+        headers
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+}

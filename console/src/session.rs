@@ -1,0 +1,261 @@
+//! Signing in and out.
+//!
+//! The browser holds a random token in a cookie that scripts can't read. The database holds only its hash, so a copy of
+//! the database signs no one in. Each request reads the key again: a session ends with its key.
+
+use axum::body::Body;
+use holdfast_admin::allowed_actions;
+use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::{Metadata, MetadataError};
+use http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
+use http::{HeaderValue, Response, StatusCode};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::error::{ConsoleError, Reply, json};
+use crate::request::{ApiRequest, read_json};
+use crate::user::User;
+use crate::{Console, PATH};
+
+/// How long a link from [`sign_in_path`] can be used.
+pub const SIGN_IN_LINK_MINUTES: u64 = 15;
+
+const SESSION_MS: u64 = 12 * 3600 * 1000;
+
+pub(crate) struct Session {
+    record: ConsoleRecord,
+    pub(crate) user: User,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum SignIn {
+    Key {
+        access_key: String,
+        secret_key: String,
+    },
+    Link {
+        token: String,
+    },
+}
+
+#[derive(Serialize)]
+struct SessionView<'a> {
+    arn: String,
+    user: Option<&'a str>,
+    account: &'a str,
+    access_key: &'a str,
+    expires_ms: u64,
+    now_ms: u64,
+    admin_actions: Vec<&'static str>,
+    region: &'a str,
+    s3_url: String,
+    is_s3_url_configured: bool,
+    version: &'static str,
+}
+
+/// The path of a link that signs in with `access_key` once. The token is in the fragment, which no log or proxy sees.
+///
+/// # Errors
+/// If the metadata can't store it.
+pub async fn sign_in_path(metadata: &Metadata, access_key: &str) -> Result<String, MetadataError> {
+    let token = new_token();
+    let record = ConsoleRecord {
+        kind: RecordKind::SignInLink,
+        id: hash(&[&token]),
+        owner: access_key.to_owned(),
+        expires_ms: metadata.now_ms() + SIGN_IN_LINK_MINUTES * 60_000,
+        detail: String::new(),
+    };
+    metadata.add_console_record(record).await?;
+    Ok(format!("{PATH}#/sign-in?token={token}"))
+}
+
+impl Console {
+    pub(crate) async fn session(&self, request: &ApiRequest) -> Reply<Session> {
+        let ended = || ConsoleError::signed_out("Your session has ended. Sign in again.");
+        let token = self.token_of(request).ok_or_else(ended)?;
+        let record = self
+            .metadata()
+            .console_record(RecordKind::Session, &hash(&[token]))
+            .await?;
+        let record = record.ok_or_else(ended)?;
+        let user = self.user(&record.owner, request.client).await?;
+        let user = user
+            .filter(|user| record.detail == proof(token, user))
+            .ok_or_else(ended)?;
+        tracing::Span::current().record("access_key", user.access_key());
+        Ok(Session { record, user })
+    }
+
+    pub(crate) async fn sign_in(&self, request: &ApiRequest, body: Body) -> Reply {
+        self.refuse_shared_origin(request)?;
+        let sign_in: SignIn = read_json(body).await?;
+        let name = match &sign_in {
+            SignIn::Key { access_key, .. } => access_key.trim(),
+            SignIn::Link { .. } => "",
+        };
+        let attempt = self.sign_ins.begin(request.client.address.ip(), name)?;
+        let user = match &sign_in {
+            SignIn::Key { secret_key, .. } => {
+                self.user_with_secret(name, secret_key, request).await
+            }
+            SignIn::Link { token } => self.user_of_link(token, request).await,
+        };
+        if !user
+            .as_ref()
+            .is_err_and(|it| it.status == StatusCode::UNAUTHORIZED)
+        {
+            self.sign_ins.forgive(&attempt);
+        }
+        let (user, token) = (user?, new_token());
+        let record = ConsoleRecord {
+            kind: RecordKind::Session,
+            id: hash(&[&token]),
+            owner: user.access_key().to_owned(),
+            expires_ms: (self.metadata().now_ms() + SESSION_MS)
+                .min(user.key.expires_ms.unwrap_or(u64::MAX)),
+            detail: proof(&token, &user),
+        };
+        self.metadata().add_console_record(record.clone()).await?;
+        tracing::info!(access_key = user.access_key(), client = %user.client.address.ip(), "signed in to the console");
+        // The origin tells of HTTPS also behind a proxy that is not trusted.
+        let is_secure = request
+            .header(ORIGIN)
+            .is_some_and(|it| it.starts_with("https://"));
+        let attributes = format!(
+            "Max-Age={}{}",
+            SESSION_MS / 1000,
+            if is_secure { "; Secure" } else { "" }
+        );
+        self.with_cookie(
+            self.describe(&Session { record, user }, request),
+            &token,
+            &attributes,
+        )
+    }
+
+    pub(crate) async fn sign_out(&self, session: &Session) -> Reply {
+        self.metadata()
+            .remove_console_record(&session.record)
+            .await?;
+        self.with_cookie(json(&()), "", "Max-Age=0")
+    }
+
+    pub(crate) fn describe(&self, session: &Session, request: &ApiRequest) -> Response<Body> {
+        let (user, now_ms) = (&session.user, self.metadata().now_ms());
+        let (identity, client) = (&user.key.identity, user.client);
+        json(&SessionView {
+            arn: identity.arn(),
+            user: identity.user.as_ref().map(|it| it.name.as_str()),
+            account: &identity.account.name,
+            access_key: user.access_key(),
+            expires_ms: session.record.expires_ms,
+            now_ms,
+            admin_actions: allowed_actions(identity, client.address.ip(), client.scheme(), now_ms),
+            region: &self.parts.region,
+            s3_url: self.s3_origin(request),
+            is_s3_url_configured: self.parts.public_url.is_some(),
+            version: env!("CARGO_PKG_VERSION"),
+        })
+    }
+
+    async fn user_with_secret(
+        &self,
+        access_key: &str,
+        secret: &str,
+        request: &ApiRequest,
+    ) -> Reply<User> {
+        // Pasted secrets often end with a blank.
+        let given = [hash(&[secret]), hash(&[secret.trim()])];
+        let is_right = |user: &User| {
+            let own = hash(&[&user.key.secret]);
+            given
+                .iter()
+                .any(|it| it.as_bytes().ct_eq(own.as_bytes()).into())
+        };
+        let user = self
+            .user(access_key, request.client)
+            .await?
+            .filter(is_right);
+        user.ok_or_else(|| {
+            ConsoleError::signed_out(
+                "The access key or the secret key is wrong, or the key is disabled or has expired.",
+            )
+        })
+    }
+
+    async fn user_of_link(&self, token: &str, request: &ApiRequest) -> Reply<User> {
+        let metadata = self.metadata();
+        let user = match metadata
+            .console_record(RecordKind::SignInLink, &hash(&[token]))
+            .await?
+        {
+            Some(link) if metadata.remove_console_record(&link).await? => {
+                self.user(&link.owner, request.client).await?
+            }
+            _ => None,
+        };
+        user.ok_or_else(|| {
+            ConsoleError::signed_out(
+                "This link was already used or has expired. Sign in with an access key.",
+            )
+        })
+    }
+
+    /// An uploaded page that is served from the console's origin could act as whoever opens it.
+    fn refuse_shared_origin(&self, request: &ApiRequest) -> Reply<()> {
+        let s3 = self.s3_origin(request);
+        let is_shared = match request.header(ORIGIN) {
+            Some(origin) => origin.eq_ignore_ascii_case(&s3),
+            None => request
+                .header(HOST)
+                .is_some_and(|host| s3.ends_with(&format!("://{host}"))),
+        };
+        match is_shared {
+            false => Ok(()),
+            true => Err(ConsoleError::invalid(format!(
+                "The console and S3 are both served from {s3}, so uploaded pages could take over a session. Give the \
+                 console a host name or a port of its own, or correct gateway.public_url."
+            ))),
+        }
+    }
+
+    fn cookie_name(&self) -> String {
+        format!("holdfast-{}", &hash(&[&self.parts.cluster])[..8])
+    }
+
+    fn token_of<'r>(&self, request: &'r ApiRequest) -> Option<&'r str> {
+        let prefix = format!("{}=", self.cookie_name());
+        let lines = request.head.headers.get_all(COOKIE).iter();
+        // Other applications on the host may set cookies that are not ASCII.
+        let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut cookies = cookies.filter_map(|it| std::str::from_utf8(it).ok());
+        cookies.find_map(|it| it.trim().strip_prefix(&prefix))
+    }
+
+    /// Without `Path` the cookie applies to the folder of `api/session`, whatever prefix a proxy adds.
+    fn with_cookie(&self, mut response: Response<Body>, token: &str, attributes: &str) -> Reply {
+        let cookie = format!(
+            "{}={token}; HttpOnly; SameSite=Strict; {attributes}",
+            self.cookie_name()
+        );
+        let cookie = HeaderValue::try_from(cookie).map_err(ConsoleError::internal)?;
+        response.headers_mut().insert(SET_COOKIE, cookie);
+        Ok(response)
+    }
+}
+
+fn new_token() -> String {
+    hex::encode(rand::random::<[u8; 32]>())
+}
+
+/// Ties a session to the key's secret, because a key can be created again under its id with another one.
+fn proof(token: &str, user: &User) -> String {
+    hash(&[token, &user.key.secret])
+}
+
+fn hash(parts: &[&str]) -> String {
+    hex::encode(Sha256::digest(parts.join("\n")))
+}

@@ -1,0 +1,103 @@
+//! Limits failed sign-ins, in each process by itself.
+//!
+//! An attempt counts from its start and is forgiven when it succeeds, so parallel attempts gain nothing. The tight
+//! limit is for one key from one address: behind a proxy that is not trusted, all users share an address.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_net::server::ClientKey;
+use http::StatusCode;
+
+use crate::error::{ConsoleError, Reply};
+
+const WINDOW: Duration = Duration::from_secs(300);
+const MAX_FOR_KEY: u32 = 10;
+const MAX_FOR_ADDRESS: u32 = 100;
+/// With more counters than this, all are dropped. Refusing instead would let many addresses lock everyone out.
+const MAX_COUNTERS: usize = 100_000;
+
+/// An address, and the hash of an access key or `None` for all keys.
+type Counter = (u128, Option<u64>);
+
+#[derive(Default)]
+pub(crate) struct SignInLimit {
+    /// The start of each counter's window, and its failures.
+    failures: Mutex<HashMap<Counter, (Instant, u32)>>,
+    hasher: RandomState,
+}
+
+pub(crate) struct Attempt([Counter; 2]);
+
+impl SignInLimit {
+    pub(crate) fn begin(&self, address: IpAddr, access_key: &str) -> Reply<Attempt> {
+        self.begin_at(address, access_key, Instant::now())
+            .map_err(|wait| {
+                let message = format!(
+                    "Too many failed sign-ins. Try again in {} min.",
+                    wait.as_secs() / 60 + 1
+                );
+                ConsoleError::new(StatusCode::TOO_MANY_REQUESTS, "TooManyAttempts", message)
+            })
+    }
+
+    fn begin_at(
+        &self,
+        address: IpAddr,
+        access_key: &str,
+        now: Instant,
+    ) -> Result<Attempt, Duration> {
+        let address = ClientKey::of(address).number();
+        let counters = [
+            (address, None),
+            (address, Some(self.hasher.hash_one(access_key))),
+        ];
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if failures.len() >= MAX_COUNTERS {
+            failures.clear();
+        }
+        for (counter, limit) in counters.iter().zip([MAX_FOR_ADDRESS, MAX_FOR_KEY]) {
+            match failures.get(counter) {
+                Some((since, _)) if now >= *since + WINDOW => drop(failures.remove(counter)),
+                Some((since, count)) if *count >= limit => return Err(*since + WINDOW - now),
+                _ => {}
+            }
+        }
+        for counter in counters {
+            failures.entry(counter).or_insert((now, 0)).1 += 1;
+        }
+        Ok(Attempt(counters))
+    }
+
+    pub(crate) fn forgive(&self, attempt: &Attempt) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        for counter in attempt.0 {
+            failures
+                .entry(counter)
+                .and_modify(|it| it.1 = it.1.saturating_sub(1));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_block_their_key_and_then_their_address_until_the_window_ends() {
+        let (limit, now) = (SignInLimit::default(), Instant::now());
+        let tries = |last: u8, key: &str, at| limit.begin_at([192, 0, 2, last].into(), key, at);
+        for _ in 0..2 * MAX_FOR_ADDRESS {
+            limit.forgive(&tries(1, "a", now).unwrap());
+        }
+        assert!((0..MAX_FOR_KEY).all(|_| tries(1, "a", now).is_ok()));
+        assert_eq!(tries(1, "a", now).err(), Some(WINDOW));
+        assert!((MAX_FOR_KEY..MAX_FOR_ADDRESS).all(|key| tries(1, &key.to_string(), now).is_ok()));
+        assert!(tries(1, "b", now).is_err());
+        assert!(tries(2, "a", now).is_ok());
+        assert!(tries(1, "a", now + WINDOW).is_ok());
+    }
+}

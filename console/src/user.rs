@@ -1,0 +1,159 @@
+//! A signed-in user, and the requests that the console sends with their key.
+
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use holdfast_gateway::s3::pipeline::InternalBody;
+use holdfast_gateway::s3::response::ResponseBody;
+use holdfast_gateway::s3::sigv4::{SecretKey, Signer, encode_query_component};
+use holdfast_gateway::s3::xml::Element;
+use holdfast_metadata::identity::Caller;
+use http::header::HOST;
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response};
+use http_body_util::{BodyExt as _, Empty};
+
+use crate::Console;
+use crate::error::{ConsoleError, Reply};
+use crate::request::Client;
+
+/// A page of 1,000 keys of 1,024 bytes, each percent-encoded, fits.
+const MAX_DOCUMENT_LEN: usize = 8 << 20;
+
+/// A valid access key as it was read for this request, and where it is used from.
+#[derive(Clone)]
+pub(crate) struct User {
+    pub(crate) key: Arc<Caller>,
+    pub(crate) client: Client,
+}
+
+impl User {
+    pub(crate) fn access_key(&self) -> &str {
+        &self.key.identity.access_key_id
+    }
+}
+
+impl Console {
+    /// `None` if the key is unknown, disabled or expired.
+    pub(crate) async fn user(&self, access_key: &str, client: Client) -> Reply<Option<User>> {
+        // PostgreSQL refuses text with a NUL.
+        if access_key.contains(char::is_control) {
+            return Ok(None);
+        }
+        let context = self
+            .metadata()
+            .request_context(Some(access_key), None)
+            .await?;
+        Ok(context.caller.map(|key| User { key, client }))
+    }
+
+    /// Makes `head` a request of `user` to `service`. Without a `body` the payload is unsigned.
+    pub(crate) fn sign(
+        &self,
+        user: &User,
+        service: &str,
+        head: &mut Parts,
+        body: Option<&[u8]>,
+    ) -> Reply<()> {
+        // An address, because a name could be taken for a bucket's.
+        head.headers
+            .insert(HOST, HeaderValue::from_static("127.0.0.1"));
+        head.extensions.insert(user.client.address);
+        head.extensions.insert(user.client.scheme());
+        let signer = Signer {
+            access_key: user.access_key(),
+            secret: &SecretKey::new(&user.key.secret),
+            service,
+            region: &self.parts.region,
+            now_ms: self.metadata().now_ms(),
+        };
+        signer.sign(head, body).map_err(ConsoleError::internal)
+    }
+
+    pub(crate) async fn send_to_s3(
+        &self,
+        user: &User,
+        mut head: Parts,
+        body: InternalBody,
+    ) -> Reply<Response<ResponseBody>> {
+        self.sign(user, "s3", &mut head, None)?;
+        Ok(self.parts.s3.send(Request::from_parts(head, body)).await)
+    }
+
+    /// Sends a request without a body. A status other than 2xx is an error.
+    pub(crate) async fn call_s3(&self, user: &User, head: Parts) -> Reply<Response<ResponseBody>> {
+        let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
+        let response = self.send_to_s3(user, head, body).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let mut error = document(response, "Error").await.unwrap_or_default();
+        let mut text = |name| {
+            error
+                .take_text(name)
+                .ok()
+                .flatten()
+                .unwrap_or_else(|| status.to_string())
+        };
+        Err(ConsoleError::new(status, &text("Code"), text("Message")))
+    }
+}
+
+/// The XML body of a response.
+pub(crate) async fn document(response: Response<ResponseBody>, root: &str) -> Reply<Element> {
+    let body = to_bytes(Body::new(response.into_body()), MAX_DOCUMENT_LEN).await;
+    Ok(Element::parse(
+        &body.map_err(ConsoleError::internal)?,
+        root,
+    )?)
+}
+
+/// The encoded path of an object, or with an empty `key` of a bucket.
+pub(crate) fn s3_path(bucket: &str, key: &str) -> String {
+    let segments = [bucket]
+        .into_iter()
+        .chain(key.split('/').filter(|_| !key.is_empty()));
+    segments.map(|it| format!("/{}", encode(it))).collect()
+}
+
+/// The head of an S3 request, without headers.
+pub(crate) fn s3_head(
+    method: Method,
+    bucket: &str,
+    key: &str,
+    query: &[(&str, &str)],
+) -> Reply<Parts> {
+    let pairs = query
+        .iter()
+        .map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+    let query = pairs.collect::<Vec<_>>().join("&");
+    let separator = if query.is_empty() { "" } else { "?" };
+    head(
+        method,
+        &format!("{}{separator}{query}", s3_path(bucket, key)),
+    )
+}
+
+pub(crate) fn head(method: Method, target: &str) -> Reply<Parts> {
+    let request = Request::builder().method(method).uri(target).body(());
+    let request = request
+        .map_err(|error| ConsoleError::invalid(format!("The address is not valid: {error}")))?;
+    Ok(request.into_parts().0)
+}
+
+pub(crate) fn encode(text: &str) -> String {
+    encode_query_component(text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_keeps_every_byte_of_its_key() {
+        assert_eq!(s3_path("", ""), "/");
+        assert_eq!(s3_path("b", ""), "/b");
+        assert_eq!(s3_path("b/c", "../a b//?/"), "/b%2Fc/../a%20b//%3F/");
+    }
+}

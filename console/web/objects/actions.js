@@ -1,0 +1,161 @@
+// What can be done to objects and folders.
+
+import { api, encodeKey, s3, s3Xml, withQuery } from "../lib/api.js";
+import { aws } from "../lib/commands.js";
+import { ask } from "../lib/dialog.js";
+import { h, name } from "../lib/dom.js";
+import { bytes, count, date } from "../lib/format.js";
+import { go } from "../lib/router.js";
+import { listObjects, versioningOf, versionsOf } from "./listing.js";
+import { watchJobs } from "./tray.js";
+
+const AFTER_DELETE = {
+  Enabled: "The bucket keeps old versions, so this can be undone under “Show deleted”.",
+  Suspended: "Versioning is suspended: anything written since then is destroyed for good.",
+  Off: "The bucket keeps no old versions, so this can't be undone.",
+  Unknown: "Unless the bucket keeps old versions, this can't be undone.",
+};
+
+export async function deleteObject(bucket, key, then) {
+  ask({
+    title: "Delete an object",
+    text: ["This deletes ", h("strong", name(key)), ". ", AFTER_DELETE[await versioningOf(bucket)]],
+    submit: "Delete",
+    danger: true,
+    command: () => aws("s3api", "delete-object", { bucket, key }),
+    run: () => s3("DELETE", { bucket, key }),
+    then,
+  });
+}
+
+export function deleteVersion(bucket, { key, version, size, modified, isMarker }) {
+  const what = isMarker ? "the delete marker" : `the version with ${bytes(size)}`;
+  ask({
+    title: "Delete a version",
+    text: [`This destroys ${what} from ${date(modified)} of `, h("strong", name(key)), ". It can't be undone."],
+    submit: "Delete for good",
+    danger: true,
+    command: () => aws("s3api", "delete-object", { bucket, key, "version-id": version }),
+    run: () => s3("DELETE", { bucket, key, versionId: version }),
+    then: () => go("object", { bucket, key }),
+  });
+}
+
+export async function undelete(bucket, key) {
+  const { versions } = await versionsOf(bucket, key);
+  const kept = versions.findIndex((it) => !it.isMarker);
+  if (kept < 0) throw new Error("No earlier version of this object was found, so it can't be brought back.");
+  // The id `null` passes to whatever is written next, so deleting it could destroy a newer object.
+  if (kept === 0 || versions.slice(0, kept).some((it) => it.version === "null")) {
+    return restoreVersion(bucket, versions[kept]);
+  }
+  const markers = versions.slice(0, kept).map((it) => it.version);
+  ask({
+    title: "Undelete an object",
+    text: ["This brings back ", h("strong", name(key)), ` as it was on ${date(versions[kept].modified)}.`],
+    submit: "Undelete",
+    command: () => markers.map((id) => aws("s3api", "delete-object", { bucket, key, "version-id": id })).join("\n"),
+    async run() {
+      for (const versionId of markers) await s3("DELETE", { bucket, key, versionId });
+    },
+  });
+}
+
+export async function restoreVersion(bucket, { key, version, modified }) {
+  const isKept = await versioningOf(bucket) === "Enabled";
+  const source = `/${bucket}/${encodeKey(key)}?versionId=${encodeURIComponent(version)}`;
+  ask({
+    title: "Restore a version",
+    text: [
+      `The version from ${date(modified)} becomes the current content of `,
+      h("strong", name(key)),
+      ". ",
+      isKept
+        ? "The present one stays in the list of versions."
+        : "The present one is destroyed if it was written while versioning was off.",
+    ],
+    submit: "Restore",
+    danger: !isKept,
+    command: () => aws("s3api", "copy-object", { bucket, key, "copy-source": `${bucket}/${key}?versionId=${version}` }),
+    run: () => s3Xml("PUT", { bucket, key }, { headers: { "x-amz-copy-source": source } }),
+    then: () => go("object", { bucket, key }),
+  });
+}
+
+export function rename(bucket, source) {
+  ask({
+    title: "Rename an object",
+    text:
+      "Change the folder in the name to move it. Links to the old name stop working. No existing object is replaced.",
+    fields: [{ name: "key", label: "New name", value: source, required: true }],
+    submit: "Rename",
+    command: ({ key }) =>
+      aws("s3api", "rename-object", {
+        bucket,
+        key,
+        "rename-source": `${bucket}/${encodeKey(source)}`,
+        "destination-if-none-match": "*",
+      }),
+    async run({ key }) {
+      const headers = { "x-amz-rename-source": `/${bucket}/${encodeKey(source)}`, "if-none-match": "*" };
+      await s3("PUT", { bucket, key, renameObject: "" }, { headers }).catch((error) => {
+        throw error.status === 412
+          ? new Error("An object with this name exists. Choose another name, or delete it first.")
+          : error;
+      });
+      return { bucket, key };
+    },
+    then: (query) => go("object", query),
+  });
+}
+
+export function createFolder(bucket, parent) {
+  const keyOf = ({ folder }) => `${parent}${folder.replace(/\/+$/, "")}/`;
+  ask({
+    title: "Create a folder",
+    fields: [{ name: "folder", label: "Name", required: true }],
+    submit: "Create",
+    command: (values) => aws("s3api", "put-object", { bucket, key: keyOf(values), "if-none-match": "*" }),
+    async run(values) {
+      await s3("PUT", { bucket, key: keyOf(values) }, { headers: { "if-none-match": "*" } }).catch((error) => {
+        if (error.status !== 412) throw error;
+      });
+      return { bucket, prefix: keyOf(values) };
+    },
+    then: (query) => go("browse", query),
+  });
+}
+
+export async function downloadFolder(bucket, prefix) {
+  await api("GET", "archive", { query: { bucket, prefix, check: 1 } });
+  h("a", { href: withQuery("api/archive", { bucket, prefix }), download: true }).click();
+}
+
+export async function deleteFolder(bucket, prefix) {
+  const [page, versioning] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), versioningOf(bucket)]);
+  const size = bytes(page.objects.reduce((sum, it) => sum + it.size, 0));
+  const amount = `${page.next ? "more than " : ""}${count(page.objects.length, "object")} (${
+    page.next ? "over " : ""
+  }${size})`;
+  ask({
+    title: prefix ? "Delete a folder" : "Delete all objects",
+    text: [
+      "This deletes ",
+      h("strong", amount),
+      " in ",
+      h("strong", name(`${bucket}/${prefix}`)),
+      ". ",
+      AFTER_DELETE[versioning],
+      " The server does the work, so you can close this page.",
+    ],
+    fields: [!prefix && { name: "check", label: "Type the name of the bucket", required: true }],
+    submit: "Delete",
+    danger: true,
+    command: () => aws("s3", "rm", { recursive: true }, `s3://${bucket}/${prefix}`),
+    run({ check = bucket }) {
+      if (check.trim() !== bucket) throw new Error("That is not the name of this bucket.");
+      return api("POST", "jobs", { body: { bucket, prefix } });
+    },
+    then: watchJobs,
+  });
+}

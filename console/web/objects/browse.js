@@ -1,0 +1,161 @@
+// The folders and objects of a bucket.
+
+import { s3Url } from "../lib/api.js";
+import { aws } from "../lib/commands.js";
+import { reporting } from "../lib/dialog.js";
+import { h, icon, name } from "../lib/dom.js";
+import { bytes, date } from "../lib/format.js";
+import { go, href } from "../lib/router.js";
+import { badge, button, commands, empty, errorNotice, header, pager, search, table } from "../lib/ui.js";
+import { createFolder, deleteFolder, deleteObject, downloadFolder, undelete } from "./actions.js";
+import { chooseFiles, droppedFiles } from "./files.js";
+import { listObjects, listVersions } from "./listing.js";
+import { share } from "./shares.js";
+import { upload } from "./uploads.js";
+
+/** The folder that a prefix lies in, with its final slash. */
+export function folderOf(prefix) {
+  return prefix.slice(0, prefix.lastIndexOf("/") + 1);
+}
+
+/** Links to the list of buckets, the bucket, and each folder down to `folder`. */
+export function breadcrumbs(bucket, folder) {
+  const segments = folder.split("/").slice(0, -1);
+  const link = (text, prefix) => h("a", { href: href("browse", { bucket, prefix }) }, name(text || "(no name)"));
+  return h(
+    "nav.breadcrumbs",
+    { "aria-label": "Path" },
+    h("a", { href: href("buckets") }, "Buckets"),
+    link(bucket),
+    segments.map((text, index) => link(text, `${segments.slice(0, index + 1).join("/")}/`)),
+  );
+}
+
+export async function browsePage(params) {
+  const { bucket, prefix = "", deleted, after } = params;
+  const folder = folderOf(prefix);
+  const send = (files) => upload(bucket, folder, files);
+  const uploadFiles = () =>
+    button("Upload files", () => chooseFiles({ multiple: true }, send), { look: "primary", symbol: "upload" });
+  const list = deleted ? listVersions : listObjects;
+  const content = await list({ ...params, prefix, delimiter: "/" }).then((page) => [
+    entries(params, folder, page) ?? nothing(params, folder, uploadFiles()),
+    pager("browse", { bucket, prefix, deleted, after }, page.next),
+  ], errorNotice);
+  const toggle = h("input", {
+    type: "checkbox",
+    checked: Boolean(deleted),
+    onchange: () => go("browse", { bucket, prefix, deleted: deleted ? null : 1 }),
+  });
+  const url = `s3://${bucket}/${folder}`;
+  return dropZone(
+    send,
+    breadcrumbs(bucket, folder),
+    header(
+      name(folder.split("/").at(-2) || bucket),
+      null,
+      h("a.button", { href: href("settings", { bucket }) }, icon("settings"), "Settings"),
+      button("New folder", () => createFolder(bucket, folder), { symbol: "plus" }),
+      button("Upload folder", () => chooseFiles({ webkitdirectory: true }, send), { symbol: "folder" }),
+      uploadFiles(),
+    ),
+    h(
+      "div.toolbar",
+      search(
+        "Jump to a prefix",
+        prefix.slice(folder.length),
+        (text) => go("browse", { bucket, prefix: folder + text, deleted }),
+      ),
+      h("label.inline", toggle, "Show deleted"),
+      button("Download as ZIP", reporting(() => downloadFolder(bucket, folder)), { look: "quiet", symbol: "download" }),
+    ),
+    content,
+    commands({
+      "List": aws("s3", "ls", url),
+      "Upload a folder": aws("s3", "sync", ".", url),
+      "Download this folder": aws("s3", "sync", url, "."),
+    }),
+  );
+}
+
+function nothing({ prefix = "", after, deleted }, folder, action) {
+  if (prefix !== folder) {
+    return empty("file", "Nothing found", [
+      "No name in this folder begins with ",
+      name(prefix.slice(folder.length)),
+      ".",
+    ]);
+  }
+  if (after && deleted) return empty("file", "Only older versions here", "This page holds no current object.");
+  return empty(
+    "upload",
+    `This ${folder ? "folder" : "bucket"} is empty`,
+    "Drop files or folders anywhere on this page.",
+    action,
+  );
+}
+
+function entries({ bucket, deleted }, folder, page) {
+  const objects = page.objects.filter((it) => it.isLatest && (it.key !== folder || it.size > 0));
+  const rows = [...page.folders.map((key) => ({ key, isFolder: true })), ...objects];
+  if (!rows.length) return null;
+  const label = ({ key }) => key.slice(folder.length) || "(no name)";
+  const link = (it) => [
+    h(
+      "a.entry",
+      {
+        href: it.isFolder
+          ? href("browse", { bucket, prefix: it.key, deleted })
+          : href("object", { bucket, key: it.key }),
+      },
+      icon(it.isFolder ? "folder" : "file"),
+      name(label(it)),
+    ),
+    it.isMarker && badge("Deleted", "warning"),
+  ];
+  return table([
+    ["Name", link, "main"],
+    ["Size", (it) => !it.isFolder && !it.isMarker && bytes(it.size), "number"],
+    ["Modified", (it) => it.modified && date(it.modified), "wide"],
+    ["", (it) => h("div.actions", rowActions(bucket, it, label(it))), "end"],
+  ], rows);
+}
+
+function rowActions(bucket, { key, isFolder, isMarker }, label) {
+  const action = (verb, symbol, run) =>
+    button("", reporting(run), { look: "quiet", symbol, label: `${verb} ${label}` });
+  if (isMarker) return button("Undelete", reporting(() => undelete(bucket, key)), { label: `Undelete ${label}` });
+  if (isFolder) {
+    return [
+      action("Download", "download", () => downloadFolder(bucket, key)),
+      action("Delete", "trash", () => deleteFolder(bucket, key)),
+    ];
+  }
+  return [
+    button("", () => share(bucket, key), { look: "quiet", symbol: "link", label: `Share ${label}` }),
+    h("a.button.quiet", {
+      href: s3Url({ bucket, key }),
+      download: true,
+      "aria-label": `Download ${label}`,
+      title: "Download",
+    }, icon("download")),
+    action("Delete", "trash", () => deleteObject(bucket, key)),
+  ];
+}
+
+function dropZone(send, ...content) {
+  const zone = h("div.stack.drop-zone", {
+    ondragover(event) {
+      if (!event.dataTransfer.types.includes("Files")) return;
+      event.preventDefault();
+      zone.classList.add("dropping");
+    },
+    ondragleave: () => zone.classList.remove("dropping"),
+    ondrop(event) {
+      event.preventDefault();
+      zone.classList.remove("dropping");
+      reporting(async () => send(await droppedFiles(event.dataTransfer)))();
+    },
+  }, content);
+  return zone;
+}

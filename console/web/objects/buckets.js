@@ -1,0 +1,111 @@
+// The list of buckets.
+
+import { admin, api, may, s3 } from "../lib/api.js";
+import { aws } from "../lib/commands.js";
+import { ask } from "../lib/dialog.js";
+import { h, icon, name } from "../lib/dom.js";
+import { bytes, date, number } from "../lib/format.js";
+import { go, href } from "../lib/router.js";
+import { badge, button, empty, header, pager, search, table } from "../lib/ui.js";
+import { xml } from "../lib/xml.js";
+
+export async function bucketsPage({ prefix, after, last }) {
+  const [list, details] = await Promise.all([
+    api("GET", "buckets", { query: { prefix, after } }),
+    // Sizes are an extra: the list is shown without them.
+    may("ListBuckets") && admin("GET", "buckets", { query: { prefix, after: last } }).catch(() => null),
+  ]);
+  const known = new Map((details?.buckets ?? []).map((it) => [it.name, it]));
+  const create = () => button("Create bucket", createBucket, { look: "primary", symbol: "plus" });
+  const open = !list.is_all && button("Open by name", openByName);
+  const next = list.next && { after: list.next, last: list.buckets.at(-1)?.name };
+  if (!list.buckets.length && !prefix && !after && !next) {
+    return [
+      header("Buckets"),
+      list.is_all
+        ? empty("bucket", "No buckets yet", "A bucket holds your files. Create one, then drop files into it.", create())
+        : empty(
+          "bucket",
+          "Your policies name no bucket",
+          "If you were given access to one, open it by its name.",
+          open,
+        ),
+    ];
+  }
+  return [
+    header(
+      "Buckets",
+      !list.is_all && "These are the buckets and folders that your policies let you list.",
+      open,
+      create(),
+    ),
+    search(
+      "Find buckets by the start of their name",
+      prefix,
+      (text) => go("buckets", { prefix: text.trim().toLowerCase() || null }),
+    ),
+    list.buckets.length
+      ? bucketTable(list, known)
+      : empty("bucket", "No bucket found", "No name on this page begins with that text."),
+    pager("buckets", { prefix, after }, next),
+  ];
+}
+
+function bucketTable(list, known) {
+  const link = (it) => [
+    h(
+      "a.entry",
+      { href: href("browse", { bucket: it.name, prefix: it.prefix || null }) },
+      icon("bucket"),
+      name(it.prefix ? `${it.name}/${it.prefix}` : it.name),
+    ),
+    known.get(it.name)?.public && badge("Public", "warning"),
+  ];
+  const detail = (cell) => (it) => known.has(it.name) && cell(known.get(it.name));
+  const details = [
+    ["Objects", detail((it) => number(it.objects.count)), "number wide"],
+    ["Size", detail((it) => bytes(it.objects.bytes)), "number"],
+    ["Storage policy", detail((it) => it.policy), "wide"],
+  ];
+  const created = ["Created", (it) => date(it.created), "wide"];
+  return table([["Name", link, "main"], ...known.size ? details : [], ...list.is_all ? [created] : []], list.buckets);
+}
+
+function createBucket() {
+  ask({
+    title: "Create a bucket",
+    fields: [
+      { name: "bucket", label: "Name", required: true, hint: "3 to 63 lower-case letters, digits, dots and hyphens." },
+      { name: "versions", type: "checkbox", label: "Keep old versions, so that deletes can be undone" },
+    ],
+    submit: "Create",
+    command: ({ bucket, versions }) => {
+      const enable = aws("s3api", "put-bucket-versioning", { bucket, "versioning-configuration": "Status=Enabled" });
+      return aws("s3", "mb", `s3://${bucket.trim()}`) + (versions ? ` &&\n${enable}` : "");
+    },
+    async run(values) {
+      const bucket = values.bucket.trim();
+      await s3("PUT", { bucket });
+      if (values.versions) {
+        await s3("PUT", { bucket, versioning: "" }, { body: xml("VersioningConfiguration", { Status: "Enabled" }) });
+      }
+      return { bucket };
+    },
+    then: (query) => go("browse", query),
+  });
+}
+
+function openByName() {
+  ask({
+    title: "Open a bucket",
+    fields: [{ name: "bucket", label: "Name", required: true }, {
+      name: "prefix",
+      label: "Folder",
+      hint: "Optional, such as reports/",
+    }],
+    submit: "Open",
+    command: ({ bucket, prefix }) => aws("s3", "ls", `s3://${bucket.trim()}/${prefix}`),
+    run: ({ bucket, prefix }) => ({ bucket: bucket.trim(), prefix }),
+    then: (query) => go("browse", query),
+  });
+}

@@ -1,0 +1,156 @@
+// The first page for someone on call: can it read and write, what is wrong, how full is it, how busy.
+
+import { admin, may, now } from "../lib/api.js";
+import { chart } from "../lib/chart.js";
+import { holdfast } from "../lib/commands.js";
+import { h, icon } from "../lib/dom.js";
+import { bytes, count, date, duration, number } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import { badge, bar, card, commands, facts, header, live, notice, prose, table } from "../lib/ui.js";
+import { lagChart } from "./replication.js";
+
+const VERDICTS = {
+  healthy: ["good", "Healthy"],
+  warning: ["warning", "Needs attention"],
+  critical: ["critical", "Critical"],
+};
+const SPANS = [["15", "15 min"], ["60", "1 h"], ["360", "6 h"]];
+
+export function overviewPage({ minutes = "15" }) {
+  const spans = SPANS.map(([value, text]) =>
+    h("a", { href: href("overview", { minutes: value }), "aria-current": value === minutes && "true" }, text)
+  );
+  return [
+    header("Overview"),
+    live(5, () => admin("GET", "status"), (status) => [health(status), findings(status.findings), figures(status)]),
+    may("GetTraffic") &&
+    card(
+      "Traffic",
+      h("nav.segments", { "aria-label": "Time span" }, spans),
+      live(10, () => loadCharts(minutes), charts),
+    ),
+    commands({ "Status": holdfast("status") }),
+  ];
+}
+
+function health({ verdict, readiness, findings, region, version, regions }) {
+  const [tone, title] = VERDICTS[verdict] ?? ["info", "Unknown"];
+  const able = (works, what) => badge(`${what} ${works ? "work" : "fail"}`, works ? "good" : "critical");
+  const summary = findings.length ? count(findings.length, "finding") : "No findings";
+  return h(
+    `section.health.${tone}`,
+    { "aria-label": "Health" },
+    icon(tone),
+    h(
+      "div",
+      h("h2", title),
+      h("p.muted", `${summary} · ${regions.length > 1 ? "seen from " : ""}${region} · Holdfast ${version}`),
+    ),
+    h("div.actions", able(readiness.reads, "Reads"), able(readiness.writes, "Writes")),
+  );
+}
+
+function findings(list) {
+  const finding = ({ severity, cause, risk, next_step, subject }) =>
+    notice(
+      severity,
+      prose(cause),
+      facts(["Risk", risk && prose(risk)], ["Next step", next_step && prose(next_step)]),
+      (subject.folders?.length || subject.nodes?.length) && may("GetTopology") &&
+        h("a", { href: href("topology") }, "Show in the topology"),
+    );
+  return h("section.stack", { "aria-label": "Findings", hidden: !list.length }, list.map(finding));
+}
+
+function tile(title, value, ...details) {
+  return h("section.card.tile", { "aria-label": title }, h("h2.muted", title), h("p.figure", value), details);
+}
+
+function figures(status) {
+  const { capacity_bytes, free_bytes } = status.space;
+  const share = 1 - free_bytes / capacity_bytes;
+  const online = status.drives.filter((it) => it.state === "online").length;
+  const backup = status.last_backup_ms
+    ? `Last metadata backup: ${date(status.last_backup_ms)}`
+    : "No metadata backup yet";
+  const room = [
+    ["Storage policy", (it) => it.drive_class === "default" ? it.policy : `${it.policy} (${it.drive_class})`],
+    ["Layout", (it) => it.layout],
+    ["Still fits", (it) => bytes(it.bytes), "number"],
+    ...status.room.some((it) => it.bytes_without_a_node !== null)
+      ? [["If a node fails", (it) => bytes(it.bytes_without_a_node ?? 0), "number wide"]]
+      : [],
+  ];
+  return [
+    h(
+      "div.tiles",
+      tile(
+        "Stored",
+        bytes(status.objects.bytes),
+        h("small.muted", `${count(status.objects.count, "object version")} in ${count(status.buckets, "bucket")}`),
+      ),
+      tile(
+        "Free on the drives",
+        bytes(free_bytes),
+        bar(share, "Used space", fillTone(share)),
+        h("small.muted", `of ${bytes(capacity_bytes)}`),
+      ),
+      forecast(status.space_forecast),
+      tile("Drives online", `${number(online)} of ${number(status.drives.length)}`, h("small.muted", backup)),
+    ),
+    card("Space for new objects", null, table(room, status.room)),
+  ];
+}
+
+export function fillTone(share) {
+  return share > 0.95 ? "critical" : share > 0.85 ? "warning" : "good";
+}
+
+function forecast(estimate) {
+  if (!estimate) {
+    return tile("Full in", "Measuring", h("small.muted", "An estimate needs ten minutes without a change of drives."));
+  }
+  const basis = `the last ${duration(estimate.measured_seconds)}`;
+  return estimate.full_in_seconds === null
+    ? tile("Full in", "Not growing", h("small.muted", `Free space has not shrunk in ${basis}.`))
+    : tile("Full in", `about ${duration(estimate.full_in_seconds)}`, h("small.muted", `At the rate of ${basis}.`));
+}
+
+async function loadCharts(minutes) {
+  const [traffic, lag] = await Promise.all([admin("GET", "traffic", { query: { minutes } }), lagChart(minutes)]);
+  return { traffic, lag, minutes };
+}
+
+function charts({ traffic, lag, minutes }) {
+  const stepMs = traffic.period_seconds * 1000;
+  const time = { from: now() - minutes * 60000, to: now(), stepMs };
+  const rate = (label, field, tone) => ({
+    label,
+    tone,
+    points: traffic.periods.map((it) => [it.start_ms + stepMs, it[field] / traffic.period_seconds]),
+  });
+  const perSecond = (value) => `${number(value)}/s`;
+  return [
+    traffic.missing_gateways > 0 &&
+    notice("warning", `${count(traffic.missing_gateways, "gateway")} did not respond, so these charts are incomplete`),
+    h(
+      "div.charts",
+      chart({ title: "Requests", series: [rate("All", "requests", "good")], format: perSecond, ...time }),
+      chart({
+        title: "Errors",
+        series: [rate("Client (4xx)", "client_errors", "warning"), rate("Server (5xx)", "server_errors", "critical")],
+        format: perSecond,
+        ...time,
+      }),
+      chart({
+        title: "Throughput",
+        series: [rate("In", "received_bytes", "info"), rate("Out", "sent_bytes", "good")],
+        format: (value) => `${bytes(value)}/s`,
+        least: 1024,
+        ...time,
+      }),
+      lag,
+    ),
+    traffic.sources.length > 1 && h("small.muted", `The sum of ${traffic.sources.length} gateways.`),
+  ];
+}

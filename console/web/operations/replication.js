@@ -1,0 +1,187 @@
+// How far the other regions are behind, and which objects they lack.
+
+import { admin, may, now } from "../lib/api.js";
+import { chart } from "../lib/chart.js";
+import { holdfast } from "../lib/commands.js";
+import { h, name } from "../lib/dom.js";
+import { bytes, count, date, duration, number } from "../lib/format.js";
+import { href } from "../lib/router.js";
+import {
+  badge,
+  card,
+  commands,
+  empty,
+  header,
+  live,
+  notice,
+  objectLink,
+  pager,
+  progress,
+  prose,
+  table,
+} from "../lib/ui.js";
+
+const PAGE = 100;
+const MAX_READINGS = 5000;
+
+/** The largest lag whenever it was read; `null` during a backfill. The server keeps no history of it, because each reading is a query. */
+const readings = [];
+
+function lagSeconds(lag, view) {
+  return lag.complete_until_ms === null ? 0 : Math.max(0, view.as_of_ms - lag.complete_until_ms) / 1000;
+}
+
+async function loadBacklog() {
+  const view = await admin("GET", "replication");
+  const isKnown = !view.unsearched.length && view.owed.every((it) => it.complete_until_ms !== null);
+  const largest = view.owed.reduce((most, it) => Math.max(most, lagSeconds(it, view)), 0);
+  readings.push([view.as_of_ms, isKnown ? largest : null]);
+  if (readings.length > MAX_READINGS) readings.shift();
+  return view;
+}
+
+function plot(minutes) {
+  const [from, to] = [now() - minutes * 60000, now()];
+  const series = [{
+    label: "Largest, while this tab was open",
+    tone: "info",
+    points: readings.filter(([at]) => at >= from),
+  }];
+  return chart({ title: "Replication lag", series, from, to, stepMs: 30000, format: duration, least: 10 });
+}
+
+let regionNames;
+
+/** `null` if the user may not list them. */
+function regions() {
+  if (!may("ListRegions")) return null;
+  return regionNames ??= admin("GET", "regions").then(
+    (view) => view.regions.map((it) => it.name),
+    () => regionNames = null,
+  );
+}
+
+/** Nothing if there is only one region, or no reading. */
+export async function lagChart(minutes) {
+  if (!may("GetReplication") || (await regions())?.length === 1) return null;
+  return loadBacklog().then(() => plot(minutes), () => null);
+}
+
+export async function replicationPage(params) {
+  regionNames = null;
+  if ((await regions())?.length === 1) {
+    return [
+      header("Replication"),
+      empty(
+        "replication",
+        "This store has one region",
+        prose(
+          "in a cluster, add another with `holdfast admin region add NAME`, and name it in a storage policy. Its backlog then appears here.",
+        ),
+      ),
+    ];
+  }
+  const load = async () => {
+    const view = await loadBacklog();
+    const region = params.region ?? view.owed[0]?.region;
+    const query = { region, after: params.after, limit: PAGE };
+    return {
+      view,
+      region,
+      pending: region && may("ListPendingVersions") && await admin("GET", "replication/pending", { query }),
+    };
+  };
+  return [
+    header("Replication", "An object that a region still lacks is at risk if the region that has it is lost."),
+    live(
+      5,
+      load,
+      (
+        { view, region, pending },
+      ) => [
+        warnings(view),
+        card("Backlog", null, plot(15), backlog(view)),
+        pending && atRisk({ ...params, region }, pending),
+      ],
+    ),
+    commands({
+      "Backlog": holdfast("replication", "status"),
+      "Objects that a region lacks": holdfast("replication", "pending", params.region ?? "REGION"),
+    }),
+  ];
+}
+
+function warnings(view) {
+  const buckets = (names) =>
+    names.slice(0, 10).join(", ") + (names.length > 10 ? ` and ${number(names.length - 10)} more` : "");
+  return h(
+    "div.stack",
+    !view.owed.length && !view.unsearched.length &&
+      notice(
+        "good",
+        "No replication backlog",
+        `Every write before ${date(view.as_of_ms)} is in all the regions that it should be in.`,
+      ),
+    view.lost_versions > 0 &&
+      notice(
+        "critical",
+        `${count(view.lost_versions, "object version")}${
+          view.lost_versions >= 10000 ? " or more" : ""
+        } lost with a region`,
+        prose("list them with `holdfast admin replication lost`."),
+      ),
+    view.unsearched.length > 0 &&
+      notice(
+        "info",
+        "The backlog may be larger than shown",
+        `Still being checked: ${buckets([...new Set(view.unsearched.map((it) => it.bucket))])}.`,
+      ),
+    Object.entries(view.going_on_without).map(([region, names]) =>
+      notice("warning", `Writes continue without ${region}`, buckets(names))
+    ),
+  );
+}
+
+function backlog(view) {
+  if (!view.owed.length) return null;
+  const urgency = (it) => (it.overdue_since_ms ? 1e12 : 0) + lagSeconds(it, view);
+  const rows = view.owed.toSorted((a, b) => urgency(b) - urgency(a)).slice(0, PAGE);
+  const lag = (it) => [
+    it.backfill
+      ? progress({
+        done: it.backfill.copied_bytes,
+        total: it.backfill.total_bytes,
+        unit: "bytes",
+        eta_seconds: it.backfill.left_seconds,
+      })
+      : it.complete_until_ms === null
+      ? "Unknown"
+      : duration(lagSeconds(it, view)),
+    it.overdue_since_ms && badge("Objective missed", "critical"),
+  ];
+  const about = (it) => it.is_estimate ? "about " : "";
+  return [
+    table([
+      ["Bucket", (it) => name(it.bucket), "main"],
+      ["Region", (it) => h("a", { href: href("replication", { region: it.region }) }, it.region)],
+      ["Objects or parts", (it) => about(it) + number(it.blobs), "number wide"],
+      ["Size", (it) => about(it) + bytes(it.bytes), "number"],
+      ["Lag", lag, "number"],
+    ], rows),
+    view.owed.length > PAGE && h("small.muted", `The ${PAGE} with the largest lag, of ${number(view.owed.length)}.`),
+  ];
+}
+
+function atRisk(params, { versions, next }) {
+  const columns = [["Object", objectLink, "main"], ["Size", (it) => bytes(it.size), "number"], [
+    "Waiting since",
+    (it) => date(it.since_ms),
+    "wide",
+  ]];
+  return card(
+    `Objects that ${params.region} lacks`,
+    null,
+    versions.length ? table(columns, versions) : h("p.muted", "None."),
+    pager("replication", params, next && { after: next }),
+  );
+}

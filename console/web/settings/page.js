@@ -1,0 +1,191 @@
+// A bucket's settings. Each loads by itself, because each is a right of its own.
+
+import { admin, may, nullOn, s3, s3Xml } from "../lib/api.js";
+import { aws, holdfast } from "../lib/commands.js";
+import { ask, reporting } from "../lib/dialog.js";
+import { h, name } from "../lib/dom.js";
+import { bytes, number, parseBytes } from "../lib/format.js";
+import { go } from "../lib/router.js";
+import { bar, button, card, facts, header } from "../lib/ui.js";
+import { element, serialize, text, toCliJson, xml } from "../lib/xml.js";
+import { deleteFolder } from "../objects/actions.js";
+import { breadcrumbs } from "../objects/browse.js";
+import { accessSetting } from "./access.js";
+import { CORS, LIFECYCLE, NOTIFICATIONS, REPLICATION } from "./kinds.js";
+import { ruleSetting } from "./rules.js";
+import { setting } from "./setting.js";
+
+export async function settingsPage({ bucket }) {
+  const found = may("ListBuckets") && await admin("GET", "buckets", { query: { prefix: bucket, limit: 1 } });
+  const details = found && found.buckets.find((it) => it.name === bucket);
+  return [
+    breadcrumbs(bucket, ""),
+    header(["Settings of ", name(bucket)]),
+    h("div.pairs", versioning(bucket), encryption(bucket), details && [storagePolicy(details), quota(details)]),
+    accessSetting(bucket),
+    [LIFECYCLE, REPLICATION, CORS, NOTIFICATIONS].map((kind) => ruleSetting(bucket, kind)),
+    card(
+      "Delete",
+      [
+        button("Delete all objects", reporting(() => deleteFolder(bucket, ""))),
+        button("Delete bucket", () => deleteBucket(bucket), { symbol: "trash" }),
+      ],
+      h(
+        "p.muted",
+        "Only a bucket without objects and old versions can be deleted. A lifecycle rule removes old versions.",
+      ),
+    ),
+  ];
+}
+
+function versioning(bucket) {
+  return setting("Versioning", () => s3Xml("GET", { bucket, versioning: "" }), (root) => {
+    const isOn = text(root, "Status") === "Enabled";
+    const [Status, verb] = isOn ? ["Suspended", "Suspend"] : ["Enabled", "Enable"];
+    const change = () =>
+      ask({
+        title: `${verb} versioning`,
+        text: isOn
+          ? "The existing versions stay. Objects that are written from now on are destroyed when they are replaced or deleted."
+          : "Old versions use space until they are deleted. Versioning can later be suspended, but not switched off.",
+        submit: verb,
+        danger: isOn,
+        command: () =>
+          aws("s3api", "put-bucket-versioning", { bucket, "versioning-configuration": `Status=${Status}` }),
+        run: () => s3("PUT", { bucket, versioning: "" }, { body: xml("VersioningConfiguration", { Status }) }),
+      });
+    return [
+      button(verb, change),
+      h(
+        "p",
+        isOn
+          ? "On: replaced and deleted objects can be brought back."
+          : `${text(root, "Status") ?? "Off"}: a delete can't be undone.`,
+      ),
+    ];
+  });
+}
+
+function encryption(bucket) {
+  const target = { bucket, encryption: "" };
+  return setting("Encryption", () => s3Xml("GET", target).catch(nullOn(404)), (root) => {
+    const wanted = element("ServerSideEncryptionConfiguration", {
+      Rule: { ApplyServerSideEncryptionByDefault: { SSEAlgorithm: "AES256" } },
+    });
+    const enable = () =>
+      ask({
+        title: "Encrypt new objects",
+        text:
+          "Existing objects stay as they are. Keep a copy of the store's master keys: without them, encrypted objects are lost.",
+        submit: "Enable",
+        command: () =>
+          aws("s3api", "put-bucket-encryption", { bucket, "server-side-encryption-configuration": toCliJson(wanted) }),
+        run: () => s3("PUT", target, { body: serialize(wanted) }),
+      });
+    const disable = () =>
+      ask({
+        title: "Stop encrypting new objects",
+        text: "Encrypted objects stay encrypted and readable.",
+        submit: "Disable",
+        danger: true,
+        command: () => aws("s3api", "delete-bucket-encryption", { bucket }),
+        run: () => s3("DELETE", target),
+      });
+    return text(root, "SSEAlgorithm")
+      ? [button("Disable", disable), h("p", "On: new objects are encrypted with AES-256.")]
+      : [button("Enable", enable), h("p", "Off: objects are encrypted only if the client asks for it.")];
+  });
+}
+
+function storagePolicy({ name: bucket, policy: current }) {
+  const load = async () => may("ListStoragePolicies") ? (await admin("GET", "policies")).policies : [];
+  return setting("Storage policy", load, (policies) => {
+    const own = policies.find((it) => it.name === current);
+    const change = () =>
+      ask({
+        title: "Change the storage policy",
+        text: "New objects follow the new policy. Existing ones keep their layout until you re-encode them.",
+        fields: [{
+          name: "policy",
+          label: "Policy",
+          value: current,
+          options: policies.map((it) => [it.name, `${it.name} (${it.layout})`]),
+        }],
+        submit: "Change",
+        command: ({ policy }) => holdfast("bucket", "set-policy", bucket, policy),
+        run: (body) => admin("PUT", `buckets/${bucket}/policy`, { body }),
+      });
+    const reencode = () =>
+      ask({
+        title: "Re-encode existing objects",
+        text:
+          `Objects with another layout are rewritten by the policy ${current}, in the background. They stay readable.`,
+        submit: "Start",
+        command: () => holdfast("bucket", "reencode", bucket),
+        run: () => admin("POST", `buckets/${bucket}/reencode`, { body: {} }),
+        then: () => go("work"),
+      });
+    return [
+      [
+        may("StartReencode") && button("Re-encode", reencode),
+        own && may("SetBucketStoragePolicy") && button("Change", change),
+      ],
+      facts(["Policy", current], ["Layout", own?.layout], ["Spread over", own && `${own.protect}s`], [
+        "Regions",
+        own?.regions?.length > 0 && `${own.regions.map((it) => it.region).join(", ")} (${own.commit})`,
+      ]),
+    ];
+  });
+}
+
+function quota({ name: bucket, quota: limit, counted, objects }) {
+  const used = counted ?? objects;
+  const wanted = (it) => ({
+    bytes: it.bytes.trim() ? parseBytes(it.bytes) : null,
+    objects: it.objects ? Number(it.objects) : null,
+  });
+  const exact = (size) => parseBytes(bytes(size)) === size ? bytes(size) : size;
+  const change = () =>
+    ask({
+      title: "Set the quota",
+      text: "Writes beyond it are refused. Leave a field empty for no limit.",
+      fields: [
+        {
+          name: "bytes",
+          label: "Size",
+          value: limit.bytes === null ? "" : exact(limit.bytes),
+          hint: "Such as 500 GiB or 2 TB.",
+        },
+        { name: "objects", label: "Objects", type: "number", min: 0, value: limit.objects ?? "" },
+      ],
+      submit: "Save",
+      command: (values) =>
+        holdfast("bucket", "quota", bucket, { ...wanted(values), none: !values.bytes.trim() && !values.objects }),
+      run: (values) => admin("PUT", `buckets/${bucket}/quota`, { body: wanted(values) }),
+    });
+  const usage = (value, most, format) =>
+    most === null
+      ? `${format(value)}, no limit`
+      : [`${format(value)} of ${format(most)}`, bar(value / most, "Quota used")];
+  return card(
+    "Quota",
+    may("SetBucketQuota") && button("Change", change),
+    facts(["Size", usage(used.bytes, limit.bytes, bytes)], ["Objects", usage(used.count, limit.objects, number)]),
+  );
+}
+
+function deleteBucket(bucket) {
+  ask({
+    title: "Delete a bucket",
+    text: [
+      "This deletes ",
+      h("strong", name(bucket)),
+      " and all its settings for good. It is refused unless the bucket is empty.",
+    ],
+    submit: "Delete",
+    danger: true,
+    command: () => aws("s3", "rb", `s3://${bucket}`),
+    run: () => s3("DELETE", { bucket }),
+    then: () => go("buckets"),
+  });
+}

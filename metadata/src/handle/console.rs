@@ -1,0 +1,79 @@
+//! The records of the web console: see [`crate::console`].
+
+use super::{MAX_ROWS, Metadata, Result};
+use crate::console::{ConsoleRecord, RecordKind};
+use crate::tables::console::{self, AddRecord, SwapRecord};
+
+/// Sorts after every id.
+const END: &str = "~";
+
+/// Records of the console. All methods fail with `Unavailable` or `Database`. Ids are printable ASCII.
+impl Metadata {
+    /// Stores a new record.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn add_console_record(&self, record: ConsoleRecord) -> Result<()> {
+        self.run(AddRecord(record)).await
+    }
+
+    /// The record with this id. Any text may be given.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn console_record(
+        &self,
+        kind: RecordKind,
+        id: &str,
+    ) -> Result<Option<ConsoleRecord>> {
+        if !is_id(id) {
+            return Ok(None);
+        }
+        query!(self.reader(Lookup), console::find(kind, id))
+    }
+
+    /// A page of an access key's records, by descending id.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn console_records(
+        &self,
+        kind: RecordKind,
+        owner: &str,
+        before: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<ConsoleRecord>> {
+        let (before, limit) = (
+            before.filter(|id| is_id(id)).unwrap_or(END),
+            limit.min(MAX_ROWS),
+        );
+        query!(self.reader, console::of_owner(kind, owner, before, limit))
+    }
+
+    /// Replaces the detail of a record. Returns false, without a change, if the record is no longer as it was `read`.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn update_console_record(
+        &self,
+        read: &ConsoleRecord,
+        detail: String,
+    ) -> Result<bool> {
+        let (read, detail) = (read.clone(), Some(detail));
+        self.run(SwapRecord { read, detail }).await
+    }
+
+    /// Removes a record. Returns false, without a change, if it is no longer as it was `read`.
+    ///
+    /// # Errors
+    /// See above.
+    pub async fn remove_console_record(&self, read: &ConsoleRecord) -> Result<bool> {
+        let (read, detail) = (read.clone(), None);
+        self.run(SwapRecord { read, detail }).await
+    }
+}
+
+/// PostgreSQL refuses text with a NUL.
+fn is_id(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}

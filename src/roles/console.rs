@@ -1,0 +1,54 @@
+//! Puts the web console in front of a process's admin API.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use holdfast_admin::AdminService;
+use holdfast_console::{Console, ConsoleParts};
+use holdfast_gateway::s3::pipeline::Pipeline;
+use holdfast_net::server::Scheme;
+use tokio_util::sync::CancellationToken;
+
+use super::gateway::Gateway;
+use crate::start::Settings;
+
+/// The addresses that the listeners are bound to.
+#[derive(Clone, Copy)]
+pub(crate) struct Addresses {
+    pub(crate) s3: SocketAddr,
+    pub(crate) admin: SocketAddr,
+}
+
+impl Gateway {
+    /// What the S3 listener and the admin listener serve.
+    pub(crate) fn services(
+        &self,
+        admin: Arc<dyn AdminService>,
+        settings: &Settings,
+        addresses: Addresses,
+        stop: &CancellationToken,
+    ) -> (Arc<Pipeline>, Arc<dyn AdminService>) {
+        let scheme = if settings.tls.is_some() {
+            Scheme::Https
+        } else {
+            Scheme::Http
+        };
+        let console_address = settings.has_console.then_some((scheme, addresses.admin));
+        let s3 = Arc::new(self.pipeline(&settings.s3).with_console(console_address));
+        if !settings.has_console {
+            return (s3, admin);
+        }
+        let console = Console::new(ConsoleParts {
+            metadata: self.cluster.metadata.clone(),
+            s3: Arc::clone(&s3),
+            admin,
+            region: self.cluster.first_region.to_string(),
+            cluster: self.cluster.id.to_string(),
+            s3_listener: (scheme, addresses.s3),
+            public_url: settings.s3.public_url.clone(),
+            proxies: settings.proxies.clone(),
+            stop: stop.clone(),
+        });
+        (s3, Arc::new(console))
+    }
+}

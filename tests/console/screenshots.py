@@ -1,0 +1,104 @@
+#!/usr/bin/env python3
+"""Takes a picture of every page of the console: light, dark and narrow; empty, in use and degraded.
+
+    tests/run console && target/venv/bin/python tests/console/screenshots.py
+
+The pictures go to target/screenshots. With --readme, those that the README shows are also copied to docs/images.
+"""
+
+import json
+import pathlib
+import random
+import shutil
+import sys
+import time
+
+from lab import ROOT, Cluster, Tab, launch
+from playwright.sync_api import expect, sync_playwright
+
+OUTPUT = ROOT / "target/screenshots"
+FOR_README = {"degraded-topology-light": "console-topology"}
+DESKTOP = {"width": 1280, "height": 800}
+LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
+PAGES = {name: {} for name in ["overview", "buckets", "shares", "topology", "replication", "work", "access", "explain"]}
+
+
+def shoot(tab, name):
+    tab.settle()
+    for look, (scheme, viewport) in LOOKS.items():
+        tab.page.emulate_media(color_scheme=scheme)
+        tab.page.set_viewport_size(viewport)
+        tab.page.screenshot(path=OUTPUT / f"{name}-{look}.png", full_page=not tab.dialog.count())
+    tab.page.set_viewport_size(DESKTOP)
+
+
+def shoot_pages(tab, state, pages):
+    for page, query in pages.items():
+        tab.open(page, **query)
+        shoot(tab, f"{state}-{page}")
+
+
+def fill(store, tab):
+    store.admin("policy create replicated --erasure 4+2 --region-copy us-east-1 --region-copy west=2+1")
+    for bucket in ["films", "datasets", "backups --policy replicated"]:
+        store.admin(f"bucket create {bucket}")
+    store.s3.put_bucket_versioning(Bucket="films", VersioningConfiguration={"Status": "Enabled"})
+    store.s3.put_bucket_lifecycle_configuration(Bucket="films", LifecycleConfiguration={"Rules": [
+        {"Status": "Enabled", "Filter": {"Prefix": "raw/"}, "Expiration": {"Days": 90}}]})
+    store.admin("bucket publish films --prefix posters/")
+    store.new_user("ann", ("s3:*", "arn:aws:s3:::films*"))
+    film = pathlib.Path(__file__).with_name("film.webm").read_bytes()
+    for _ in range(2):
+        store.s3.put_object(Bucket="films", Key="trailer.webm", Body=film, ContentType="video/webm", Tagging="cut=final")
+    tab.api("POST", "shares", {"bucket": "films", "key": "trailer.webm", "seconds": 86400})
+    tab.open("overview")
+    places = [("films", "raw/take-{}.mov"), ("films", "posters/{}.png"), ("films", "episode-{}.mp4"),
+              ("datasets", "shard-{}.tar"), ("backups", "nightly-{}.dump")]
+    for number, (bucket, key) in enumerate(places * 5):
+        key = key.format(number // len(places) + 1)
+        store.s3.put_object(Bucket=bucket, Key=key, Body=random.randbytes(random.randrange(1 << 20, 4 << 20)))
+        store.read(bucket, key)
+        time.sleep(1)
+
+
+def main():
+    with Cluster() as store, sync_playwright() as playwright:
+        tab = Tab(launch(playwright), store)
+        tab.page.goto(store.console)
+        tab.page.get_by_label("Access key").wait_for()
+        shoot(tab, "sign-in")
+        shoot_pages(tab.sign_in(), "empty", PAGES)
+        store.admin("bucket create scratch")
+        shoot_pages(tab, "empty", {"browse": {"bucket": "scratch"}})
+        fill(store, tab)
+        shoot_pages(tab, "used", PAGES | {
+            "explain": {"principal": "ann", "action": "GetObject", "bucket": "backups", "key": "nightly-1.dump"},
+            "holder": {"kind": "user", "name": "ann"},
+            "settings": {"bucket": "films"},
+            "object": {"bucket": "films", "key": "trailer.webm"},
+            "browse": {"bucket": "films"}})
+        tab.choose("Upload files", [{"name": name, "mimeType": "", "buffer": b"x"} for name in ["new.txt", "trailer.webm"]])
+        expect(tab.tray).to_contain_text("Uploaded 1 file")
+        tab.click("Delete raw/")
+        tab.dialog.wait_for()
+        shoot(tab, "used-dialog")
+        tab.click("Cancel")
+        tab.click("Skip")
+        tab.click("Dismiss uploads")
+
+        doomed, _ = store.doomed_drive()
+        doomed.rename(doomed.with_name("dead"))
+        tab.open("topology")
+        expect(tab.main).to_contain_text("Reduced redundancy")
+        tab.page.get_by_role("button", name="Zone a:").click()
+        shoot(tab, "degraded-topology")
+        shoot_pages(tab, "degraded", {"overview": {}})
+        assert not tab.problems, json.dumps(tab.problems)
+    if "--readme" in sys.argv:
+        (ROOT / "docs/images").mkdir(exist_ok=True)
+        for name, published in FOR_README.items():
+            shutil.copy(OUTPUT / f"{name}.png", ROOT / f"docs/images/{published}.png")
+
+
+if __name__ == "__main__":
+    main()
