@@ -9,7 +9,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.error
 import urllib.parse
@@ -22,11 +21,11 @@ from playwright.sync_api import expect
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests/perf"))
 
-from cluster import Database  # noqa: E402
+from cluster import Database
 
 BINARY = pathlib.Path(os.environ.get("HOLDFAST_BINARY", ROOT / "target/debug/holdfast"))
 ROOT_KEY = ("HOLDFASTTESTKEY", "a-secret-that-only-the-tests-know")
-TIMEOUT_MS = int(os.environ.get("HOLDFAST_TEST_TIMEOUT_MS", 120_000))
+TIMEOUT_MS = int(os.environ.get("HOLDFAST_TEST_TIMEOUT_MS", "120000"))
 expect.set_options(timeout=TIMEOUT_MS)
 
 PROXY = """defaults
@@ -111,7 +110,8 @@ class Store:
         assert process.poll() is None, (self.folder / f"{name}.log").read_text()
 
     def shell(self, line):
-        done = subprocess.run(["sh", "-c", line], env=self.environment, cwd=self.folder, capture_output=True, text=True)
+        done = subprocess.run(["sh", "-c", line], env=self.environment, cwd=self.folder, capture_output=True, text=True,
+                              check=False)
         assert done.returncode == 0, f"{line}: {done.stderr}"
         return done.stdout
 
@@ -153,9 +153,10 @@ class Serve(Store):
         screen, terminal = pty.openpty()
         self.run("serve", *self.command, stdout=terminal)
         self.await_port("serve", admin)
-        lines = iter(open(screen))
-        self.sign_in_link = next(line.strip() for line in lines if "#/sign-in" in line)
-        threading.Thread(target=list, args=[lines], daemon=True).start()
+        banner = b""
+        while not (link := re.search(rb"(http\S+#/sign-in\S+)\s", banner)):
+            banner += os.read(screen, 4096)
+        self.sign_in_link = link[1].decode()
 
     def restart(self, *arguments):
         """Kills it, and starts it without a terminal."""

@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 NAMES = [
     "<img src=x onerror=alert(1)>.txt",
     """it's "quoted" $(true) `x` & a+b=c %41 #?;.txt""",
-    "🎬 ‮gpj.exe מסמך مستند",
+    "🎬 \u202egpj.exe מסמך مستند",
     "  two  blanks ",
     "long-" + "é" * 497,
 ]
