@@ -23,7 +23,7 @@ use crate::error::{ConsoleError, Reply, json};
 use crate::forward::attachment;
 use crate::listing::{Folder, Listed};
 use crate::request::ApiRequest;
-use crate::user::{User, s3_head};
+use crate::user::{User, retried, s3_head};
 
 /// The names of an archive stay in memory until its end.
 pub(crate) const MAX_AT_ONCE: usize = 8;
@@ -76,7 +76,7 @@ impl Console {
         let mut objects: Vec<Listed> = Vec::new();
         while objects.len() < MAX_OBJECTS {
             let after = objects.last().map_or("", |it| &it.key);
-            let page = self.list(user, folder, after, PAGE).await?;
+            let page = retried(|| self.list(user, folder, after, PAGE)).await?;
             objects.extend(page.objects);
             if page.is_last {
                 return Ok(objects);
@@ -96,7 +96,7 @@ impl Console {
     ) -> io::Result<()> {
         let failed = |error: ConsoleError| io::Error::other(error.message);
         let mut left_out = String::new();
-        for object in objects {
+        for object in &objects {
             let path = object
                 .key
                 .strip_prefix(&folder.prefix)
@@ -106,7 +106,7 @@ impl Console {
                 continue;
             }
             let head = s3_head(Method::GET, &folder.bucket, &object.key, &[]).map_err(failed)?;
-            let mut body = match self.call_s3(user, head).await {
+            let mut body = match retried(|| self.call_s3(user, head.clone())).await {
                 Ok(response) => response.into_body().into_data_stream(),
                 Err(error) if error.status.is_client_error() => {
                     left_out += &format!("{}: {}\n", object.key, error.message);
@@ -114,7 +114,12 @@ impl Console {
                 }
                 Err(error) => return Err(failed(error)),
             };
-            archive.start_file(path, object.modified_ms, object.size)?;
+            let suffix = if is_also_a_folder(&object.key, &objects) {
+                "~"
+            } else {
+                ""
+            };
+            archive.start_file(&format!("{path}{suffix}"), object.modified_ms, object.size)?;
             while let Some(chunk) = body.next().await {
                 archive.write(&chunk.map_err(io::Error::other)?).await?;
             }
@@ -125,6 +130,13 @@ impl Console {
         }
         archive.finish().await
     }
+}
+
+/// S3 can have both `a` and `a/b`, and a file system can't. `objects` are sorted by key.
+fn is_also_a_folder(key: &str, objects: &[Listed]) -> bool {
+    let prefix = format!("{key}/");
+    let next = objects.get(objects.partition_point(|it| it.key < prefix));
+    next.is_some_and(|it| it.key.starts_with(&prefix))
 }
 
 /// A ZIP file on its way to a client.

@@ -44,7 +44,7 @@ pub use self::session::{SIGN_IN_LINK_MINUTES, sign_in_path};
 /// Where the console is on its listener.
 pub const PATH: &str = "/console/";
 
-/// What a console is made of.
+/// The dependencies of a [`Console`].
 pub struct ConsoleParts {
     /// Holds its sessions, share links and jobs.
     pub metadata: Metadata,

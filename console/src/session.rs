@@ -85,6 +85,13 @@ impl Console {
         let user = user
             .filter(|user| record.detail == proof(token, user))
             .ok_or_else(ended)?;
+        // Another tab may have signed in with another key since this page was loaded.
+        if request
+            .header("x-holdfast-key")
+            .is_some_and(|shown| shown != hex::encode(user.access_key()))
+        {
+            return Err(ended());
+        }
         tracing::Span::current().record("access_key", user.access_key());
         Ok(Session { record, user })
     }
@@ -204,7 +211,7 @@ impl Console {
         })
     }
 
-    /// An uploaded page that is served from the console's origin could act as whoever opens it.
+    /// An uploaded page that is served from the console's origin could act as the user who opens it.
     fn refuse_shared_origin(&self, request: &ApiRequest) -> Reply<()> {
         let s3 = self.s3_origin(request);
         let is_shared = match request.header(ORIGIN) {

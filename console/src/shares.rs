@@ -107,7 +107,7 @@ impl Console {
         let record = ConsoleRecord {
             kind: RecordKind::Share,
             id: Uuid::now_v7().simple().to_string(),
-            owner: user.access_key().to_owned(),
+            owner: user.owner(),
             expires_ms: (created_ms + seconds * 1000).min(user.key.expires_ms.unwrap_or(u64::MAX)),
             detail: to_json(&share),
         };
@@ -122,13 +122,10 @@ impl Console {
     }
 
     pub(crate) async fn shares(&self, user: &User, request: &ApiRequest) -> Reply {
-        let after = request.parameter("after");
-        let records = self.metadata().console_records(
-            RecordKind::Share,
-            user.access_key(),
-            after.as_deref(),
-            PAGE + 1,
-        );
+        let (owner, after) = (user.owner(), request.parameter("after"));
+        let records =
+            self.metadata()
+                .console_records(RecordKind::Share, &owner, after.as_deref(), PAGE + 1);
         let records = records.await?;
         let next = (records.len() > PAGE).then(|| records[PAGE - 1].id.clone());
         let shares = records
@@ -158,7 +155,7 @@ impl Console {
     ) -> Reply<Option<ConsoleRecord>> {
         let id = request.parameter("id").unwrap_or_default();
         match self.metadata().console_record(kind, &id).await? {
-            Some(record) if record.owner != user.access_key() => Err(ConsoleError::new(
+            Some(record) if record.owner != user.owner() => Err(ConsoleError::new(
                 StatusCode::FORBIDDEN,
                 "AccessDenied",
                 "It belongs to another access key.",

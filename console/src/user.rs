@@ -1,6 +1,7 @@
 //! A signed-in user, and the requests that the console sends with their key.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use holdfast_gateway::s3::pipeline::InternalBody;
@@ -12,6 +13,7 @@ use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{BodyExt as _, Empty};
+use sha2::{Digest, Sha256};
 
 use crate::Console;
 use crate::error::{ConsoleError, Reply};
@@ -19,6 +21,9 @@ use crate::request::Client;
 
 /// A page of 1,000 keys of 1,024 bytes, each percent-encoded, fits.
 const MAX_DOCUMENT_LEN: usize = 8 << 20;
+
+/// Tries of a request that gets 5xx, as it does from a rate limit. The pauses add up to 16 s.
+const ATTEMPTS: u32 = 12;
 
 /// A valid access key as it was read for this request, and where it is used from.
 #[derive(Clone)]
@@ -30,6 +35,16 @@ pub(crate) struct User {
 impl User {
     pub(crate) fn access_key(&self) -> &str {
         &self.key.identity.access_key_id
+    }
+
+    /// The owner of this key's links and jobs. A key that is created again with another secret inherits none.
+    pub(crate) fn owner(&self) -> String {
+        let fingerprint = Sha256::digest(format!(
+            "console\n{}\n{}",
+            self.access_key(),
+            self.key.secret
+        ));
+        format!("{} {}", self.access_key(), hex::encode(&fingerprint[..8]))
     }
 }
 
@@ -45,6 +60,15 @@ impl Console {
             .request_context(Some(access_key), None)
             .await?;
         Ok(context.caller.map(|key| User { key, client }))
+    }
+
+    /// The user whose [`User::owner`] this is, if their key is still valid.
+    pub(crate) async fn user_of_owner(&self, owner: &str, client: Client) -> Reply<Option<User>> {
+        let access_key = owner.rsplit_once(' ').unwrap_or_default().0;
+        Ok(self
+            .user(access_key, client)
+            .await?
+            .filter(|it| it.owner() == owner))
     }
 
     /// Makes `head` a request of `user` to `service`. Without a `body` the payload is unsigned.
@@ -98,6 +122,18 @@ impl Console {
         };
         Err(ConsoleError::new(status, &text("Code"), text("Message")))
     }
+}
+
+/// For long work, which must not end at the first `SlowDown`.
+pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(request: impl Fn() -> F) -> Reply<T> {
+    for attempt in 1..ATTEMPTS {
+        match request().await {
+            Err(error) if error.status.is_server_error() => {}
+            result => return result,
+        }
+        tokio::time::sleep(Duration::from_millis(250) * attempt).await;
+    }
+    request().await
 }
 
 /// The XML body of a response.

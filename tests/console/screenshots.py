@@ -18,17 +18,18 @@ from playwright.sync_api import expect, sync_playwright
 
 OUTPUT = ROOT / "target/screenshots"
 FOR_README = {"degraded-topology-light": "console-topology"}
-DESKTOP = {"width": 1280, "height": 800}
+DESKTOP = {"width": 1280, "height": 900}
 LOOKS = {"light": ("light", DESKTOP), "dark": ("dark", DESKTOP), "narrow": ("light", {"width": 390, "height": 800})}
 PAGES = {name: {} for name in ["overview", "buckets", "shares", "topology", "replication", "work", "access", "explain"]}
 
 
 def shoot(tab, name):
     tab.settle()
+    is_whole = not tab.dialog.count()
     for look, (scheme, viewport) in LOOKS.items():
         tab.page.emulate_media(color_scheme=scheme)
         tab.page.set_viewport_size(viewport)
-        tab.page.screenshot(path=OUTPUT / f"{name}-{look}.png", full_page=not tab.dialog.count())
+        tab.page.screenshot(path=OUTPUT / f"{name}-{look}.png", full_page=is_whole and f"{name}-{look}" not in FOR_README)
     tab.page.set_viewport_size(DESKTOP)
 
 

@@ -4,7 +4,7 @@ import concurrent.futures
 import pathlib
 import zipfile
 
-from lab import fetch, wait
+from lab import fetch
 from playwright.sync_api import expect
 
 NAMES = [
@@ -172,7 +172,7 @@ def test_a_large_folder_is_paged_searched_and_deleted_by_a_job_that_outlives_its
     expect(tab.tray).to_contain_text("of 270 objects")
     store.restart()
     store.admin(f"bucket rate-limit {bucket} --none")
-    wait("the limit is gone", lambda: len(store.keys(bucket)) > 1)
+    assert len(store.keys(bucket)) > 1
     store.s3.put_object(Bucket=bucket, Key="logs/newer")
     expect(tab.tray).to_contain_text("1 object written meanwhile stayed")
     assert store.keys(bucket) == ["logs-keep", "logs/newer"]

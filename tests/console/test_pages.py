@@ -150,7 +150,7 @@ def test_the_backlog_and_the_cost_of_each_loss_are_shown(store, tab, bucket):
 
     tab.open("settings", bucket=bucket)
     tab.click("Add rule", tab.region("Replication"))
-    store.shell(tab.confirm({"Copy to region": "west", "Prefix": "raw/"}))
+    store.shell(tab.confirm({"Prefix": "raw/"}))
     expect(tab.region("Replication")).to_contain_text("raw/: copy to west")
 
 

@@ -84,6 +84,15 @@ function createEntity(kind) {
   } else ask({ ...dialog, command: (it) => holdfast("iam", kind, "create", it.name.trim()) });
 }
 
+/** Saves an edited document, unless someone else has changed it since the page was loaded. */
+async function saveEdit(kind, entity, documentOf, body) {
+  const current = await admin("GET", `iam/entities/${kind}/${encodeURIComponent(entity.name)}`);
+  if (documentOf(current) !== documentOf(entity)) {
+    throw new Error("This policy was changed meanwhile. Reload the page to see it.");
+  }
+  return change(body);
+}
+
 /** The page of one user, group or policy. */
 export async function holderPage({ kind, name: wanted }) {
   const entity = await admin("GET", `iam/entities/${encodeURIComponent(kind)}/${encodeURIComponent(wanted)}`);
@@ -134,7 +143,8 @@ function documentCard(policy, mayChange) {
       text: `The change applies at once to the ${policy.attachments} users and groups that have this policy.`,
       document: policy.document,
       command: ({ document }) => piped(document, holdfast("iam", "policy", "update", policy.name, "-")),
-      run: ({ document }) => change({ change: "update-policy", policy: policy.arn, document }),
+      run: ({ document }) =>
+        saveEdit("policy", policy, (it) => it.document, { change: "update-policy", policy: policy.arn, document }),
     });
   return card(
     "Document",
@@ -174,7 +184,13 @@ function policiesCard(kind, entity) {
       fields: [!own && { name: "name", label: "Name", required: true }],
       document: entity.inline[own],
       command: ({ name = own, document }) => piped(document, command("put-policy", name.trim(), "-")),
-      run: ({ name = own, document }) => change({ change: "put-inline", holder, name: name.trim(), document }),
+      run: ({ name = own, document }) =>
+        saveEdit(kind, entity, (it) => it.inline[name.trim()], {
+          change: "put-inline",
+          holder,
+          name: name.trim(),
+          document,
+        }),
     });
   const remove = ({ title, arn }) =>
     ask({

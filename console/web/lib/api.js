@@ -9,6 +9,8 @@ let clockOffsetMs = 0;
 
 export function startSession(view) {
   Object.assign(session, view);
+  const key = [...new TextEncoder().encode(view.access_key)];
+  OWN_PAGE["x-holdfast-key"] = key.map((byte) => byte.toString(16).padStart(2, "0")).join("");
   clockOffsetMs = view.now_ms - Date.now();
 }
 
@@ -45,6 +47,7 @@ export function errorOf(status, body, requestId) {
   return new ApiError(status, text(root, "Code") ?? String(status), message, requestId);
 }
 
+/** Headers that tell the server that this page sent the request, and for whom. */
 export const OWN_PAGE = { "x-holdfast-console": "1" };
 
 /** Parameters that are `undefined` or `null` are left out. */

@@ -1,6 +1,6 @@
-// What can be done to objects and folders.
+// The dialogs that change objects and folders.
 
-import { api, encodeKey, s3, s3Xml, withQuery } from "../lib/api.js";
+import { api, encodeKey, now, s3, s3Xml, withQuery } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
@@ -9,9 +9,13 @@ import { go } from "../lib/router.js";
 import { listObjects, versioningOf, versionsOf } from "./listing.js";
 import { watchJobs } from "./tray.js";
 
+/** While versioning is suspended, every write or delete of a key replaces its version `null`. */
+const NULL_VERSION =
+  "Versioning is suspended, so this destroys for good whatever was written under the same name while versioning was off or suspended, even if that is an older version.";
+
 const AFTER_DELETE = {
   Enabled: "The bucket keeps old versions, so this can be undone under “Show deleted”.",
-  Suspended: "Versioning is suspended: anything written since then is destroyed for good.",
+  Suspended: NULL_VERSION,
   Off: "The bucket keeps no old versions, so this can't be undone.",
   Unknown: "Unless the bucket keeps old versions, this can't be undone.",
 };
@@ -28,7 +32,7 @@ export async function deleteObject(bucket, key, then) {
   });
 }
 
-export function deleteVersion(bucket, { key, version, size, modified, isMarker }) {
+export function deleteVersion(bucket, { key, version, size, modified, isMarker }, after) {
   const what = isMarker ? "the delete marker" : `the version with ${bytes(size)}`;
   ask({
     title: "Delete a version",
@@ -36,7 +40,15 @@ export function deleteVersion(bucket, { key, version, size, modified, isMarker }
     submit: "Delete for good",
     danger: true,
     command: () => aws("s3api", "delete-object", { bucket, key, "version-id": version }),
-    run: () => s3("DELETE", { bucket, key, versionId: version }),
+    async run() {
+      // The id `null` passes to whatever is written next.
+      const isSame = (it) =>
+        it.version === version && it.modified === modified && it.isMarker === isMarker && it.size === size;
+      if (version === "null" && !(await versionsOf(bucket, key, after)).versions.some(isSame)) {
+        throw new Error("This version was replaced meanwhile. Reload the page to see what is there now.");
+      }
+      return s3("DELETE", { bucket, key, versionId: version });
+    },
     then: () => go("object", { bucket, key }),
   });
 }
@@ -44,7 +56,7 @@ export function deleteVersion(bucket, { key, version, size, modified, isMarker }
 export async function undelete(bucket, key) {
   const { versions } = await versionsOf(bucket, key);
   const kept = versions.findIndex((it) => !it.isMarker);
-  if (kept < 0) throw new Error("No earlier version of this object was found, so it can't be brought back.");
+  if (kept < 0) throw new Error("There is no content among its newest versions. Open the object to see them all.");
   // The id `null` passes to whatever is written next, so deleting it could destroy a newer object.
   if (kept === 0 || versions.slice(0, kept).some((it) => it.version === "null")) {
     return restoreVersion(bucket, versions[kept]);
@@ -61,8 +73,10 @@ export async function undelete(bucket, key) {
   });
 }
 
-export async function restoreVersion(bucket, { key, version, modified }) {
-  const isKept = await versioningOf(bucket) === "Enabled";
+export async function restoreVersion(bucket, { key, version, modified, storageClass }) {
+  const versioning = await versioningOf(bucket);
+  const isKept = versioning === "Enabled";
+  const headers = storageClass ? { "x-amz-storage-class": storageClass } : {};
   const source = `/${bucket}/${encodeKey(key)}?versionId=${encodeURIComponent(version)}`;
   ask({
     title: "Restore a version",
@@ -72,21 +86,32 @@ export async function restoreVersion(bucket, { key, version, modified }) {
       ". ",
       isKept
         ? "The present one stays in the list of versions."
-        : "The present one is destroyed if it was written while versioning was off.",
+        : versioning === "Suspended"
+        ? NULL_VERSION
+        : "Unless versioning is on, this may destroy another version.",
     ],
     submit: "Restore",
     danger: !isKept,
-    command: () => aws("s3api", "copy-object", { bucket, key, "copy-source": `${bucket}/${key}?versionId=${version}` }),
-    run: () => s3Xml("PUT", { bucket, key }, { headers: { "x-amz-copy-source": source } }),
+    command: () =>
+      aws("s3api", "copy-object", {
+        bucket,
+        key,
+        "copy-source": `${bucket}/${key}?versionId=${version}`,
+        "storage-class": storageClass,
+      }),
+    run: () => s3Xml("PUT", { bucket, key }, { headers: { ...headers, "x-amz-copy-source": source } }),
     then: () => go("object", { bucket, key }),
   });
 }
 
-export function rename(bucket, source) {
+export async function rename(bucket, source) {
+  const isSuspended = await versioningOf(bucket) === "Suspended";
   ask({
     title: "Rename an object",
-    text:
-      "Change the folder in the name to move it. Links to the old name stop working. No existing object is replaced.",
+    text: [
+      "Change the folder in the name to move it. Links to the old name stop working. A name that is in use is refused. ",
+      isSuspended && `${NULL_VERSION} That holds for both names.`,
+    ],
     fields: [{ name: "key", label: "New name", value: source, required: true }],
     submit: "Rename",
     command: ({ key }) =>
@@ -133,6 +158,7 @@ export async function downloadFolder(bucket, prefix) {
 
 export async function deleteFolder(bucket, prefix) {
   const [page, versioning] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), versioningOf(bucket)]);
+  const as_of_ms = Math.max(now(), ...page.objects.map((it) => Date.parse(it.modified)));
   const size = bytes(page.objects.reduce((sum, it) => sum + it.size, 0));
   const amount = `${page.next ? "more than " : ""}${count(page.objects.length, "object")} (${
     page.next ? "over " : ""
@@ -154,7 +180,7 @@ export async function deleteFolder(bucket, prefix) {
     command: () => aws("s3", "rm", { recursive: true }, `s3://${bucket}/${prefix}`),
     run({ check = bucket }) {
       if (check.trim() !== bucket) throw new Error("That is not the name of this bucket.");
-      return api("POST", "jobs", { body: { bucket, prefix } });
+      return api("POST", "jobs", { body: { bucket, prefix, as_of_ms } });
     },
     then: watchJobs,
   });

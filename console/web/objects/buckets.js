@@ -96,6 +96,7 @@ function createBucket() {
 }
 
 function openByName() {
+  const folder = (text) => text.trim().replace(/^\//, "").replace(/[^/]$/, "$&/");
   ask({
     title: "Open a bucket",
     fields: [{ name: "bucket", label: "Name", required: true }, {
@@ -104,8 +105,8 @@ function openByName() {
       hint: "Optional, such as reports/",
     }],
     submit: "Open",
-    command: ({ bucket, prefix }) => aws("s3", "ls", `s3://${bucket.trim()}/${prefix}`),
-    run: ({ bucket, prefix }) => ({ bucket: bucket.trim(), prefix }),
+    command: ({ bucket, prefix }) => aws("s3", "ls", `s3://${bucket.trim()}/${folder(prefix)}`),
+    run: ({ bucket, prefix }) => ({ bucket: bucket.trim(), prefix: folder(prefix) }),
     then: (query) => go("browse", query),
   });
 }

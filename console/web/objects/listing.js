@@ -11,6 +11,7 @@ function entry(node) {
     size: Number(text(node, "Size") ?? 0),
     modified: text(node, "LastModified"),
     version: text(node, "VersionId"),
+    storageClass: text(node, "StorageClass"),
     isLatest: text(node, "IsLatest") !== "false",
     isMarker: node.localName === "DeleteMarker",
   };

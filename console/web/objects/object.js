@@ -40,7 +40,7 @@ export async function objectPage({ bucket, key, version, after }) {
       title,
       version && "You are looking at one version.",
       !version && button("Delete", reporting(() => deleteObject(bucket, key, toFolder)), { symbol: "trash" }),
-      !version && button("Rename", () => rename(bucket, key)),
+      !version && button("Rename", reporting(() => rename(bucket, key))),
       h("a.button", { href: s3Url(target), download: true }, icon("download"), "Download"),
       button("Share", () => share(bucket, key, version), { look: "primary", symbol: "link" }),
     ),
@@ -69,6 +69,7 @@ function details(key, headers) {
       ["Storage class", headers.get("x-amz-storage-class")],
       ["Encryption", headers.get("x-amz-server-side-encryption")],
       ["Replication", headers.get("x-amz-replication-status")?.toLowerCase()],
+      ["Legal hold", headers.get("x-amz-object-lock-legal-hold") === "ON" && "On"],
       ["Locked until", retained && date(retained)],
       ...metadata.map(([header, value]) => [name(header.slice("x-amz-meta-".length)), name(value)]),
     ),
@@ -144,7 +145,7 @@ function versionsCard(params, page) {
       "div.actions",
       it.isMarker && it.isLatest && button("Undelete", reporting(() => undelete(bucket, key))),
       !it.isMarker && !it.isLatest && button("Restore", reporting(() => restoreVersion(bucket, it))),
-      button("", () => deleteVersion(bucket, it), {
+      button("", () => deleteVersion(bucket, it, params.after), {
         look: "quiet",
         symbol: "trash",
         label: `Delete version ${it.version}`,

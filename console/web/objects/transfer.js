@@ -96,6 +96,8 @@ export async function transfer(item, signal, onprogress) {
     );
     return discard(item);
   }
+  // The condition decides at the end. This only spares the user a long upload before the question.
+  if (!item.replaces && await s3("HEAD", { bucket, key }).catch(() => null)) throw errorOf(412, "");
   try {
     await inParts(item, condition, signal, onprogress);
   } catch (error) {

@@ -43,7 +43,11 @@ export async function watchJobs(started) {
 
 function draw() {
   drawTimer = null;
-  patch(panel, uploadRows([...uploads.values()]), jobs.slice(0, SHOWN).map(jobRow));
+  patch(
+    panel,
+    uploadRows([...uploads.values()]),
+    jobs.filter((it, index) => index < SHOWN || isRunning(it)).map(jobRow),
+  );
   panel.hidden = !panel.firstChild;
   if (isUploading()) return;
   const { page, params } = currentRoute();
@@ -130,7 +134,12 @@ function jobRow(job) {
       job.refused > 0 && `${count(job.refused, "object")} could not be deleted.`,
     ];
     return row(
-      [job.stage === "failed" ? "Stopped after deleting " : "Deleted ", count(job.deleted, "object"), " in ", folder],
+      [
+        job.stage === "stopped" ? "Stopped after deleting at least " : "Deleted ",
+        count(job.deleted, "object"),
+        " in ",
+        folder,
+      ],
       [h("small.muted", notes.filter(Boolean).join(" ")), job.error && h("small.critical", " ", name(job.error))],
       closer("Dismiss deletion", reporting(() => end().then(watchJobs))),
     );

@@ -124,19 +124,16 @@ export function driveActions(drive, view) {
   ];
 }
 
+/** The server refuses if an object would be lost. */
 async function giveUp(drive, view) {
   const remove = (lost) => admin("DELETE", `drives/${drive.id}`, { query: { lost } });
   const { stake } = await remove("tell");
-  const spares = Object.entries(stake?.blobs_by_spares ?? {});
-  const lost = spares.filter(([left]) => left < 0).reduce((sum, [, blobs]) => sum + blobs, 0);
   ask({
     title: "Give up a drive",
     text: [
       h("strong", name(drive.path)),
       ` leaves the store for good, and its ${count(stake?.fragments ?? 0, "fragment")} are never read again. `,
-      lost > 0
-        ? h("strong.critical", `${count(lost, "object or part", "objects or parts")} can't be read without it.`)
-        : "They are rebuilt from the other drives.",
+      "They are rebuilt from the other drives.",
     ],
     submit: "Give up",
     danger: true,

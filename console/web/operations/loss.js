@@ -1,13 +1,13 @@
 // What the loss of a region, zone, node or drive would cost.
 
-import { admin, may } from "../lib/api.js";
+import { admin, may, now } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
 import { h, patch } from "../lib/dom.js";
-import { bytes, count, number } from "../lib/format.js";
+import { bytes, clock, count, number } from "../lib/format.js";
 import { button, commands, errorNotice, later, notice, objectLink, prose } from "../lib/ui.js";
 
 const LISTED = 100;
-/** Pages of versions that are checked before the user is asked whether to go on. */
+/** Pages of versions that are checked before the user is asked whether to continue. */
 const FIRST_PAGES = 10;
 
 export function lossOf({ region, zone, node, id }) {
@@ -16,7 +16,7 @@ export function lossOf({ region, zone, node, id }) {
   return h(
     "section.stack.loss",
     { "aria-label": "If it is lost" },
-    h("h3", "If it is lost"),
+    h("div.card-header", h("h3", "If it is lost"), h("small.muted", `as of ${clock(now())}`)),
     isRegion
       ? [
         regionObjects(region),
@@ -133,7 +133,7 @@ async function* pagesOnlyIn(region) {
   let buckets = { next: undefined };
   do {
     buckets = await admin("GET", "buckets", { query: { after: buckets.next } });
-    for (const { name: bucket } of buckets.buckets) {
+    for (const { name: bucket } of buckets.buckets.filter((it) => it.objects.count > 0)) {
       let page = { next: undefined };
       do {
         page = await admin("GET", `regions/${region}/alone`, { query: { bucket, after: page.next } });

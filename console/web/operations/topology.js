@@ -29,7 +29,7 @@ function isIn(drive, unit) {
 }
 
 export function topologyPage() {
-  let [selected, latest] = [null, null];
+  let [selected, latest, basis] = [null, null, null];
   const [summary, cost] = [h("div"), h("div")];
   const panel = h("aside.card.panel", { "aria-label": "Selection", tabindex: -1 }, summary, cost);
   fill(
@@ -53,6 +53,8 @@ export function topologyPage() {
       may("GetRepair") && admin("GET", "repair"),
     ]).catch((error) => {
       fill(health);
+      fill(cost);
+      basis = null;
       throw error;
     });
   const picture = live(3, load, ([topology, status, repair]) => {
@@ -63,6 +65,10 @@ export function topologyPage() {
       latest.nodes.length > 0 && may("AddNode") && button("Add node", () => addNode(latest), { symbol: "plus" }),
       may("AddDrive") && button("Add drive", () => addDrive(latest), { look: "primary", symbol: "plus" }),
     );
+    // A result must not outlive the state that it was computed for.
+    const state = JSON.stringify([topology.drives.map((it) => it.id + it.state), status.at_risk?.fewest_spares]);
+    if (selected && state !== basis) fill(cost, lossOf(selected));
+    basis = state;
     if (selected) patch(summary, describe(selected, latest));
     return regions(latest, { select, selected: JSON.stringify(selected) });
   });

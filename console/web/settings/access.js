@@ -1,4 +1,4 @@
-// Who else may use a bucket: its public prefixes and its bucket policy.
+// A bucket's public prefixes and its bucket policy.
 
 import { admin, may, nullOn, s3 } from "../lib/api.js";
 import { aws, holdfast } from "../lib/commands.js";
@@ -6,7 +6,7 @@ import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { button, notice, table } from "../lib/ui.js";
 import { editPolicy, example, pretty } from "../access/policy_editor.js";
-import { setting } from "./setting.js";
+import { PREFIX, setting } from "./setting.js";
 
 export function accessSetting(bucket) {
   const policyText = async () => (await s3("GET", { bucket, policy: "" }).catch(nullOn(404)))?.text();
@@ -61,7 +61,7 @@ function exposure(bucket, access) {
     [
       "",
       (prefix) =>
-        may("ChangeBucketAccess") && button("Make private", () => unpublish(bucket, prefix), { look: "quiet" }),
+        may("ChangeBucketAccess") && button("Make private", () => unpublish(bucket, prefix, access), { look: "quiet" }),
       "end",
     ],
   ];
@@ -87,7 +87,7 @@ function publish(bucket) {
       scope(prefix),
       ", later uploads too. Listing stays private.",
     ],
-    fields: [{ name: "prefix", label: "Prefix", hint: "Such as posters/. Empty means the whole bucket." }],
+    fields: [PREFIX],
     submit: "Make public",
     danger: true,
     command: ({ prefix }) => holdfast("bucket", "publish", bucket, { prefix }),
@@ -95,10 +95,19 @@ function publish(bucket) {
   });
 }
 
-function unpublish(bucket, prefix) {
+function unpublish(bucket, prefix, access) {
+  const wider = access.published.find((it) => it !== prefix && prefix.startsWith(it));
   ask({
     title: "Make objects private",
-    text: ["This ends the public access to ", scope(prefix), "."],
+    text: [
+      "This removes the public prefix for ",
+      scope(prefix),
+      ".",
+      wider !== undefined &&
+      notice("warning", "These objects stay public", ["Anyone can still download ", scope(wider), "."]),
+      (access.otherwise_public || access.public_object_acls) &&
+      notice("warning", "A policy statement or an ACL may keep them public"),
+    ],
     submit: "Make private",
     command: () => holdfast("bucket", "unpublish", bucket, { prefix }),
     run: () =>

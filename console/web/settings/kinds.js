@@ -4,8 +4,7 @@ import { admin, may } from "../lib/api.js";
 import { h, name } from "../lib/dom.js";
 import { badge } from "../lib/ui.js";
 import { all, text } from "../lib/xml.js";
-
-const PREFIX = { name: "prefix", label: "Prefix", hint: "Such as logs/. Empty means the whole bucket." };
+import { PREFIX } from "./setting.js";
 
 function objects(prefix) {
   return prefix ? ["objects whose keys begin with ", h("strong", name(prefix))] : h("strong", "all objects");
@@ -34,6 +33,12 @@ async function choice(action, path, pick, field) {
   const options = pick(await admin("GET", path));
   if (!options.length) throw new Error(field.missing);
   return { name: field.name, label: field.label, options };
+}
+
+/** A copy in the console's own region protects only what is written elsewhere. */
+function otherRegionsFirst({ here, regions }) {
+  const others = regions.map((it) => it.name).filter((it) => it !== here);
+  return others.length ? [...others, [here, `${here} (this region: only for objects that are written in others)`]] : [];
 }
 
 function lifecycleActions(rule) {
@@ -114,7 +119,7 @@ export const REPLICATION = {
   afterRemoval: "Existing copies stay. New objects are no longer copied by this rule.",
   warning: "A delete applies to all regions, so a copy is not a backup.",
   fields: async () => [
-    await choice("ListRegions", "regions", ({ regions }) => regions.length > 1 ? regions.map((it) => it.name) : [], {
+    await choice("ListRegions", "regions", otherRegionsFirst, {
       name: "region",
       label: "Copy to region",
       missing: "This store has one region. In a cluster, add another with `holdfast admin region add NAME`.",

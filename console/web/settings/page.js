@@ -46,7 +46,7 @@ function versioning(bucket) {
       ask({
         title: `${verb} versioning`,
         text: isOn
-          ? "The existing versions stay. Objects that are written from now on are destroyed when they are replaced or deleted."
+          ? "Versions that were written with versioning on stay. From now on, writing, renaming or deleting a key destroys whatever was written to it while versioning was off or suspended, even if that is an older version."
           : "Old versions use space until they are deleted. Versioning can later be suspended, but not switched off.",
         submit: verb,
         danger: isOn,

@@ -28,7 +28,11 @@ export function ruleSetting(bucket, kind) {
       command(values) {
         const root = edit(values);
         if (isDeletion(root)) return aws("s3api", kind.deleteCommand, { bucket });
-        return aws("s3api", kind.putCommand, { bucket, [kind.option]: { ...kind.cliStart, ...toCliJson(root) } });
+        return aws("s3api", kind.putCommand, {
+          bucket,
+          [MINIMUM_SIZE.replace("x-amz-", "")]: minimum,
+          [kind.option]: { ...kind.cliStart, ...toCliJson(root) },
+        });
       },
       async run(values) {
         const root = edit(values);

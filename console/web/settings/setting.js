@@ -1,7 +1,13 @@
-// The card of one setting.
+// The parts that all settings share.
 
 import { h } from "../lib/dom.js";
 import { card, errorNotice, later } from "../lib/ui.js";
+
+export const PREFIX = {
+  name: "prefix",
+  label: "Prefix",
+  hint: "The plain start of the keys, such as logs/, without * or a leading slash. Empty means the whole bucket.",
+};
 
 /** `render` returns the card's actions and its content. */
 export function setting(title, load, render) {
