@@ -29,6 +29,8 @@ use crate::user::{User, retried, s3_head};
 pub(crate) const MAX_AT_ONCE: usize = 8;
 const MAX_OBJECTS: usize = 50_000;
 const PAGE: usize = 1000;
+/// For one request. The pauses between them add up to 16 s.
+const ATTEMPTS: u32 = 12;
 const LEFT_OUT: &str = "NOT-INCLUDED.txt";
 
 impl Console {
@@ -76,7 +78,7 @@ impl Console {
         let mut objects: Vec<Listed> = Vec::new();
         while objects.len() < MAX_OBJECTS {
             let after = objects.last().map_or("", |it| &it.key);
-            let page = retried(|| self.list(user, folder, after, PAGE)).await?;
+            let page = retried(ATTEMPTS, || self.list(user, folder, after, PAGE)).await?;
             objects.extend(page.objects);
             if page.is_last {
                 return Ok(objects);
@@ -106,7 +108,7 @@ impl Console {
                 continue;
             }
             let head = s3_head(Method::GET, &folder.bucket, &object.key, &[]).map_err(failed)?;
-            let mut body = match retried(|| self.call_s3(user, head.clone())).await {
+            let mut body = match retried(ATTEMPTS, || self.call_s3(user, head.clone())).await {
                 Ok(response) => response.into_body().into_data_stream(),
                 Err(error) if error.status.is_client_error() => {
                     left_out += &format!("{}: {}\n", object.key, error.message);

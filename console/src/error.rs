@@ -49,6 +49,10 @@ impl ConsoleError {
         )
     }
 
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE
+    }
+
     pub(crate) fn response(self, id: RequestId) -> Response<Body> {
         tracing::Span::current().record("code", &self.code);
         let error = ErrorDetail {

@@ -5,6 +5,7 @@
 //! continues from there. A process stops as soon as the record is not as it left it, which is also how a job is stopped.
 
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,7 +14,7 @@ use holdfast_metadata::console::{ConsoleRecord, RecordKind};
 use http::header::IF_MATCH;
 use http::{HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use crate::Console;
@@ -29,6 +30,11 @@ const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
 const STALLED_MS: u64 = 20_000;
 const PAGE: usize = 1000;
 const DELETES_AT_ONCE: usize = 32;
+/// No delete begins on an older listing, in which the object may have been replaced.
+const LISTING_LIFETIME: Duration = Duration::from_secs(1);
+/// For one delete. The pauses between them add up to 1.5 s, which outlasts the tightest rate limit.
+const ATTEMPTS: u32 = 4;
+const PAUSE_WHEN_UNAVAILABLE: Duration = Duration::from_secs(1);
 /// Also the longest time for which deletes are sent after the user has stopped the job.
 const SAVE_EVERY: Duration = Duration::from_millis(250);
 
@@ -83,11 +89,10 @@ impl Job {
     }
 
     /// Counts the result of a delete, and moves past its key.
-    fn pass(&mut self, key: &str, is_deleted: Reply<bool>) -> Reply<()> {
+    fn pass(&mut self, key: &str, is_deleted: Reply<bool>) {
         match is_deleted {
             Ok(true) => self.deleted += 1,
             Ok(false) => self.kept += 1,
-            Err(error) if error.status.is_server_error() => return Err(error),
             Err(error) => {
                 self.refused += 1;
                 self.error
@@ -95,7 +100,6 @@ impl Job {
             }
         }
         key.clone_into(&mut self.after);
-        Ok(())
     }
 }
 
@@ -229,46 +233,51 @@ impl Console {
         });
     }
 
-    /// After a failure of the server the job is left as it is, to be taken over.
-    async fn run(&self, mut record: ConsoleRecord, mut job: Job) -> Reply<()> {
-        while job.is_running() {
+    /// Waits out rate limits and outages for as long as this process runs.
+    async fn run(&self, mut record: ConsoleRecord, mut job: Job) {
+        loop {
             match self.step(&mut record, &mut job).await {
                 Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(())) => break,
-                Err(error) if error.status.is_server_error() => return Err(error),
-                Err(error) => (job.stage, job.error) = (Stage::Stopped, Some(error.message)),
-            }
-            if !self.save(&mut record, &mut job).await? {
-                break;
+                Ok(ControlFlow::Break(())) => return,
+                Err(error) if error.is_temporary() => sleep(PAUSE_WHEN_UNAVAILABLE).await,
+                Err(error) => {
+                    tracing::warn!(
+                        id = record.id,
+                        "stopped deleting a folder: {}",
+                        error.message
+                    );
+                    (job.stage, job.error) = (Stage::Stopped, Some(error.message));
+                }
             }
         }
-        Ok(())
     }
 
-    /// Works through one page. Breaks if the job was stopped or taken over.
+    /// Records the position and works on the next page. Breaks if the job has ended or was taken over.
     async fn step(&self, record: &mut ConsoleRecord, job: &mut Job) -> Reply<ControlFlow<()>> {
+        if !self.save(record, job).await? || !job.is_running() {
+            return Ok(ControlFlow::Break(()));
+        }
         let user = self.user_of_owner(&record.owner, job.client).await?;
         let user =
             &user.ok_or_else(|| ConsoleError::signed_out("The access key is no longer valid."))?;
-        let page = retried(|| self.list(user, &job.folder, &job.after, PAGE)).await?;
-        let is_counting = job.stage == Stage::Counting;
-        if is_counting {
+        let page = self.list(user, &job.folder, &job.after, PAGE).await?;
+        let last = page.objects.last().map(|it| it.key.clone());
+        if job.stage == Stage::Counting {
             job.total += page.objects.len() as u64;
-        } else if self
-            .delete_page(user, record, job, &page.objects)
-            .await?
-            .is_break()
-        {
-            return Ok(ControlFlow::Break(()));
+            match last.filter(|_| !page.is_last) {
+                Some(last) => job.after = last,
+                None => (job.stage, job.after) = (Stage::Deleting, String::new()),
+            }
+            return Ok(ControlFlow::Continue(()));
         }
-        match page.objects.last().filter(|_| !page.is_last) {
-            Some(last) => job.after.clone_from(&last.key),
-            None if is_counting => (job.stage, job.after) = (Stage::Deleting, String::new()),
-            None => job.stage = Stage::Done,
+        let flow = self.delete_page(user, record, job, &page.objects).await?;
+        if page.is_last && last.is_none_or(|last| last == job.after) {
+            job.stage = Stage::Done;
         }
-        Ok(ControlFlow::Continue(()))
+        Ok(flow)
     }
 
+    /// Deletes the first objects of a listing, for as long as that is fresh.
     async fn delete_page(
         &self,
         user: &User,
@@ -277,21 +286,30 @@ impl Console {
         objects: &[Listed],
     ) -> Reply<ControlFlow<()>> {
         let (bucket, as_of_ms) = (&job.folder.bucket.clone(), job.as_of_ms);
-        let delete = |object| retried(move || self.delete(user, bucket, object, as_of_ms));
+        let delete = |object| {
+            retried(ATTEMPTS, move || {
+                self.delete(user, bucket, object, as_of_ms)
+            })
+        };
         let deletes: Vec<_> = objects.iter().map(delete).collect();
-        let mut results = stream::iter(deletes)
-            .buffered(DELETES_AT_ONCE)
-            .zip(stream::iter(objects));
+        let fresh = stream::iter(deletes).take_until(sleep(LISTING_LIFETIME));
+        let mut results = pin!(fresh.buffered(DELETES_AT_ONCE).zip(stream::iter(objects)));
+        // The position stays before a delete that must be repeated. Objects after it that remain are listed again.
+        let mut has_gap = false;
         loop {
-            if !self.save(record, job).await? {
-                return Ok(ControlFlow::Break(()));
-            }
             let deadline = Instant::now() + SAVE_EVERY;
             while let Ok(next) = timeout_at(deadline, results.next()).await {
                 let Some((is_deleted, object)) = next else {
                     return Ok(ControlFlow::Continue(()));
                 };
-                job.pass(&object.key, is_deleted)?;
+                has_gap |= is_deleted.as_ref().is_err_and(ConsoleError::is_temporary);
+                match has_gap {
+                    true => job.deleted += u64::from(is_deleted.unwrap_or(false)),
+                    false => job.pass(&object.key, is_deleted),
+                }
+            }
+            if !self.save(record, job).await? {
+                return Ok(ControlFlow::Break(()));
             }
         }
     }
@@ -320,7 +338,7 @@ impl Console {
         };
         match result {
             Err(error) if error.status == StatusCode::PRECONDITION_FAILED => Ok(false),
-            Err(error) if error.status != StatusCode::NOT_FOUND => Err(error),
+            Err(error) if error.code != "NoSuchKey" => Err(error),
             _ => Ok(true),
         }
     }

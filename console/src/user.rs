@@ -22,9 +22,6 @@ use crate::request::Client;
 /// A page of 1,000 keys of 1,024 bytes, each percent-encoded, fits.
 const MAX_DOCUMENT_LEN: usize = 8 << 20;
 
-/// Tries of a request that gets 5xx, as it does from a rate limit. The pauses add up to 16 s.
-const ATTEMPTS: u32 = 12;
-
 /// A valid access key as it was read for this request, and where it is used from.
 #[derive(Clone)]
 pub(crate) struct User {
@@ -124,11 +121,14 @@ impl Console {
     }
 }
 
-/// For long work, which must not end at the first `SlowDown`.
-pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(request: impl Fn() -> F) -> Reply<T> {
-    for attempt in 1..ATTEMPTS {
+/// Repeats a request that gets 503, as it does from a rate limit. The pauses grow by a quarter of a second each.
+pub(crate) async fn retried<T, F: Future<Output = Reply<T>>>(
+    attempts: u32,
+    request: impl Fn() -> F,
+) -> Reply<T> {
+    for attempt in 1..attempts {
         match request().await {
-            Err(error) if error.status.is_server_error() => {}
+            Err(error) if error.is_temporary() => {}
             result => return result,
         }
         tokio::time::sleep(Duration::from_millis(250) * attempt).await;

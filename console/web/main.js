@@ -1,6 +1,6 @@
 // Signs in, builds the frame, and shows the page that the address names.
 
-import { api, may, session, startSession } from "./lib/api.js";
+import { api, may, OWN_PAGE, session, startSession } from "./lib/api.js";
 import { fill, h, icon } from "./lib/dom.js";
 import { reporting } from "./lib/dialog.js";
 import { currentRoute, href } from "./lib/router.js";
@@ -73,6 +73,8 @@ async function show() {
 }
 
 async function signOut() {
+  // It ends the browser's session even if another tab has signed in with another key.
+  delete OWN_PAGE["x-holdfast-key"];
   await api("DELETE", "session");
   location.replace(location.pathname);
 }
@@ -95,7 +97,7 @@ function frame() {
 
 startSession(await signIn());
 fill(document.body, frame());
-addEventListener("signed-out", () => location.reload(), { once: true });
+addEventListener("signed-out", () => location.reload());
 addEventListener("hashchange", (event) => {
   if (currentRoute().page === "sign-in") return location.reload();
   if (event.isTrusted) scrollTo(0, 0);

@@ -14,6 +14,7 @@ use holdfast_net::Wire;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING, HOST, RANGE};
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full, Limited};
+use hyper::body::Body as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -204,6 +205,8 @@ impl Endpoint {
             "" => path,
             query => format!("{path}?{query}"),
         };
+        // hyper sends no length for an empty body, and S3 requires one.
+        let is_empty_put = call.method == Method::PUT && call.body.is_end_stream();
         let mut request = Request::builder()
             .method(call.method)
             .uri(target)
@@ -213,6 +216,9 @@ impl Endpoint {
             .header(AUTHORIZATION, signed.authorization);
         if !more_headers.is_empty() {
             request = request.header(CONTENT_ENCODING, "aws-chunked");
+        }
+        if is_empty_put {
+            request = request.header(http::header::CONTENT_LENGTH, 0);
         }
         for (name, value) in more_headers {
             request = request.header(name, value);

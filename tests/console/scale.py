@@ -14,7 +14,7 @@ from lab import Cluster, Tab, launch
 from playwright.sync_api import sync_playwright
 
 DRIVES_OF_A_NODE = 50
-PAGES = {"overview": {}, "buckets": {}, "browse": {"bucket": "keys"}, "topology": {}, "replication": {}, "work": {}}
+PAGES = {"overview": {}, "buckets": {}, "browse": {"bucket": "keys", "prefix": "key/0/"}, "topology": {}, "replication": {}, "work": {}}
 LOAD = """async hash => {
     const began = performance.now();
     history.pushState(null, "", hash);
@@ -29,7 +29,7 @@ LOAD = """async hash => {
 def fill(store, buckets, keys):
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: store.s3.create_bucket(Bucket=f"bucket-{number}"), buckets))
-    store.shell(f"holdfast bench put --endpoint {store.s3_url} --bucket keys --prefix key- --size 0 --concurrency 32 "
+    store.shell(f"holdfast bench put --endpoint {store.s3_url} --bucket keys --prefix key --size 0 --concurrency 32 "
                 f"--count {keys} --objects {keys}")
 
 
@@ -53,6 +53,8 @@ def main():
             port = store.start_node(f"m{number}", "abc"[number % 3], "us-east-1", DRIVES_OF_A_NODE)
             time.sleep(1)
             store.admin(f"node add m{number} --address 127.0.0.1:{port}")
+        # New drives are checked at once.
+        time.sleep(45)
         large = milliseconds(browser, store)
     print(f"| page | small, ms | {buckets} buckets, {keys} keys, {drives} drives, ms | ratio |\n|---|---|---|---|")
     for page in PAGES:

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import pathlib
+import time
 import zipfile
 
 from lab import fetch
@@ -173,6 +174,8 @@ def test_a_large_folder_is_paged_searched_and_deleted_by_a_job_that_outlives_its
     store.restart()
     store.admin(f"bucket rate-limit {bucket} --none")
     assert len(store.keys(bucket)) > 1
+    # Listings have whole seconds.
+    time.sleep(1.1)
     store.s3.put_object(Bucket=bucket, Key="logs/newer")
     expect(tab.tray).to_contain_text("1 object written meanwhile stayed")
     assert store.keys(bucket) == ["logs-keep", "logs/newer"]

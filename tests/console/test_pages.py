@@ -36,6 +36,9 @@ def test_each_setting_is_saved_and_its_command_does_the_same(store, tab, bucket)
     tab.open("settings", bucket=twin)
     assert tab.main.inner_text().replace(twin, bucket) == saved
 
+    tab.open("buckets", prefix=twin)
+    expect(tab.main.locator("tbody tr")).to_contain_text(["mirrored"])
+    tab.open("settings", bucket=twin)
     tab.click("Add rule", tab.region("Lifecycle"))
     expect(tab.dialog).to_contain_text("This deletes all objects")
     tab.confirm({"Action": "abort", "After days": "3"})

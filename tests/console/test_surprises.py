@@ -4,7 +4,7 @@ import json
 import time
 import zipfile
 
-from lab import Serve, fetch
+from lab import Serve, fetch, wait
 from playwright.sync_api import expect
 
 ALLOW = json.dumps({"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}})
@@ -118,3 +118,19 @@ def test_the_cost_of_a_loss_follows_the_drives(new_tab):
         store.processes[-1].kill()
         expect(tab.main).to_contain_text("can't be reached")
         expect(tab.main.locator(".notice.good, .loss")).to_have_count(0)
+
+
+def test_a_deletion_outlasts_the_tightest_rate_limit_and_counts_each_object_once(store, tab, bucket):
+    for key in "abcdef":
+        store.s3.put_object(Bucket=bucket, Key=key, Body=b"same")
+    store.admin("key create --access-key SLOWKEYNAME --secret-key " + "c" * 40)
+    assert tab.api("POST", "session", {"access_key": "SLOWKEYNAME", "secret_key": "c" * 40})[0] == 200
+    store.admin("key rate-limit SLOWKEYNAME --requests-per-second 1")
+    as_of_ms = json.loads(tab.api("GET", "session")[1])["now_ms"]
+    time.sleep(1.1)
+    store.s3.put_object(Bucket=bucket, Key="c", Body=b"same")
+    assert tab.api("POST", "jobs", {"bucket": bucket, "prefix": "", "as_of_ms": as_of_ms})[0] == 200
+    # No page polls, so no process takes the job over.
+    wait("the job has ended", lambda: store.keys(bucket) == ["c"])
+    [job] = wait("its record", lambda: [it for it in json.loads(tab.api("GET", "jobs")[1]) if it["stage"] == "done"])
+    assert (job["total"], job["deleted"], job["kept"], job["refused"]) == (6, 5, 1, 0)

@@ -56,11 +56,16 @@ export function withQuery(path, query = {}) {
   return pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
 }
 
-async function send(method, url, { headers, body } = {}) {
+/** A read that a rate limit refuses is repeated up to `retries` times. */
+async function send(method, url, { headers, body } = {}, retries = 5) {
   const response = await fetch(url, { method, body, headers: { ...OWN_PAGE, ...headers } }).catch(() => {
     throw UNREACHABLE;
   });
   if (response.ok) return response;
+  if (["GET", "HEAD"].includes(method) && response.headers.has("retry-after") && retries > 0) {
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+    return send(method, url, { headers }, retries - 1);
+  }
   throw errorOf(response.status, await response.text(), response.headers.get("x-amz-request-id"));
 }
 

@@ -3,19 +3,14 @@
 import { admin, api, may, s3 } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
-import { h, icon, name } from "../lib/dom.js";
+import { h, icon, name, patch } from "../lib/dom.js";
 import { bytes, date, number } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
 import { badge, button, empty, header, pager, search, table } from "../lib/ui.js";
 import { xml } from "../lib/xml.js";
 
 export async function bucketsPage({ prefix, after, last }) {
-  const [list, details] = await Promise.all([
-    api("GET", "buckets", { query: { prefix, after } }),
-    // Sizes are an extra: the list is shown without them.
-    may("ListBuckets") && admin("GET", "buckets", { query: { prefix, after: last } }).catch(() => null),
-  ]);
-  const known = new Map((details?.buckets ?? []).map((it) => [it.name, it]));
+  const list = await api("GET", "buckets", { query: { prefix, after } });
   const create = () => button("Create bucket", createBucket, { look: "primary", symbol: "plus" });
   const open = !list.is_all && button("Open by name", openByName);
   const next = list.next && { after: list.next, last: list.buckets.at(-1)?.name };
@@ -45,10 +40,18 @@ export async function bucketsPage({ prefix, after, last }) {
       (text) => go("buckets", { prefix: text.trim().toLowerCase() || null }),
     ),
     list.buckets.length
-      ? bucketTable(list, known)
+      ? withSizes(list, { prefix, after: last })
       : empty("bucket", "No bucket found", "No name on this page begins with that text."),
     pager("buckets", { prefix, after }, next),
   ];
+}
+
+/** Sizes take several queries for each bucket, so they are filled in later, and left out if that fails. */
+function withSizes(list, query) {
+  const box = h("div", bucketTable(list, new Map()));
+  const show = ({ buckets }) => patch(box, bucketTable(list, new Map(buckets.map((it) => [it.name, it]))));
+  if (may("ListBuckets")) admin("GET", "buckets", { query }).then(show, () => {});
+  return box;
 }
 
 function bucketTable(list, known) {
@@ -68,7 +71,10 @@ function bucketTable(list, known) {
     ["Storage policy", detail((it) => it.policy), "wide"],
   ];
   const created = ["Created", (it) => date(it.created), "wide"];
-  return table([["Name", link, "main"], ...known.size ? details : [], ...list.is_all ? [created] : []], list.buckets);
+  return table(
+    [["Name", link, "main"], ...may("ListBuckets") ? details : [], ...list.is_all ? [created] : []],
+    list.buckets,
+  );
 }
 
 function createBucket() {

@@ -11,7 +11,8 @@ function entry(node) {
     size: Number(text(node, "Size") ?? 0),
     modified: text(node, "LastModified"),
     version: text(node, "VersionId"),
-    storageClass: text(node, "StorageClass"),
+    // A policy may forbid naming a class, so the default is left out.
+    storageClass: text(node, "StorageClass")?.replace(/^STANDARD$/, ""),
     isLatest: text(node, "IsLatest") !== "false",
     isMarker: node.localName === "DeleteMarker",
   };

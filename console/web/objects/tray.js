@@ -129,13 +129,15 @@ function jobRow(job) {
   const folder = name(`${job.bucket}/${job.prefix}`);
   const end = () => api("DELETE", "jobs", { query: { id: job.id } });
   if (!isRunning(job)) {
+    // The last deletes of a gateway that died are not counted.
+    const isCountShort = job.deleted + job.kept + job.refused < job.total;
     const notes = [
       job.kept > 0 && `${count(job.kept, "object")} written meanwhile stayed.`,
       job.refused > 0 && `${count(job.refused, "object")} could not be deleted.`,
     ];
     return row(
       [
-        job.stage === "stopped" ? "Stopped after deleting at least " : "Deleted ",
+        job.stage === "stopped" ? "Stopped after deleting at least " : isCountShort ? "Deleted at least " : "Deleted ",
         count(job.deleted, "object"),
         " in ",
         folder,

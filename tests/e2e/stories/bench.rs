@@ -50,6 +50,7 @@ fn keys(client: &Client) -> Vec<String> {
 #[test]
 fn progress_goes_to_a_pipe_as_plain_lines_and_not_with_json() {
     let server = Server::start("bench-progress");
+    figures(&server, "put --prepare --size 0 --count 1");
     figures(&server, "head --prepare --size 100 --objects 1 --count 1");
     let start = |flag: &str| {
         let line = format!("head --size 100 --objects 1 --rate 2 --duration 3m {flag}");
