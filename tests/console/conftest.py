@@ -1,5 +1,7 @@
 """One browser, one `serve` and one cluster for all tests. `store` is `serve` unless a test asks for both."""
 
+import os
+import shutil
 import uuid
 
 import pytest
@@ -9,6 +11,8 @@ from playwright.sync_api import sync_playwright
 
 @pytest.fixture(scope="session")
 def browser():
+    if not shutil.which("chromium-headless-shell") and os.environ.get("CI") != "true":
+        pytest.skip("chromium-headless-shell is not installed")
     with sync_playwright() as playwright:
         yield launch(playwright)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Times the console's pages in a small and in a large cluster: the figures of docs/performance.md, "The console".
+"""Times the console's pages in a small and in a large cluster. A thousand drives need more than two cores.
 
     tests/run console && cargo build --release
     HOLDFAST_BINARY=$PWD/target/release/holdfast target/venv/bin/python tests/console/scale.py [BUCKETS KEYS DRIVES]
@@ -54,7 +54,7 @@ def main():
             time.sleep(1)
             store.admin(f"node add m{number} --address 127.0.0.1:{port}")
         # New drives are checked at once.
-        time.sleep(45)
+        time.sleep(45 if drives else 5)
         large = milliseconds(browser, store)
     print(f"| page | small, ms | {buckets} buckets, {keys} keys, {drives} drives, ms | ratio |\n|---|---|---|---|")
     for page in PAGES:

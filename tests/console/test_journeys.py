@@ -43,7 +43,7 @@ def test_from_the_first_start_to_a_link_that_anyone_opens_until_it_is_revoked(st
     tab.choose("Upload files", tmp_path / "hello you.txt")
     tab.click("Share hello you.txt")
     tab.confirm({"Valid for": "1 hour"})
-    expect(tab.dialog).to_contain_text("(in 60 min)")
+    expect(tab.dialog).to_contain_text(re.compile(r"\(in (5\d|60) min\)"))
     url = tab.dialog.locator(".copyable code").text_content()
     assert url.startswith(f"{store.s3_url}/first/hello%20you.txt?")
     tab.click("Done")

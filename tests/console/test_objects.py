@@ -171,12 +171,15 @@ def test_a_large_folder_is_paged_searched_and_deleted_by_a_job_that_outlives_its
     expect(tab.dialog).to_contain_text("can't be undone")
     tab.confirm()
     expect(tab.tray).to_contain_text("of 270 objects")
+    # Without a page that polls, the job is not taken over.
+    tab.page.goto("about:blank")
     store.restart()
     store.admin(f"bucket rate-limit {bucket} --none")
     assert len(store.keys(bucket)) > 1
     # Listings have whole seconds.
     time.sleep(1.1)
     store.s3.put_object(Bucket=bucket, Key="logs/newer")
+    tab.page.goto(store.console)
     expect(tab.tray).to_contain_text("1 object written meanwhile stayed")
     assert store.keys(bucket) == ["logs-keep", "logs/newer"]
     tab.click("Dismiss deletion")
