@@ -123,7 +123,7 @@ impl Roles {
         Pressure::new(move || blobs.write_memory_is_exhausted())
     }
 
-    /// What the S3 listener and the admin listener serve.
+    /// The services of the S3 listener and of the admin listener.
     pub(crate) fn services(
         &self,
         settings: &Settings,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::AdminError;
 use crate::with_common_headers;
 
-/// What an admin listener serves.
+/// The service of an admin listener.
 #[async_trait]
 pub trait AdminService: Send + Sync + 'static {
     /// Responds to a request with the extensions that [`HttpService`] describes.

@@ -50,7 +50,7 @@ pub struct LossView {
     pub drives: u64,
     /// The other drives of the region that are offline now.
     pub offline_drives: u64,
-    /// What would happen to new writes in the region, for each policy that it can write now.
+    /// The effect on new writes in the region, for the default policy and each other that it can write now.
     pub writes: Vec<WriteEffectView>,
     /// Blobs with a fragment on the lost drives.
     pub blobs: u64,
@@ -66,14 +66,14 @@ pub struct LossView {
     pub is_count_complete: bool,
 }
 
-/// What a loss does to the writes of a policy.
+/// The effect of a loss on the writes of a policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WriteEffectView {
     /// The policy.
     pub policy: String,
     /// The effect.
     pub effect: WriteEffect,
-    /// What the remaining drives lack; empty if writes are `unaffected`.
+    /// Why the remaining drives are too few; empty if writes are `unaffected`.
     pub reason: String,
 }
 

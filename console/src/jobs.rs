@@ -233,7 +233,7 @@ impl Console {
         });
     }
 
-    /// Waits out rate limits and outages for as long as this process runs.
+    /// Waits out rate limits and outages. If the reply to a save is lost, it ends and the job waits to be taken over.
     async fn run(&self, mut record: ConsoleRecord, mut job: Job) {
         loop {
             match self.step(&mut record, &mut job).await {

@@ -3,7 +3,7 @@
 //! Backups and the journal leave them out. A restore therefore ends all sessions and share links, instead of reviving
 //! those that were revoked.
 
-/// What a [`ConsoleRecord`] stands for.
+/// The kind of a [`ConsoleRecord`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordKind {
     /// A signed-in browser.
@@ -34,7 +34,7 @@ pub struct ConsoleRecord {
     pub kind: RecordKind,
     /// Unique within its kind.
     pub id: String,
-    /// The access key that it belongs to.
+    /// The access key that it belongs to. For links and jobs the console appends a fingerprint of the secret.
     pub owner: String,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: u64,

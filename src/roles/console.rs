@@ -20,7 +20,7 @@ pub(crate) struct Addresses {
 }
 
 impl Gateway {
-    /// What the S3 listener and the admin listener serve.
+    /// The services of the S3 listener and of the admin listener.
     pub(crate) fn services(
         &self,
         admin: Arc<dyn AdminService>,

@@ -1,4 +1,4 @@
-// What the loss of a region, zone, node or drive would cost.
+// The cost of losing a region, zone, node or drive.
 
 import { admin, may, now } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";

@@ -1,4 +1,4 @@
-//! What the S3 listener does for the web console: it checks share links, and points browsers to the console.
+//! Checks share links on the S3 listener, and points browsers to the web console.
 
 use std::net::SocketAddr;
 
