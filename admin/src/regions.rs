@@ -1,5 +1,6 @@
 //! Regions, and what each is still to get of the others' bytes.
 
+mod backlog_totals;
 pub mod demand;
 pub mod outage;
 
@@ -12,6 +13,7 @@ use holdfast_types::{BlobId, DriveClass, FragmentStore as _, Region};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::backlog_totals::BacklogTotals;
 use self::demand::DemandUsageView;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
@@ -35,8 +37,8 @@ endpoints! {
     /// Gives up a lost region, one page at a time.
     ForgetRegion(name; after): POST "/admin/v1/regions/{name}/forget",
         () => ForgottenView, forget;
-    /// Shows the replication backlog of each region.
-    GetReplication: GET "/admin/v1/replication",
+    /// Shows the replication backlog of each region; with `limit` only its most urgent part.
+    GetReplication(; limit): GET "/admin/v1/replication",
         () => ReplicationView, replication;
     /// Lists one page of the versions that a region lacks.
     ListPendingVersions(; region, after, limit): GET "/admin/v1/replication/pending",
@@ -157,6 +159,9 @@ pub struct ReplicationView {
     /// The budgets for copies on demand and their use. These copies are not part of the backlog.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_demand: Vec<DemandUsageView>,
+    /// Present with `limit`, which shortens each list above. A bucket that is not listed may then have a backlog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totals: Option<BacklogTotals>,
 }
 
 /// The backlog of one bucket in one region.
@@ -421,13 +426,16 @@ async fn remove(admin: &Admin, call: &Call<api::RemoveRegion>) -> Reply<DoneView
     done(format!("removed region {name}"))
 }
 
-async fn replication(admin: &Admin, _: &Call<api::GetReplication>) -> Reply<ReplicationView> {
+async fn replication(admin: &Admin, call: &Call<api::GetReplication>) -> Reply<ReplicationView> {
     let lags = admin.metadata.lags().await?;
     let mut owed: Vec<LagView> = lags.owed.into_iter().map(LagView::from).collect();
+    let unsearched = lags.unsearched.iter();
+    let unsearched: BTreeSet<_> = unsearched
+        .map(|it| (it.region.as_str(), it.bucket.as_str()))
+        .collect();
     for lag in &mut owed {
-        let mut unsearched = lags.unsearched.iter();
         // There may be older ones that nobody has found yet.
-        if unsearched.any(|it| it.region.as_str() == lag.region && it.bucket == lag.bucket) {
+        if unsearched.contains(&(&lag.region, &lag.bucket)) {
             lag.complete_until_ms = None;
         }
     }
@@ -442,7 +450,8 @@ async fn replication(admin: &Admin, _: &Call<api::GetReplication>) -> Reply<Repl
         }
     }
     let on_demand = admin.metadata.demand_usage().await?.into_iter();
-    Ok(ReplicationView {
+    let mut view = ReplicationView {
+        totals: None,
         on_demand: on_demand.map(DemandUsageView::from).collect(),
         missed: lags.missed,
         lost_versions: lags.lost_versions,
@@ -457,7 +466,11 @@ async fn replication(admin: &Admin, _: &Call<api::GetReplication>) -> Reply<Repl
                 is_damaged: search.is_damaged,
             })
             .collect(),
-    })
+    };
+    if let Some(limit) = call.params.limit.as_deref() {
+        view.shorten(page_limit(Some(limit), MOST, MOST)?);
+    }
+    Ok(view)
 }
 
 /// A page: `?region=NAME&after=PLACE&limit=N`.

@@ -9,6 +9,7 @@ use holdfast_metadata::model::{Accuracy, Totals, Usage};
 use holdfast_metadata::regions::MOST_LOST_COUNTED;
 use holdfast_replication::Risk;
 use holdfast_storage_node::disk::Space;
+use holdfast_types::DriveState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +28,8 @@ use crate::workers::WorkerView;
 use crate::{Admin, api};
 
 endpoints! {
-    /// Shows the state of the store.
-    GetStatus: GET "/admin/v1/status",
+    /// Shows the state of the store; with `brief` without the lists of drives, nodes and processes.
+    GetStatus(; brief): GET "/admin/v1/status",
         () => StatusView, status;
 }
 
@@ -55,6 +56,9 @@ pub struct StatusView {
     pub readiness: Readiness,
     /// The drives of this region.
     pub drives: Vec<DriveView>,
+    /// Their number, also with `brief`; `null` from an older server.
+    #[serde(default)]
+    pub drive_count: Option<DriveCount>,
     /// The space on the file systems of all readable drives.
     pub space: SpaceView,
     /// When the drives will be full; `null` for ten minutes after a start or a change of the drives.
@@ -118,6 +122,15 @@ pub struct StatusView {
     /// The fields whose numbers are too large to count exactly. All others are exact.
     #[serde(default)]
     pub inexact: BTreeMap<String, Inexact>,
+}
+
+/// The number of drives in a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DriveCount {
+    /// All drives.
+    pub total: u64,
+    /// Those whose state is `online`.
+    pub online: u64,
 }
 
 /// How a number that is not exact relates to the true one.
@@ -248,7 +261,7 @@ impl From<JournalStatus> for JournalView {
     }
 }
 
-async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
+async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView> {
     let totals = admin.metadata.totals().await?;
     let reconcile_pending_since_ms = admin.metadata.reconcile_pending().await?;
     // This also loads the latest set of drives, which the facts should see.
@@ -258,7 +271,12 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
     let lags = facts.background.iter().flat_map(|it| &it.lags.owed);
     let last_backup = facts.records.iter().flat_map(|it| &it.last_backup).next();
     let lost_versions = admin.metadata.count_lost_versions().await?;
-    Ok(StatusView {
+    let online = drives.iter().filter(|it| it.state == DriveState::Online);
+    let mut status = StatusView {
+        drive_count: Some(DriveCount {
+            total: drives.len() as u64,
+            online: online.count() as u64,
+        }),
         inexact: inexact(
             &totals,
             lost_versions,
@@ -304,7 +322,13 @@ async fn status(admin: &Admin, _: &Call<api::GetStatus>) -> Reply<StatusView> {
         secret_warnings: secrets::warnings(&admin.metadata.secrets_report().await?),
         clock: Some(admin.metadata.clock_status().into()),
         workers: admin.upkeep.workers(),
-    })
+    };
+    if call.params.brief.is_some() {
+        status.drives.clear();
+        status.nodes.clear();
+        status.processes.clear();
+    }
+    Ok(status)
 }
 
 fn inexact(

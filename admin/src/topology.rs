@@ -3,6 +3,8 @@
 //! The effect on writes comes from the code that places them, as for `policy check`. The effect on stored objects comes
 //! from the placement index, and from the rule by which `region plan` finds copies in other regions.
 
+mod page;
+
 use std::collections::{BTreeSet, HashSet};
 
 use holdfast_erasure::what_if::Writes;
@@ -14,16 +16,19 @@ use holdfast_types::{BlobId, Drive, DriveId, Region};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::page::Selection;
+pub use self::page::{TopologyPage, UnitState, UnitView};
 use crate::drives::DriveView;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::placement::{can_write, shortfall};
-use crate::route::{Call, Reply};
+use crate::route::{Call, Reply, page_limit};
+use crate::status::node_statuses;
 use crate::{Admin, api};
 
 endpoints! {
-    /// Lists the drives of all regions.
-    GetTopology: GET "/admin/v1/topology",
+    /// Lists the drives of all regions, or with `limit` one page of their nodes.
+    GetTopology(; limit, after, node): GET "/admin/v1/topology",
         () => TopologyView, topology;
     /// Shows what the loss of a drive, a node or a zone would cost.
     CheckLoss(; region, zone, node, drive): GET "/admin/v1/topology/loss",
@@ -33,14 +38,19 @@ endpoints! {
 /// The unreadable blobs whose objects are looked up.
 const MAX_CHECKED_BLOBS: usize = 1000;
 const MAX_LISTED_VERSIONS: usize = 100;
+const MAX_PAGE: usize = 1000;
 
 /// `GET /admin/v1/topology`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TopologyView {
     /// The region of the responding worker. Only its drives show the progress of a drain.
     pub here: String,
-    /// All drives, by region, zone, node and folder.
+    /// All drives, by region, zone, node and folder. With `limit`: those of the page's nodes if they are no more than
+    /// that, otherwise those of `node`.
     pub drives: Vec<DriveView>,
+    /// Present with `limit`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page: Option<TopologyPage>,
 }
 
 /// `GET /admin/v1/topology/loss`. Drives that are offline now count as lost too.
@@ -113,7 +123,7 @@ impl From<ExposedVersion> for LostVersionView {
     }
 }
 
-async fn topology(admin: &Admin, _: &Call<api::GetTopology>) -> Reply<TopologyView> {
+async fn topology(admin: &Admin, call: &Call<api::GetTopology>) -> Reply<TopologyView> {
     let mut drives = admin.drive_views().await;
     let elsewhere = admin.drives_of_all_regions().into_iter();
     drives.extend(
@@ -125,7 +135,27 @@ async fn topology(admin: &Admin, _: &Call<api::GetTopology>) -> Reply<TopologyVi
         (&a.region, &a.zone, &a.node, &a.path).cmp(&(&b.region, &b.zone, &b.node, &b.path))
     });
     let here = admin.facts.region.to_string();
-    Ok(TopologyView { here, drives })
+    let Some(limit) = call.params.limit.as_deref() else {
+        return Ok(TopologyView {
+            here,
+            drives,
+            page: None,
+        });
+    };
+    let offset = call.params.after.as_deref().map_or(Ok(0), str::parse);
+    let selection = Selection {
+        offset: offset.map_err(|_| AdminError::invalid("`after` must be the `next` of a page"))?,
+        limit: page_limit(Some(limit), MAX_PAGE, MAX_PAGE)?,
+        node: call.params.node.as_deref(),
+    };
+    let nodes = admin.nodes.iter();
+    let statuses = nodes.flat_map(|it| node_statuses(&it.store, &admin.drives_of_all_regions()));
+    let (page, drives) = page::select(&drives, statuses.collect(), &selection);
+    Ok(TopologyView {
+        here,
+        drives,
+        page: Some(page),
+    })
 }
 
 async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {

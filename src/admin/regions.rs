@@ -237,7 +237,7 @@ impl Admin {
     pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {
         match command {
             ReplicationCommand::Status => {
-                self.show(api::GetReplication.request(), status::describe)
+                self.show(api::GetReplication::new().request(), status::describe)
                     .await
             }
             ReplicationCommand::Pending(PendingArgs { of }) => {

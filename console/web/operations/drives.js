@@ -9,7 +9,9 @@ import { button, prose } from "../lib/ui.js";
 
 const CLASS = { name: "class", label: "Drive class", hint: "Optional, such as nvme or hdd." };
 
+/** `undefined` if the view has only some of the nodes: the name is then typed. */
 function nodesHere(view) {
+  if (view.nodes.length < view.node_count) return undefined;
   return view.nodes.filter((it) => (it.region ?? view.here) === view.here).map((it) => it.name);
 }
 
@@ -26,7 +28,7 @@ export function addDrive(view, old) {
         " is moved to the other drives and the new one, or rebuilt there if it can't be read. Nothing is deleted before that.",
       ],
     fields: [
-      nodes.length > 0 && { name: "node", label: "Node", options: nodes, value: old?.node },
+      view.nodes.length > 0 && { name: "node", label: "Node", required: true, options: nodes, value: old?.node },
       {
         name: "path",
         label: "Empty folder on the server",

@@ -23,7 +23,7 @@ export function lossOf({ region, zone, node, id }) {
         may("GetRegionOutage") && later(() => admin("GET", `regions/${region}/outage`), regionWrites),
       ]
       : later(
-        () => admin("GET", "topology/loss", { query: { region, zone, node, drive: id } }),
+        () => admin("GET", "topology/loss", { query: id ? { region, drive: id } : { region, zone, node } }),
         (loss) => [data(loss), writes(loss), assumptions(loss, id)],
       ),
     commands(

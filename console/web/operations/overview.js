@@ -1,6 +1,6 @@
 // The first page for someone on call: can it read and write, what is wrong, how full is it, how busy.
 
-import { admin, may, now } from "../lib/api.js";
+import { admin, current, may, now } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { holdfast } from "../lib/commands.js";
 import { h, icon } from "../lib/dom.js";
@@ -22,7 +22,7 @@ export function overviewPage({ minutes = "15" }) {
   );
   return [
     header("Overview"),
-    live(5, () => admin("GET", "status"), (status) => [health(status), findings(status.findings), figures(status)]),
+    live(5, briefStatus, (status) => [health(status), findings(status.findings), figures(status)]),
     may("GetTraffic") &&
     card(
       "Traffic",
@@ -31,6 +31,10 @@ export function overviewPage({ minutes = "15" }) {
     ),
     commands({ "Status": holdfast("status") }),
   ];
+}
+
+export function briefStatus() {
+  return admin("GET", "status", { query: { brief: true } });
 }
 
 function health({ verdict, readiness, findings, region, version, regions }) {
@@ -69,7 +73,7 @@ function tile(title, value, ...details) {
 function figures(status) {
   const { capacity_bytes, free_bytes } = status.space;
   const share = 1 - free_bytes / capacity_bytes;
-  const online = status.drives.filter((it) => it.state === "online").length;
+  const drives = current(status.drive_count);
   const backup = status.last_backup_ms
     ? `Last metadata backup: ${date(status.last_backup_ms)}`
     : "No metadata backup yet";
@@ -96,7 +100,7 @@ function figures(status) {
         h("small.muted", `of ${bytes(capacity_bytes)}`),
       ),
       forecast(status.space_forecast),
-      tile("Drives online", `${number(online)} of ${number(status.drives.length)}`, h("small.muted", backup)),
+      tile("Drives online", `${number(drives.online)} of ${number(drives.total)}`, h("small.muted", backup)),
     ),
     card("Space for new objects", null, table(room, status.room)),
   ];

@@ -1,6 +1,6 @@
 // How far the other regions are behind, and which objects they lack.
 
-import { admin, may, now } from "../lib/api.js";
+import { admin, current, may, now } from "../lib/api.js";
 import { chart } from "../lib/chart.js";
 import { holdfast } from "../lib/commands.js";
 import { h, name } from "../lib/dom.js";
@@ -28,14 +28,13 @@ const MAX_READINGS = 5000;
 const readings = [];
 
 function lagSeconds(lag, view) {
-  return lag.complete_until_ms === null ? 0 : Math.max(0, view.as_of_ms - lag.complete_until_ms) / 1000;
+  return Math.max(0, view.as_of_ms - lag.complete_until_ms) / 1000;
 }
 
 async function loadBacklog() {
-  const view = await admin("GET", "replication");
-  const isKnown = !view.unsearched.length && view.owed.every((it) => it.complete_until_ms !== null);
-  const largest = view.owed.reduce((most, it) => Math.max(most, lagSeconds(it, view)), 0);
-  readings.push([view.as_of_ms, isKnown ? largest : null]);
+  const view = await admin("GET", "replication", { query: { limit: PAGE } });
+  const largest = current(view.totals).largest_lag_ms;
+  readings.push([view.as_of_ms, largest === null ? null : largest / 1000]);
   if (readings.length > MAX_READINGS) readings.shift();
   return view;
 }
@@ -112,8 +111,7 @@ export async function replicationPage(params) {
 }
 
 function warnings(view) {
-  const buckets = (names) =>
-    names.slice(0, 10).join(", ") + (names.length > 10 ? ` and ${number(names.length - 10)} more` : "");
+  const buckets = (names, total) => names.slice(0, 10).join(", ") + (total > 10 ? ` and ${number(total - 10)} more` : "");
   return h(
     "div.stack",
     !view.owed.length && !view.unsearched.length &&
@@ -134,18 +132,16 @@ function warnings(view) {
       notice(
         "info",
         "The backlog may be larger than shown",
-        `Still being checked: ${buckets([...new Set(view.unsearched.map((it) => it.bucket))])}.`,
+        `Still being checked: ${buckets([...new Set(view.unsearched.map((it) => it.bucket))], view.totals.unsearched_buckets)}.`,
       ),
     Object.entries(view.going_on_without).map(([region, names]) =>
-      notice("warning", `Writes continue without ${region}`, buckets(names))
+      notice("warning", `Writes continue without ${region}`, buckets(names, view.totals.going_on_without[region]))
     ),
   );
 }
 
 function backlog(view) {
   if (!view.owed.length) return null;
-  const urgency = (it) => (it.overdue_since_ms ? 1e12 : 0) + lagSeconds(it, view);
-  const rows = view.owed.toSorted((a, b) => urgency(b) - urgency(a)).slice(0, PAGE);
   const lag = (it) => [
     it.backfill
       ? progress({
@@ -167,8 +163,8 @@ function backlog(view) {
       ["Objects or parts", (it) => about(it) + number(it.blobs), "number wide"],
       ["Size", (it) => about(it) + bytes(it.bytes), "number"],
       ["Lag", lag, "number"],
-    ], rows),
-    view.owed.length > PAGE && h("small.muted", `The ${PAGE} with the largest lag, of ${number(view.owed.length)}.`),
+    ], view.owed),
+    view.totals.owed > PAGE && h("small.muted", `The ${PAGE} with the largest lag, of ${number(view.totals.owed)}.`),
   ];
 }
 

@@ -1,15 +1,15 @@
 // A picture of regions, zones, nodes and drives. Each can be selected to see its details and what its loss would cost.
 
-import { admin, may } from "../lib/api.js";
+import { admin, current, may } from "../lib/api.js";
 import { fill, h, name, patch } from "../lib/dom.js";
-import { baseName, bytes, count } from "../lib/format.js";
-import { badge, bar, button, facts, header, live, notice, progress, prose } from "../lib/ui.js";
+import { baseName, bytes, count, number } from "../lib/format.js";
+import { badge, bar, button, facts, header, live, notice, pager, progress, prose } from "../lib/ui.js";
 import { addDrive, addNode, driveActions, nodeActions } from "./drives.js";
 import { lossOf } from "./loss.js";
-import { fillTone } from "./overview.js";
+import { briefStatus, fillTone } from "./overview.js";
 
-/** With more drives than this, each is a small square. */
-const DENSE = 96;
+/** The most nodes on a page. If they have more drives than this, only the selected node shows its drives. */
+const PAGE = 100;
 const LEVELS = ["region", "zone", "node"];
 
 const TONES = { online: "good", draining: "info", "read-only": "warning", degraded: "warning", empty: "neutral" };
@@ -18,9 +18,12 @@ function tone(state) {
   return TONES[state] ?? "critical";
 }
 
-function usedShare(drives) {
-  const sum = (field) => drives.reduce((total, it) => total + it[field], 0);
-  return sum("capacity_bytes") && 1 - sum("free_bytes") / sum("capacity_bytes");
+function usedShare({ capacity_bytes, free_bytes }) {
+  return capacity_bytes && 1 - free_bytes / capacity_bytes;
+}
+
+function kindOf(unit) {
+  return unit.id ? "drive" : LEVELS.findLast((it) => unit[it]);
 }
 
 /** A unit is `{ region, zone, node, id }`, without the levels below its own. */
@@ -28,7 +31,7 @@ function isIn(drive, unit) {
   return Object.entries(unit).every(([level, value]) => drive[level] === value);
 }
 
-export function topologyPage() {
+export function topologyPage(params) {
   let [selected, latest, basis] = [null, null, null];
   const [summary, cost] = [h("div"), h("div")];
   const panel = h("aside.card.panel", { "aria-label": "Selection", tabindex: -1 }, summary, cost);
@@ -44,12 +47,18 @@ export function topologyPage() {
     selected = unit;
     fill(cost, lossOf(unit));
     picture.redraw();
+    if (unit.node && !latest.drives.some((it) => isIn(it, unit))) picture.refresh();
     panel.focus();
+  };
+  const loadTopology = async () => {
+    const node = selected?.node;
+    const topology = await admin("GET", "topology", { query: { limit: PAGE, after: params.after, node } });
+    return node === selected?.node ? { ...topology, ...current(topology.page) } : loadTopology();
   };
   const load = () =>
     Promise.all([
-      admin("GET", "topology"),
-      may("GetStatus") && admin("GET", "status"),
+      loadTopology(),
+      may("GetStatus") && briefStatus(),
       may("GetRepair") && admin("GET", "repair"),
     ]).catch((error) => {
       fill(health);
@@ -58,7 +67,7 @@ export function topologyPage() {
       throw error;
     });
   const picture = live(3, load, ([topology, status, repair]) => {
-    latest = { ...topology, nodes: status.nodes ?? [], regions: status.regions ?? [], then: picture.refresh };
+    latest = { ...topology, regions: status.regions ?? [], then: picture.refresh };
     patch(health, status && redundancy(status, repair));
     patch(
       actions,
@@ -66,11 +75,16 @@ export function topologyPage() {
       may("AddDrive") && button("Add drive", () => addDrive(latest), { look: "primary", symbol: "plus" }),
     );
     // A result must not outlive the state that it was computed for.
-    const state = JSON.stringify([topology.drives.map((it) => it.id + it.state), status.at_risk?.fewest_spares]);
+    const state = JSON.stringify([topology.fingerprint, status.at_risk?.fewest_spares]);
     if (selected && state !== basis) fill(cost, lossOf(selected));
     basis = state;
     if (selected) patch(summary, describe(selected, latest));
-    return regions(latest, { select, selected: JSON.stringify(selected) });
+    return [
+      regions(latest, { select, selected: JSON.stringify(selected) }),
+      topology.node_count > PAGE &&
+      h("small.muted", `${count(topology.node_count, "node")}. Those that are not online are on the first pages.`),
+      pager("topology", params, topology.next && { after: topology.next }),
+    ];
   });
   return [header("Topology", null, actions), health, h("div.with-panel", picture, panel)];
 }
@@ -121,21 +135,23 @@ function regions(view, { select, selected }) {
       onclick: () => select(unit),
     }, content);
   const drive = (it) => {
-    const share = usedShare([it]);
+    const share = usedShare(it);
     const label = `Drive ${it.path} on ${it.node}: ${it.state}, ${Math.round(share * 100)} % full`;
     return pick(
       `drive.${tone(it.state)}`,
-      { region: it.region, id: it.id },
+      { region: it.region, zone: it.zone, node: it.node, id: it.id },
       label,
       name(baseName(it.path)),
       h("small", it.draining?.drained ? "empty" : it.state === "online" ? `${Math.round(share * 100)} %` : it.state),
       h(`span.fill.${fillTone(share)}`, { style: `width: ${Math.round(share * 100)}%` }),
     );
   };
-  const level = (drives, [kind, ...below], parent) => {
-    if (!kind) return drives.map(drive);
-    return [...Map.groupBy(drives, (it) => it[kind])].map(([title, members]) => {
-      const [unit, state] = [{ ...parent, [kind]: title }, stateOf(members)];
+  const level = ([kind, ...below], parent) => {
+    if (!kind) return view.drives.filter((it) => isIn(it, parent)).map(drive);
+    return view.units.filter((it) => kindOf(it) === kind && isIn(it, parent)).map((totals) => {
+      const { [kind]: title, state } = totals;
+      const unit = { ...parent, [kind]: title };
+      const members = level(below, unit);
       return h(
         `div.unit.${kind}`,
         pick(
@@ -145,68 +161,59 @@ function regions(view, { select, selected }) {
           h("small.muted", kind),
           name(title),
           state !== "online" && badge(state, tone(state)),
+          !members.length &&
+            h("small.muted.totals", `${count(totals.drives, "drive")}, ${Math.round(usedShare(totals) * 100)} % full`),
         ),
-        h("div.members", level(members, below, unit)),
+        members.length > 0 && h("div.members", members),
       );
     });
   };
-  return h(view.drives.length > DENSE ? "div.stack.dense" : "div.stack", level(view.drives, LEVELS, {}));
-}
-
-function stateOf(drives) {
-  if (drives.every((it) => tone(it.state) === "critical")) return "offline";
-  if (drives.some((it) => ["critical", "warning"].includes(tone(it.state)))) return "degraded";
-  return drives.some((it) => it.state === "draining") ? "draining" : "online";
+  const isDense = view.units.some((it) => it.node && !view.drives.some((drive) => drive.node === it.node));
+  return h(isDense ? "div.stack.dense" : "div.stack", level(LEVELS, {}));
 }
 
 function describe(unit, view) {
+  const kind = kindOf(unit);
   const drives = view.drives.filter((it) => isIn(it, unit));
-  if (!drives.length) return [h("h2", "Removed"), h("p.muted", "It is no longer part of the store.")];
-  const [first] = drives;
-  const kind = unit.id ? "drive" : LEVELS.findLast((it) => it in unit);
-  const state = unit.id ? first.state : stateOf(drives);
+  const it = unit.id ? drives[0] : view.units.find((it) => kindOf(it) === kind && isIn(it, unit));
+  if (!it) {
+    return view.node_count > PAGE
+      ? [h("h2", "Not on this page"), h("p.muted", "It was removed, or has moved to another page.")]
+      : [h("h2", "Removed"), h("p.muted", "It is no longer part of the store.")];
+  }
   const node = kind === "node" && view.nodes.find((it) => it.name === unit.node);
   const isElsewhere = unit.region !== view.here;
   return h(
     "div.stack",
-    h("h2", prose(kind), " ", name(unit.id ? first.path : unit[kind])),
+    h("h2", prose(kind), " ", name(unit.id ? it.path : unit[kind])),
     facts(
       ["State", [
-        badge(state, tone(state)),
+        badge(it.state, tone(it.state)),
         view.regions.some((it) => it.name === unit.region && it.declared_down) && badge("declared down", "warning"),
       ]],
-      ["Cause", unit.id ? first.reason : node?.reason],
-      ["Used", [
-        `${Math.round(usedShare(drives) * 100)} %`,
-        bar(usedShare(drives), "Used space", fillTone(usedShare(drives))),
-      ]],
-      ["Capacity", unit.id && first.capacity_bytes > 0 && bytes(first.capacity_bytes)],
-      ["Drives", !unit.id && String(drives.length)],
-      ["Node", unit.id && name(first.node)],
-      ["Class", unit.id && first.class !== "default" && first.class],
+      ["Cause", unit.id ? it.reason : node?.reason],
+      ["Used", [`${Math.round(usedShare(it) * 100)} %`, bar(usedShare(it), "Used space", fillTone(usedShare(it)))]],
+      ["Capacity", unit.id && it.capacity_bytes > 0 && bytes(it.capacity_bytes)],
+      ["Drives", !unit.id && number(it.drives)],
+      ["Node", unit.id && name(it.node)],
+      ["Class", unit.id && it.class !== "default" && it.class],
       ["Version", node?.version],
       ["Id", unit.id && h("code", unit.id)],
     ),
-    drainProgress(drives),
+    it.draining && drainProgress(it.draining),
     isElsewhere && (unit.id || node) &&
       h("small.muted", `To change it, open the console of a gateway in ${unit.region}.`),
-    !isElsewhere && h("div.actions", unit.id ? driveActions(first, view) : node && nodeActions(node, drives, view)),
+    !isElsewhere && drives.length > 0 &&
+      h("div.actions", unit.id ? driveActions(it, view) : node && nodeActions(node, drives, view)),
   );
 }
 
-function drainProgress(drives) {
-  const drains = drives.map((it) => it.draining).filter(Boolean);
-  if (!drains.length) return null;
-  if (drains.every((it) => it.drained)) {
-    return notice("good", "Drained", "Its data is on other drives, so it can be removed.");
-  }
-  const sum = (field) => drains.reduce((total, it) => total + it.progress[field], 0);
-  const eta = Math.max(...drains.map((it) => it.progress.eta_seconds ?? 0));
-  const obstacle = drains.find((it) => it.obstacle)?.obstacle;
+function drainProgress(drain) {
+  if (drain.drained) return notice("good", "Drained", "Its data is on other drives, so it can be removed.");
   return notice(
-    obstacle ? "warning" : "info",
+    drain.obstacle ? "warning" : "info",
     "Moving its data to other drives",
-    progress({ done: sum("done"), total: sum("total"), unit: "bytes", eta_seconds: eta }),
-    obstacle && prose(obstacle),
+    progress(drain.progress),
+    drain.obstacle && prose(drain.obstacle),
   );
 }
