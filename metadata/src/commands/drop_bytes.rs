@@ -14,8 +14,8 @@ use uuid::Uuid;
 use crate::commands::object_lock::Unlocked;
 use crate::commands::release::{self, Place};
 use crate::error::MetadataError;
-use crate::sql::{CountHandle, Counts, Statement, Tx, Writes, values};
-use crate::tables::fallbacks;
+use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
+use crate::tables::{fallbacks, slices, versions};
 
 /// References that one transaction removes of one owner: some 50 ms of SQLite's writer.
 pub(crate) const ROWS_AT_ONCE: u64 = 250;
@@ -106,10 +106,7 @@ impl Dropping {
     }
 
     fn deletion(&self) -> Statement<'_> {
-        Statement::new(
-            "DELETE FROM versions WHERE uid = $1",
-            values![self.version.uid()],
-        )
+        versions::delete(self.version.uid())
     }
 }
 
@@ -135,32 +132,5 @@ pub(crate) async fn drop_or_queue(
 
 /// The statements of [`drop_all`].
 fn drop_all_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 3] {
-    let [garbage, slices] = drop_slices_writes(owner, not_before_ms);
-    let parts = Statement::new(
-        "DELETE FROM object_parts WHERE owner = $1 AND part_number >= COALESCE(\
-         (SELECT cut.part_number FROM object_parts AS cut WHERE cut.owner = $1 \
-         ORDER BY cut.part_number DESC LIMIT 1 OFFSET $2), 0)",
-        values![owner, ROWS_AT_ONCE - 1],
-    );
-    [garbage, slices, parts]
-}
-
-/// The garbage rows are of the references as they were before they are removed.
-fn drop_slices_writes(owner: &Uuid, not_before_ms: u64) -> [Statement<'_>; 2] {
-    // The step before may have been in the same millisecond and have met the same blob.
-    let garbage = Statement::new(
-        "INSERT INTO garbage (not_before_ms, blob_id, owner) \
-         SELECT DISTINCT $2, blob_id, owner FROM slices WHERE owner = $1 AND start >= COALESCE(\
-         (SELECT cut.start FROM slices AS cut WHERE cut.owner = $1 \
-         ORDER BY cut.start DESC LIMIT 1 OFFSET $3), 0) \
-         ON CONFLICT (not_before_ms, blob_id, owner) DO NOTHING",
-        values![owner, not_before_ms, ROWS_AT_ONCE - 1],
-    );
-    let slices = Statement::new(
-        "DELETE FROM slices WHERE owner = $1 AND start >= COALESCE(\
-         (SELECT cut.start FROM slices AS cut WHERE cut.owner = $1 \
-         ORDER BY cut.start DESC LIMIT 1 OFFSET $2), 0)",
-        values![owner, ROWS_AT_ONCE - 1],
-    );
-    [garbage, slices]
+    slices::remove_last(owner, ROWS_AT_ONCE, not_before_ms)
 }

@@ -15,6 +15,7 @@ use crate::regions::{BytesOf, Turn};
 use crate::sql::{Reads, Statement, Tx, Writes, values};
 use crate::tables::copies::{self, Policies};
 use crate::tables::fallbacks::{self, can_replace_lost};
+use crate::tables::slices;
 
 /// A fallback that is to be looked at.
 #[derive(Debug, Clone)]
@@ -128,17 +129,11 @@ impl Apply for FallBack {
         let taken = BytesOf::Version(found.uid);
         let mut writes = Writes::new();
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
-        writes.extend([
-            Statement::new(
-                "UPDATE slices SET owner = $2 WHERE owner = $1",
-                values![&found.uid, &uid],
-            ),
-            Statement::new(
-                "UPDATE object_parts SET owner = $2 WHERE owner = $1",
-                values![&found.uid, &uid],
-            ),
-            Statement::new("DELETE FROM fallbacks WHERE uid = $1", values![&found.uid]),
-        ]);
+        writes.extend(slices::reassign(&found.uid, &uid));
+        writes.push(Statement::new(
+            "DELETE FROM fallbacks WHERE uid = $1",
+            values![&found.uid],
+        ));
         let writing = opened.writing(&self.key)?;
         write::replace(tx, writing, Some(lost), &new, writes).await?;
         Ok(true)

@@ -11,8 +11,8 @@ use crate::commands::release::Place;
 use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
-use crate::sql::{Counts, Statement, Tx, Writes, values};
-use crate::tables::{copies, fallbacks, heads};
+use crate::sql::{Counts, Statement, Tx, Writes};
+use crate::tables::{copies, fallbacks, heads, versions};
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
@@ -80,11 +80,8 @@ impl<'c> KeyChange<'c> {
         }
         let now_ms = head.last_modified_ms;
         if let Some(stays) = stays {
-            updates.push(Statement::new(
-                "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
-                 WHERE uid = $1",
-                values![&stays.uid, now_ms, dating.of_replaced(key, stays, now_ms)],
-            ));
+            let due_ms = dating.of_replaced(key, stays, now_ms);
+            updates.push(versions::make_noncurrent(&stays.uid, now_ms, due_ms));
             afterwards = dating.one_more_noncurrent(tx, bucket.id, key);
         }
         let removed = replaced.map_or((0, 0), |old| weight(old.is_marker, old.size));
@@ -137,14 +134,7 @@ impl<'c> KeyChange<'c> {
         }
         // Where there never was versioning a key has one version.
         if removed.is_current && bucket.versioning != Versioning::Unversioned {
-            let next = Statement::new(
-                "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, \
-                 lifecycle_due_ms = NULL WHERE uid = (SELECT next.uid FROM versions AS next \
-                 WHERE next.bucket_id = $1 AND next.key = $2 AND next.uid <> $3 \
-                 ORDER BY next.sequence DESC LIMIT 1)",
-                values![bucket.id.0, key, &removed.uid],
-            );
-            updates.push(next.after_those_before());
+            updates.push(versions::promote_next(bucket.id, key, &removed.uid));
         }
         let gone = weight(removed.is_marker, removed.size);
         let removed_lock = RemovedLock::of(&removed.lock, how.bypass);
@@ -200,11 +190,12 @@ impl<'c> KeyChange<'c> {
     fn writes(&self) -> Vec<Statement<'_>> {
         let mut writes = self.updates.clone();
         if let Some(added) = &self.added {
-            writes.push(
-                added
-                    .version
-                    .insertion(&self.writing, &added.attributes, added.due_ms),
-            );
+            writes.push(versions::insert(
+                added.version,
+                &self.writing,
+                &added.attributes,
+                added.due_ms,
+            ));
         }
         writes.push(self.changed.write(&self.writing, self.logged));
         writes

@@ -19,6 +19,7 @@ use crate::model::{
     RetentionMode, VersionLock, VersionSelector, Versioning,
 };
 use crate::sql::{Row, Statement, Tx, values};
+use crate::tables::versions::{set_legal_hold, set_retention};
 
 /// A version that may go: its lock was looked at, under its key's lock.
 pub(crate) struct Unlocked(Uuid);
@@ -147,14 +148,7 @@ impl Apply for PutRetention {
         if !existing.lock.may_retain(new, tx.trusted_ms(), self.bypass) {
             return Err(MetadataError::Locked);
         }
-        let update = Statement::new(
-            "UPDATE versions SET lock_mode = $2, retain_until_ms = $3 WHERE uid = $1",
-            values![
-                &existing.uid,
-                new.map(|new| new.mode.text()),
-                new.map(|new| new.until_ms)
-            ],
-        );
+        let update = set_retention(&existing.uid, new.copied());
         let logged = self.origin.logs(ChangeEvent::PutRetention);
         found.change(tx, &self.key, update, logged).await
     }
@@ -170,10 +164,7 @@ impl Apply for PutLegalHold {
         if existing.lock == VersionLock::Unreadable {
             return Err(MetadataError::Locked);
         }
-        let update = Statement::new(
-            "UPDATE versions SET legal_hold = $2 WHERE uid = $1",
-            values![&existing.uid, self.on],
-        );
+        let update = set_legal_hold(&existing.uid, self.on);
         let logged = self.origin.logs(ChangeEvent::PutLegalHold);
         found.change(tx, &self.key, update, logged).await
     }

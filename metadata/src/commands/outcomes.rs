@@ -16,7 +16,7 @@ use crate::commands::{duty, samples, sealing};
 use crate::error::MetadataError;
 use crate::model::{DebtKind, OpId, Seal};
 use crate::sql::{CountHandle, Counts, Dialect, Statement, Tx, Writes, values};
-use crate::tables::{blobs, debts, placements, strays};
+use crate::tables::{blobs, debts, placements, slices, strays};
 
 /// Inserts the outcome row of an attempt that publishes no blob of its own. It must change a row:
 /// see [`Recorded`].
@@ -225,11 +225,12 @@ impl<'p> PublishedBlob<'p> {
 
     fn add_writes<'w>(&'w self, writes: &mut Writes<'w>, now_ms: u64) {
         let blob = &self.new.id;
-        writes.push(Statement::new(
-            "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
-             VALUES ($1, 0, $2, $3, 0, $4)",
-            values![self.owner.uid, self.owner.part_number, blob, self.owner.len],
-        ));
+        let Owner {
+            uid,
+            part_number,
+            len,
+        } = self.owner;
+        writes.push(slices::insert(uid, part_number, blob, len));
         let sample = self.sample_due_ms;
         writes.extend(sample.map(|due_ms| samples::first(blob, due_ms, now_ms)));
         for placed in &self.placed {

@@ -19,6 +19,7 @@ use crate::regions::{BytesOf, Turn};
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::tables::copies::{self, Policies};
 use crate::tables::layout_checks::ClassChange;
+use crate::tables::slices;
 
 /// What a publishing command answers.
 pub(crate) fn published(
@@ -323,18 +324,9 @@ impl Sharing {
         now_ms: u64,
     ) -> Self {
         let recorded = Recorded::add(writes, op, now_ms);
-        let slices = writes.add(Statement::new(
-            "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
-             SELECT $2, start, part_number, blob_id, blob_offset, len FROM slices \
-             WHERE owner = $1",
-            values![source, uid],
-        ));
-        writes.push(Statement::new(
-            "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
-             SELECT $2, part_number, start, size, checksum FROM object_parts \
-             WHERE owner = $1",
-            values![source, uid],
-        ));
+        let [slices, parts] = slices::copy(source, uid);
+        let slices = writes.add(slices);
+        writes.push(parts);
         Self { recorded, slices }
     }
 

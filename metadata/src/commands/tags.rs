@@ -12,8 +12,9 @@ use crate::model::{Attributes, ChangeEvent, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
-use crate::sql::{Reads, Statement, Tx, values};
+use crate::sql::{Reads, Tx};
 use crate::tables::copies::Policies;
+use crate::tables::versions::set_attributes;
 
 #[async_trait]
 impl Apply for PutTags {
@@ -63,10 +64,7 @@ impl Apply for PutTags {
             ChangeEvent::PutTags
         };
         let changed = existing.changed();
-        let tagged = Statement::new(
-            "UPDATE versions SET attributes = $2 WHERE uid = $1",
-            values![&existing.uid, &attributes],
-        );
+        let tagged = set_attributes(&existing.uid, &attributes);
         let change = changed.write(&writing, self.origin.logs(event));
         let bytes = BytesOf::Version(version.uid);
         let mut writes = vec![tagged, change];

@@ -212,40 +212,6 @@ impl NewVersion<'_> {
         };
         row_check::sealed(&row, self.attributes)
     }
-
-    /// Inserts its row, when the version that was current is none any more.
-    pub(crate) fn insertion<'w>(
-        &'w self,
-        writing: &Writing<'w>,
-        attributes: &'w String,
-        due_ms: Option<u64>,
-    ) -> Statement<'w> {
-        let retention = self.lock.retention;
-        Statement::new(
-            "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, \
-             is_marker, size, etag, last_modified_ms, parts, attributes, lifecycle_due_ms, \
-             lock_mode, retain_until_ms, legal_hold) \
-             SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true",
-            values![
-                &self.uid,
-                writing.bucket.id.0,
-                writing.key,
-                writing.head.sequence,
-                &self.version_id.0,
-                self.is_marker,
-                self.size,
-                self.etag,
-                writing.head.last_modified_ms,
-                self.parts,
-                attributes,
-                due_ms,
-                retention.map(|retention| retention.mode.text()),
-                retention.map(|retention| retention.until_ms),
-                self.lock.legal_hold
-            ],
-        )
-        .after_those_before()
-    }
 }
 
 /// How a version is removed.

@@ -12,6 +12,7 @@ use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
 use crate::schema::OLDEST_WITH_IDENTITY;
 use crate::sql::{Tx, values};
+use crate::tables::versions::set_attributes;
 
 #[async_trait]
 impl Apply for SetObjectAcl {
@@ -44,9 +45,7 @@ impl Apply for SetObjectAcl {
             ..version.attributes.clone()
         };
         let attributes = row_check::sealed(&Columns::from(&version), &attributes)?;
-        let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
-        tx.execute(sql, values![&version.uid, &attributes])
+        tx.execute_all(&[set_attributes(&version.uid, &attributes)])
             .await
-            .map(drop)
     }
 }

@@ -6,6 +6,7 @@ use crate::queries::folders;
 use crate::queries::scan::{Entry, Page, Position, Scan, Source};
 use crate::queries::versions::{read_listed, version_columns};
 use crate::sql::{Dialect, Row, Tx, values};
+use crate::tables::versions::is_visible;
 
 /// Current objects from a key on, on PostgreSQL. It looks nothing up by conditions that its index has for
 /// all its rows: with `key >=` alone it would read the index from the bucket's beginning. For the same reason
@@ -16,8 +17,9 @@ macro_rules! visible_from {
             "SELECT ",
             version_columns!(),
             $($more,)?
-            " FROM versions WHERE bucket_id = $1 AND is_current = 1 AND is_marker = 0 \
-             AND (is_current, is_marker, key) >= (1, 0, ",
+            " FROM versions WHERE bucket_id = $1 AND ",
+            $crate::tables::versions::is_visible!(),
+            " AND (is_current, is_marker, key) >= (1, 0, ",
             $from,
             ") ORDER BY key"
         )
@@ -46,8 +48,9 @@ impl Source for Objects {
                     concat!(
                         "SELECT ",
                         version_columns!(),
-                        " FROM versions WHERE bucket_id = $1 AND is_current = 1 \
-                         AND is_marker = 0 AND key >= $2 AND key < $4 ORDER BY key LIMIT $3"
+                        " FROM versions WHERE bucket_id = $1 AND ",
+                        is_visible!(),
+                        " AND key >= $2 AND key < $4 ORDER BY key LIMIT $3"
                     ),
                     concat!(
                         "SELECT * FROM (",
@@ -62,8 +65,9 @@ impl Source for Objects {
                     concat!(
                         "SELECT ",
                         version_columns!(),
-                        " FROM versions WHERE bucket_id = $1 AND is_current = 1 \
-                         AND is_marker = 0 AND key >= $2 ORDER BY key LIMIT $3"
+                        " FROM versions WHERE bucket_id = $1 AND ",
+                        is_visible!(),
+                        " AND key >= $2 ORDER BY key LIMIT $3"
                     ),
                     concat!(visible_from!("$2"), " LIMIT $3"),
                 );

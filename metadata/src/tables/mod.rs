@@ -1,4 +1,4 @@
-//! Statements on the tables that say where bytes are, one file a table.
+//! Statements on the tables that say what is stored and where, one file a table.
 //!
 //! The rules that a table's rows follow stand at the top of its file, beside every statement that
 //! writes them. Commands decide what is done, and in which order. A blob's row is locked before any
@@ -22,7 +22,9 @@ pub(crate) mod objectives;
 pub(crate) mod placements;
 pub(crate) mod reencode_regions;
 pub(crate) mod searches;
+pub(crate) mod slices;
 pub(crate) mod strays;
+pub(crate) mod versions;
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 

@@ -13,6 +13,7 @@ use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Statement, Tx, values};
+use crate::tables::versions::{advance_lifecycle_due_of_nth, set_lifecycle_due};
 
 /// The rules of a bucket; `None` where it has none. They are the bucket's own as long as its row is
 /// locked.
@@ -102,11 +103,11 @@ impl Dating {
         for keep in self.rules.iter().flat_map(|rules| rules.kept_newer(key)) {
             // The current one is the first, so the first that has `keep` noncurrent ones above it
             // comes after `keep` and one more.
-            writes.push(Statement::new(
-                "UPDATE versions SET lifecycle_due_ms = $4 WHERE uid = (SELECT uid FROM versions \
-                 WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
-                 AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
-                values![bucket.0, key, keep + 1, now_ms],
+            writes.push(advance_lifecycle_due_of_nth(
+                bucket,
+                key,
+                u64::from(keep) + 1,
+                now_ms,
             ));
         }
         writes
@@ -204,10 +205,5 @@ pub(super) async fn date(
     uid: &Uuid,
     due_ms: Option<u64>,
 ) -> Result<(), MetadataError> {
-    tx.execute(
-        "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1",
-        values![uid, due_ms],
-    )
-    .await?;
-    Ok(())
+    tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
 }

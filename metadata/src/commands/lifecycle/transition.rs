@@ -10,9 +10,10 @@ use crate::model::{Attributes, ChangeEvent, Logged};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
-use crate::sql::{Statement, Tx, values};
+use crate::sql::Tx;
 use crate::tables::copies::Policies;
 use crate::tables::layout_checks::ClassChange;
+use crate::tables::versions::set_attributes;
 
 pub(super) async fn transition(
     tx: &mut Tx<'_>,
@@ -45,10 +46,7 @@ pub(super) async fn transition(
     let classes = ClassChange::between(&version.attributes, &attributes);
     let bytes = BytesOf::Version(version.uid);
     let mut writes = vec![
-        Statement::new(
-            "UPDATE versions SET attributes = $2 WHERE uid = $1",
-            values![&version.uid, &sealed],
-        ),
+        set_attributes(&version.uid, &sealed),
         changed.write(&writing, logged),
     ];
     writes.extend(classes.check_blobs_of(&version.uid));

@@ -14,6 +14,7 @@ use crate::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Su
 use crate::model::BucketId;
 use crate::queries::uploads::open_uploads_after;
 use crate::sql::{Row, Tx, values};
+use crate::tables::versions::advance_lifecycle_due;
 
 /// Walks one page of the bucket that has been walked least; `None` if no bucket is to be walked.
 pub(crate) struct WalkLifecycle {
@@ -97,12 +98,8 @@ impl WalkLifecycle {
             let next_key = rows.get(index + 1).map(|next| next.bytes(1)).transpose()?;
             let alone = next_key.as_ref() != Some(&key);
             if let Some(due_ms) = look_at(rules, row, &key, alone, day)? {
-                tx.execute(
-                    "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1 \
-                     AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $2)",
-                    values![&row.uuid(0)?, due_ms],
-                )
-                .await?;
+                tx.execute_all(&[advance_lifecycle_due(&row.uuid(0)?, due_ms)])
+                    .await?;
             }
             walked += 1;
             end = Some((key, row.number(2)?));

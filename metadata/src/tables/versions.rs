@@ -1,0 +1,131 @@
+//! All writes to `versions`, and the definition of a visible object.
+//!
+//! A writer holds the key's lock, except for the lifecycle date, which only schedules a check. Only
+//! `commands/key_change.rs` adds and removes versions for clients.
+
+use uuid::Uuid;
+
+use crate::commands::write::{NewVersion, Writing};
+use crate::model::{BucketId, Retention};
+use crate::sql::{Statement, values};
+
+/// Whether a row is its key's visible object. The index `versions_visible` holds these rows.
+macro_rules! is_visible {
+    () => {
+        "is_current = 1 AND is_marker = 0"
+    };
+}
+pub(crate) use is_visible;
+
+/// Inserts a current version, once no other version of its key is current. `attributes` has the row's checksum.
+pub(crate) fn insert<'w>(
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    due_ms: Option<u64>,
+) -> Statement<'w> {
+    let retention = version.lock.retention;
+    Statement::new(
+        "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, \
+         is_marker, size, etag, last_modified_ms, parts, attributes, lifecycle_due_ms, \
+         lock_mode, retain_until_ms, legal_hold) \
+         SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true",
+        values![
+            &version.uid,
+            writing.bucket.id.0,
+            writing.key,
+            writing.head.sequence,
+            &version.version_id.0,
+            version.is_marker,
+            version.size,
+            version.etag,
+            writing.head.last_modified_ms,
+            version.parts,
+            attributes,
+            due_ms,
+            retention.map(|retention| retention.mode.text()),
+            retention.map(|retention| retention.until_ms),
+            version.lock.legal_hold
+        ],
+    )
+    .after_those_before()
+}
+
+pub(crate) fn delete(uid: &Uuid) -> Statement<'_> {
+    Statement::new("DELETE FROM versions WHERE uid = $1", values![uid])
+}
+
+pub(crate) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
+         WHERE uid = $1",
+        values![uid, since_ms, due_ms],
+    )
+}
+
+/// Makes the key's newest version other than `removed` current.
+pub(crate) fn promote_next<'w>(
+    bucket: BucketId,
+    key: &'w [u8],
+    removed: &'w Uuid,
+) -> Statement<'w> {
+    Statement::new(
+        "UPDATE versions SET is_current = 1, noncurrent_since_ms = NULL, \
+         lifecycle_due_ms = NULL WHERE uid = (SELECT next.uid FROM versions AS next \
+         WHERE next.bucket_id = $1 AND next.key = $2 AND next.uid <> $3 \
+         ORDER BY next.sequence DESC LIMIT 1)",
+        values![bucket.0, key, removed],
+    )
+    .after_those_before()
+}
+
+/// `sealed` has the row's checksum.
+pub(crate) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
+    let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
+    Statement::new(sql, values![uid, sealed])
+}
+
+pub(crate) fn set_retention(uid: &Uuid, retention: Option<Retention>) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET lock_mode = $2, retain_until_ms = $3 WHERE uid = $1",
+        values![
+            uid,
+            retention.map(|it| it.mode.text()),
+            retention.map(|it| it.until_ms)
+        ],
+    )
+}
+
+pub(crate) fn set_legal_hold(uid: &Uuid, is_on: bool) -> Statement<'_> {
+    let sql = "UPDATE versions SET legal_hold = $2 WHERE uid = $1";
+    Statement::new(sql, values![uid, is_on])
+}
+
+pub(crate) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_> {
+    let sql = "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1";
+    Statement::new(sql, values![uid, due_ms])
+}
+
+/// Sets the lifecycle date unless it is earlier already.
+pub(crate) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1 \
+         AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $2)",
+        values![uid, due_ms],
+    )
+}
+
+/// The same for the version that has `newer` newer ones.
+pub(crate) fn advance_lifecycle_due_of_nth(
+    bucket: BucketId,
+    key: &[u8],
+    newer: u64,
+    due_ms: u64,
+) -> Statement<'_> {
+    Statement::new(
+        "UPDATE versions SET lifecycle_due_ms = $4 WHERE uid = (SELECT uid FROM versions \
+         WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1 OFFSET $3) \
+         AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $4)",
+        values![bucket.0, key, newer, due_ms],
+    )
+}
