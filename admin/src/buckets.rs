@@ -119,14 +119,19 @@ async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<Buckets
     Ok(BucketsView { buckets, next })
 }
 
-async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<DoneView> {
-    let change: BucketChange = call.body_or_default()?;
-    let name = change.name.unwrap_or_default();
-    let bucket = BucketName::parse(&name).map_err(|_| {
+/// The name of a new bucket.
+pub(crate) fn parse_name(name: &str) -> Reply<BucketName> {
+    BucketName::parse(name).map_err(|_| {
         AdminError::invalid(format!(
             "`{name}` is not a valid bucket name: use 3 to 63 of a-z, 0-9, `.` and `-`"
         ))
-    })?;
+    })
+}
+
+async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<DoneView> {
+    let change: BucketChange = call.body_or_default()?;
+    let name = change.name.unwrap_or_default();
+    let bucket = parse_name(&name)?;
     let policy = change.policy.as_deref().unwrap_or(DEFAULT_POLICY);
     catalog.policy(policy).await?;
     let mut access = NewBucketAccess::default();

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::sigv4::Verifier;
 use holdfast_metadata::Metadata;
-use holdfast_types::Clock;
+use holdfast_types::{Clock, Region};
 
 use crate::AdminFacts;
+use crate::error::AdminError;
 use crate::traffic::TrafficHistory;
 
 /// What every process that serves the admin API has.
@@ -26,4 +27,13 @@ pub struct Catalog {
     pub traffic: Arc<TrafficHistory>,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
+}
+
+impl Catalog {
+    /// All regions, the first one first.
+    pub(crate) async fn regions(&self) -> Result<Vec<Region>, AdminError> {
+        let added = self.metadata.regions().await?.into_iter();
+        let first = std::iter::once(self.facts.first_region.clone());
+        Ok(first.chain(added.map(|region| region.name)).collect())
+    }
 }

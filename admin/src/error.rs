@@ -4,6 +4,7 @@ use bytes::Bytes;
 use holdfast_gateway::s3::error::S3Error;
 use holdfast_gateway::s3::sigv4::AuthError;
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::snapshots::HistoryError;
 use holdfast_net::server::RequestId;
 use http::{Response, StatusCode};
 use http_body_util::Full;
@@ -107,9 +108,27 @@ impl From<KeyRuleBroken> for AdminError {
     }
 }
 
+impl From<HistoryError> for AdminError {
+    fn from(error: HistoryError) -> Self {
+        let message = error.to_string();
+        match error {
+            HistoryError::NoSuchSnapshot { .. } | HistoryError::OutsideWindow(_) => {
+                Self::not_found(message)
+            }
+            HistoryError::SnapshotExists { .. }
+            | HistoryError::Locked { .. }
+            | HistoryError::Conflict(_)
+            | HistoryError::Full => Self::exists(message),
+            HistoryError::Invalid(_) => Self::invalid(message),
+            HistoryError::CursorTooOld => Self::new(StatusCode::GONE, "CursorTooOld", message),
+        }
+    }
+}
+
 impl From<MetadataError> for AdminError {
     fn from(error: MetadataError) -> Self {
         match error {
+            MetadataError::History(refusal) => refusal.into(),
             MetadataError::NotFound(_)
             | MetadataError::NoSuchBucket
             | MetadataError::NoSuchKey

@@ -46,6 +46,7 @@ pub mod regions;
 pub mod room;
 pub mod route;
 mod sampled;
+pub mod snapshots;
 pub mod status;
 #[cfg(test)]
 mod tests;

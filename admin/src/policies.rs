@@ -342,13 +342,6 @@ impl Catalog {
 }
 
 impl Admin {
-    /// All regions, the first one first.
-    pub(crate) async fn regions(&self) -> Result<Vec<Region>, AdminError> {
-        let added = self.metadata.regions().await?.into_iter();
-        let first = std::iter::once(self.facts.first_region.clone());
-        Ok(first.chain(added.map(|region| region.name)).collect())
-    }
-
     /// Whether the drives in use, all being well, can hold what the policy says, in this region and in
     /// those that it names.
     async fn fits(&self, policy: &Policy, force: bool) -> Result<(), AdminError> {

@@ -19,7 +19,7 @@ use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::findings::RegionState;
 use crate::route::{Call, DoneView, Reply, done, page_limit};
-use crate::{Admin, api};
+use crate::{Admin, api, snapshots};
 
 endpoints! {
     /// Lists the regions.
@@ -662,6 +662,16 @@ async fn check_unnamed(admin: &Admin, region: &Region) -> Result<(), AdminError>
              put-bucket-replication --bucket {0} ...`, or `delete-bucket-replication` if it is the only one",
             bucket.name
         )));
+    }
+    for history in snapshots::history::all(&admin.metadata).await? {
+        let mut schedules = history.settings.schedules.iter();
+        if let Some(schedule) = schedules.find(|it| it.regions.contains(region)) {
+            return Err(AdminError::exists(format!(
+                "a snapshot schedule of bucket {0} copies to {region}: first run `holdfast admin snapshot schedule \
+                 {0} --every {1}s --no-regions`, or give --region for the remaining regions",
+                history.bucket, schedule.every_seconds
+            )));
+        }
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 //!    statement or grant that names the user or everyone.
 //! 4. From outside that account, the resource must allow the request, and a user also needs an
 //!    Allow of their own.
+//! 5. Only the caller's own rights in the owner's account allow deleting a snapshot.
 
 mod acl;
 mod search;
@@ -93,12 +94,14 @@ const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
     "s3:PutBucketWebsite",
     "s3:DeleteBucketWebsite",
 ];
+/// A bucket policy can't allow this: `s3:*` includes the right to write that policy.
+const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
 const KEY_LIMIT: &str = "the key's limit";
 
 impl<'a> Evaluation<'a> {
     fn of(query: &Query<'a>, acl_right: Option<AclRight>) -> Self {
         let identity = query.principal.identity();
-        let bucket = query.bucket.filter(|_| is_of_service(query.action, "s3"));
+        let bucket = query.bucket.filter(|_| is_bucket_action(query.action));
         let owner = (bucket.map(|it| &it.owner)).or(identity.map(|it| &it.account));
         Self {
             search: Search {
@@ -140,8 +143,9 @@ impl<'a> Evaluation<'a> {
     fn fixed_rule(&self) -> Option<Reason<'a>> {
         let (action, resource) = (self.search.action, self.search.resource);
         let is_about_policy = self.is_action(&BUCKET_POLICY_ACTIONS);
+        let is_for_owner = is_about_policy || self.is_action(&[DELETE_SNAPSHOT]);
         let Some(identity) = self.identity() else {
-            return (self.bucket.is_none() || is_about_policy).then_some(Reason::Unsigned);
+            return (self.bucket.is_none() || is_for_owner).then_some(Reason::Unsigned);
         };
         if let Some(limit) = identity.released_limit() {
             if !limit.allows(action, resource) {
@@ -156,7 +160,7 @@ impl<'a> Evaluation<'a> {
         }
         let account = identity.account.id;
         match self.bucket {
-            Some(bucket) if is_about_policy && bucket.owner.id != account => {
+            Some(bucket) if is_for_owner && bucket.owner.id != account => {
                 Some(Reason::OwnerAccountOnly)
             }
             Some(_) => (is_about_policy && identity.is_unlimited_root())
@@ -190,7 +194,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn allow(&self) -> Reason<'a> {
-        let Some(bucket) = self.bucket else {
+        let Some(bucket) = self.bucket.filter(|_| !self.is_action(&[DELETE_SNAPSHOT])) else {
             return self.allow_by_identity();
         };
         let target = match (self.acl_right, self.object) {
@@ -289,7 +293,12 @@ fn either<'a>(first: Reason<'a>, second: impl FnOnce() -> Reason<'a>) -> Reason<
     }
 }
 
-fn is_of_service(action: &str, service: &str) -> bool {
+/// Whether a bucket policy can name the action. Those of `holdfast:` are about a bucket's history.
+pub(crate) fn is_bucket_action(action: &str) -> bool {
+    is_of_service(action, "s3") || is_of_service(action, "holdfast")
+}
+
+pub(crate) fn is_of_service(action: &str, service: &str) -> bool {
     let prefix = action.split_once(':').map(|(prefix, _)| prefix);
     prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(service))
 }

@@ -112,6 +112,13 @@ impl AccessPolicy {
         self.with_effect(Effect::Deny).next().is_some()
     }
 
+    /// Whether it names an action that begins with `holdfast:`. Releases before 0.9.0 can't read such a bucket policy.
+    #[must_use]
+    pub fn names_history_actions(&self) -> bool {
+        let mut actions = self.statements.iter().flat_map(|it| &it.actions.patterns);
+        actions.any(|it| crate::evaluate::is_of_service(it.text(), "holdfast"))
+    }
+
     /// The `Resource` patterns of its Allow statements, as they were written.
     pub fn allowed_resources(&self) -> impl Iterator<Item = &str> {
         let allows = self.with_effect(Effect::Allow).map(|(_, it)| &it.resources);
@@ -201,7 +208,15 @@ impl ActionTarget {
         let action = action.to_ascii_lowercase();
         let has_any = |words: &[&str]| words.iter().any(|word| action.contains(word));
         let is_override = action.ends_with("objectowneroverridetobucketowner");
-        if !is_override && has_any(&["bucket", "configuration", "atomicgroup"]) {
+        if !is_override
+            && has_any(&[
+                "bucket",
+                "configuration",
+                "atomicgroup",
+                "snapshot",
+                "readchanges",
+            ])
+        {
             return Some(Self::Bucket);
         }
         has_any(&["object", "multipartupload", "governanceretention"]).then_some(Self::Object)

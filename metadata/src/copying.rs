@@ -41,7 +41,7 @@ pub struct OwedCopy {
     pub since_ms: u64,
     /// Whether a version has it, or the replaced version of its key that is to be copied next.
     pub is_needed: bool,
-    /// Whether its bucket's policy or one of its replication rules names the region.
+    /// Whether its bucket's policy, one of its replication rules or a pending snapshot names the region.
     pub is_named_by_bucket: bool,
     /// The key of one of the objects or uploads that have it.
     pub key: Vec<u8>,

@@ -76,6 +76,9 @@ pub enum MetadataError {
     /// Tell the client: the access settings, or the account's state, do not allow the change.
     #[error(transparent)]
     Refused(#[from] AccessRefusal),
+    /// Tell the client: a request about snapshots, forks or a change feed is refused.
+    #[error(transparent)]
+    History(#[from] crate::snapshots::HistoryError),
     /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,

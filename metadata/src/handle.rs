@@ -314,6 +314,9 @@ mod samples;
 mod sealing;
 mod secrets;
 mod settings;
+mod snapshot_jobs;
+mod snapshot_reads;
+mod snapshots;
 mod transfer;
 mod uploads;
 

@@ -52,6 +52,7 @@ pub mod samples;
 mod schema;
 mod servers;
 mod session;
+pub mod snapshots;
 mod sql;
 pub mod storage_class;
 mod tables;

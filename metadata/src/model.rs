@@ -96,6 +96,8 @@ pub struct Bucket {
     pub replication: BucketReplication,
     /// The account that owns it.
     pub owner: AccountId,
+    /// Whether it has history, or is a fork.
+    pub history: crate::snapshots::HistoryFlags,
     /// Only filled inside the commands that write to it.
     pub account_room: AccountRoom,
 }

@@ -137,6 +137,8 @@ mod seals;
 mod secrets;
 #[path = "conformance/shared_locks.rs"]
 mod shared_locks;
+#[path = "conformance/snapshots.rs"]
+mod snapshots;
 #[path = "conformance/stage.rs"]
 mod stage;
 #[path = "conformance/sweep.rs"]

@@ -15,6 +15,7 @@ mod crew;
 #[cfg(test)]
 mod cuts;
 pub mod drain;
+mod history;
 pub mod inventory;
 pub mod lease;
 pub mod lifecycle;
@@ -47,6 +48,7 @@ pub use clock_watch::ClockWatch;
 pub use config::{ConfigError, WorkerConfig};
 pub use crew::MoveWorker;
 pub use drain::{DrainHandle, Drainer, Draining, told_draining};
+pub use history::{HistoryCuts, HistoryJobs};
 pub use inventory::{Inventory, InventoryReport, Patience};
 pub use lease::{Leases, Terms};
 pub use lifecycle::{Lifecycle, LifecycleReport};

@@ -8,11 +8,11 @@ use holdfast_admin::upkeep::{Upkeep, remember_orders};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_replication::{
-    Census, Chore, DrainHandle, Drainer, EventFacts, Haste, Inventory, InventoryReport, Leases,
-    Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MoveWorker, Notifier, ParityReport,
-    ParitySampler, Patience, RebalanceHandle, Rebalancer, ReencodeHandle, Reencoder, RepairHandle,
-    Repairer, Rewrapper, Risk, SampleReport, Sampler, SpreadHandle, Spreader, Sweeper,
-    WebhookBoard, WorkerConfig, Workers,
+    Census, Chore, DrainHandle, Drainer, EventFacts, Haste, HistoryCuts, HistoryJobs, Inventory,
+    InventoryReport, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MoveWorker,
+    Notifier, ParityReport, ParitySampler, Patience, RebalanceHandle, Rebalancer, ReencodeHandle,
+    Reencoder, RepairHandle, Repairer, Rewrapper, Risk, SampleReport, Sampler, SpreadHandle,
+    Spreader, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
 use holdfast_sealing::Keyring;
 use holdfast_types::FragmentStore;
@@ -216,6 +216,8 @@ fn start_chores(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) {
     workers.start(Chore::fold_usage(metadata.clone()));
     workers.start(Chore::index_placements(metadata.clone()));
     workers.start(Chore::review_fallbacks(metadata.clone()));
+    workers.start(HistoryCuts::new(metadata.clone()));
+    workers.start(HistoryJobs::new(metadata.clone()));
     workers.start(LogTrimmer::new(metadata.clone()));
     workers.start(Rewrapper::new(metadata.clone(), ground.keyring.clone()));
 }

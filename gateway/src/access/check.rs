@@ -7,6 +7,7 @@ use holdfast_identity::{
 };
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
+use holdfast_metadata::snapshots::Point;
 
 use super::needs::{self, Need, Scope};
 use super::{Object, is_own, uses_acls};
@@ -19,6 +20,8 @@ pub(super) struct Check<'a> {
     pub(super) request: &'a Request,
     /// `None` if only the caller's own policies count.
     pub(super) bucket: Option<&'a BucketContext>,
+    /// The past state that is read.
+    point: Option<&'a Point>,
     pub(super) version_id: Option<&'a str>,
     pub(super) stored: Stored<'a>,
     /// The value of `s3:prefix`, if it is not the request's own.
@@ -66,6 +69,7 @@ impl<'a> Check<'a> {
         Self {
             request,
             bucket: None,
+            point: None,
             version_id,
             stored: Stored::Unread,
             prefix: None,
@@ -84,7 +88,9 @@ impl<'a> Check<'a> {
 
     pub(super) fn of(request: &'a Request, object: Object<'a>) -> Self {
         let name = object.bucket.bucket.name.as_str();
-        Self::new(request, Some(name), Some(object.key), object.version_id).in_bucket(object.bucket)
+        Self::new(request, Some(name), Some(object.key), object.version_id)
+            .in_bucket(object.bucket)
+            .at(object.point)
     }
 
     /// A listing of the object's bucket with its key as the prefix.
@@ -92,12 +98,18 @@ impl<'a> Check<'a> {
         let name = object.bucket.bucket.name.as_str();
         Self {
             prefix: Some(object.key),
+            point: object.point,
             ..Self::new(request, Some(name), None, None).in_bucket(object.bucket)
         }
     }
 
     pub(super) const fn in_bucket(mut self, bucket: &'a BucketContext) -> Self {
         self.bucket = Some(bucket);
+        self
+    }
+
+    pub(super) const fn at(mut self, point: Option<&'a Point>) -> Self {
+        self.point = point;
         self
     }
 
@@ -123,9 +135,14 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// Requires one action. While the version is unread, a decision that depends on it passes.
+    /// Requires one action, and on a past state also `holdfast:ReadHistory`. While the version is unread, a
+    /// decision that depends on it passes.
     pub(super) fn require(&self, need: Need) -> Result<(), S3Error> {
-        self.require_on(need, &self.resource)
+        self.require_on(need, &self.resource)?;
+        match self.point {
+            Some(_) => self.require_on(need.of_history(), &self.resource),
+            None => Ok(()),
+        }
     }
 
     fn require_on(&self, need: Need, resource: &str) -> Result<(), S3Error> {

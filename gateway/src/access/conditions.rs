@@ -15,6 +15,7 @@ use super::facts::{Document, Facts, UNREADABLE};
 use super::needs::Scope;
 use crate::s3::encode::decode_path;
 use crate::s3::header;
+use crate::s3::name::BucketName;
 use crate::s3::op::OperationKind as Op;
 use crate::s3::sigv4::AmzDate;
 use crate::s3::time::Timestamp;
@@ -235,7 +236,9 @@ impl Check<'_> {
                     .rsplit_once("?versionId=")
                     .map_or(path, |(path, _)| path);
                 let decoded = decode_path(&path.replace('+', " "));
-                decoded.map_or(Lookup::Unknown, |path| Lookup::One(path.into()))
+                decoded.map_or(Lookup::Unknown, |path| {
+                    Lookup::One(without_alias(path).into())
+                })
             }
         }
     }
@@ -324,4 +327,13 @@ fn readable(value: Option<&str>) -> Lookup<'_> {
 
 fn flag(value: bool) -> Lookup<'static> {
     Some(if value { "true" } else { "false" }).into()
+}
+
+/// `BUCKET/KEY` with the real bucket, so that an alias does not evade a condition on a copy's source.
+fn without_alias(path: String) -> String {
+    let (name, key) = path.split_once('/').unwrap_or_default();
+    match BucketName::parse_addressed(name) {
+        Ok(bucket) if bucket.point().is_some() => format!("{}/{key}", bucket.as_str()),
+        _ => path,
+    }
 }

@@ -2,7 +2,8 @@
 
 use holdfast_identity::{Outcome, Principal};
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::model::{Version, VersionId, VersionSelector};
+use holdfast_metadata::model::{Detail, Version, VersionId, VersionSelector};
+use holdfast_metadata::snapshots::Point;
 use holdfast_metadata::{Metadata, MetadataError};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -12,7 +13,7 @@ use super::needs::{self, Need, Scope};
 use super::{Facts, Object, authorize_missing, released_keys, uses_acls};
 use crate::ops::metadata_failure;
 use crate::request::Request;
-use crate::s3::error::S3Error;
+use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::head::Headers;
 use crate::s3::name::BucketName;
 use crate::s3::op::OperationKind;
@@ -27,7 +28,7 @@ pub struct Question<'a> {
     pub principal: Principal,
     /// An S3 action such as `s3:ListBucket` or an operation such as `HeadObject`, in any letter case.
     pub action: &'a str,
-    /// The bucket.
+    /// The bucket, or the alias of a past state.
     pub bucket: Option<&'a str>,
     /// The object's key.
     pub key: Option<&'a str>,
@@ -66,7 +67,7 @@ pub struct Step {
 /// `InvalidArgument` for an unknown action or a resource that does not fit it, `NoSuchBucket`, and
 /// failures of the metadata.
 pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Explanation, S3Error> {
-    let (kind, only) = resolve(question.action).ok_or_else(|| {
+    let (kind, only) = resolve(&question).ok_or_else(|| {
         let message = "There is no such S3 action or operation. Give a name such as GetObject or s3:ListBucket.";
         S3Error::invalid_argument(message, "action", question.action)
     })?;
@@ -75,14 +76,22 @@ pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Expl
     let mut request = Request::internal("explain", "", Timestamp::from_ms(metadata.now_ms()));
     request.principal = question.principal.clone();
     request.facts = facts(kind, &question);
-    if let Some(name) = name.filter(|_| scope != Scope::NewBucket) {
-        let parsed = BucketName::parse(name)?;
-        let context = metadata.request_context(None, Some(name)).await;
+    let parsed = name
+        .filter(|_| scope != Scope::NewBucket)
+        .map(BucketName::parse_addressed)
+        .transpose()?;
+    if let Some(parsed) = &parsed {
+        kind.check_alias(parsed)?;
+        let context = metadata.request_context(None, Some(parsed.as_str())).await;
         let found = context.map_err(metadata_failure)?.bucket;
-        request.bucket = Some(found.ok_or_else(|| S3Error::no_such_bucket(&parsed))?);
+        request.bucket = Some(found.ok_or_else(|| S3Error::no_such_bucket(parsed))?);
     }
+    let name = parsed.as_ref().map(BucketName::as_str).or(name);
+    let point = parsed.as_ref().and_then(BucketName::point);
     let version = match (&request.bucket, key) {
-        (Some(bucket), Some(key)) => version(metadata, bucket, key, question.version_id).await?,
+        (Some(bucket), Some(key)) => {
+            version(metadata, (bucket, point), key, question.version_id).await?
+        }
         _ => None,
     };
     let mut check = Check::new(&request, name, key, question.version_id);
@@ -90,10 +99,13 @@ pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Expl
     if scope == Scope::Version {
         check = check.on(version.as_ref().map_or(Stored::Missing, Stored::Version));
     }
-    let all: Vec<Need> = match only {
+    let mut all: Vec<Need> = match only {
         Some(need) => vec![need],
         None => needs::all(kind, question.version_id, &request.facts).collect(),
     };
+    if point.is_some() && all[0].action != needs::READ_HISTORY {
+        all.push(all[0].of_history());
+    }
     let mut steps: Vec<Step> = all.into_iter().map(|need| step(&check, need)).collect();
     if let (Some(bucket), Some(key), Stored::Missing, None) =
         (check.bucket, key, check.stored, only)
@@ -104,6 +116,7 @@ pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Expl
             &request,
             Object {
                 bucket,
+                point,
                 key,
                 version_id,
             },
@@ -116,14 +129,27 @@ pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Expl
 }
 
 /// The operation that a name stands for and, if the name is an action, that action.
-fn resolve(name: &str) -> Option<(OperationKind, Option<Need>)> {
+fn resolve(question: &Question<'_>) -> Option<(OperationKind, Option<Need>)> {
+    let name = question.action;
+    if [needs::READ_HISTORY, "ReadHistory"]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name))
+    {
+        let kind = match question.key {
+            Some(_) => OperationKind::GetObject,
+            None => OperationKind::ListObjects,
+        };
+        return Some((kind, Some(needs::main(kind, None).of_history())));
+    }
     let mut kinds = OperationKind::ALL.iter().copied();
     match kinds.find(|kind| kind.name().eq_ignore_ascii_case(name)) {
         Some(OperationKind::DeleteObjects) => Some((OperationKind::DeleteObject, None)),
         Some(OperationKind::GetObjects) => Some((OperationKind::GetObject, None)),
         Some(kind) => Some((kind, None)),
         None => {
-            let found = needs::of_action(name).or_else(|| needs::of_action(&format!("s3:{name}")));
+            let found = ["", "s3:", "holdfast:"]
+                .iter()
+                .find_map(|service| needs::of_action(&format!("{service}{name}")));
             found.map(|(kind, need)| (kind, Some(need)))
         }
     }
@@ -178,18 +204,32 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
 
 async fn version(
     metadata: &Metadata,
-    bucket: &BucketContext,
+    (context, point): (&BucketContext, Option<&Point>),
     key: &str,
     version_id: Option<&str>,
 ) -> Result<Option<Version>, S3Error> {
     let exact = |id: &str| VersionSelector::Exact(VersionId(id.to_owned()));
     let selector = version_id.map_or(VersionSelector::Current, exact);
-    match metadata
-        .version(bucket.bucket.id, key.as_bytes(), &selector)
-        .await
-    {
+    let (bucket, key) = (&context.bucket, key.as_bytes());
+    let found = if point.is_some() || bucket.history.is_fork {
+        match metadata
+            .find_at(bucket, point, key, None, Detail::Plain)
+            .await
+        {
+            Ok(found) if version_id.is_some_and(|id| id != found.version.version_id.0) => {
+                return Ok(None);
+            }
+            found => found.map(|it| it.version),
+        }
+    } else {
+        metadata.version(bucket.id, key, &selector).await
+    };
+    match found {
         Ok(version) => Ok(Some(version).filter(|it| !it.is_delete_marker)),
         Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion) => Ok(None),
+        Err(MetadataError::History(error)) => {
+            Err(S3Error::message(ErrorCode::NoSuchBucket, error.to_string()))
+        }
         Err(error) => Err(metadata_failure(error)),
     }
 }
@@ -201,7 +241,11 @@ fn missing_object(request: &Request, object: Object<'_>) -> Option<Step> {
         action: needs::LIST_BUCKET,
         scope: Scope::Bucket,
     };
-    let mut step = step(&Check::listing(request, object), need);
+    let listing = Check::listing(request, object);
+    let mut step = match step(&listing, need) {
+        listed if listed.allowed && object.point.is_some() => step(&listing, need.of_history()),
+        refused => refused,
+    };
     step.reason = format!(
         "the object does not exist, which is reported only to a caller who may list it: {}",
         step.reason

@@ -22,12 +22,13 @@ mod stored;
 use holdfast_identity::{Identity, ObjectOwnership};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
+use holdfast_metadata::snapshots::Point;
 
 use self::check::{Check, Stored, refusal};
 use self::needs::{Need, Scope};
 use crate::request::Request;
 use crate::s3::address::Target;
-use crate::s3::error::S3Error;
+use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::header;
 use crate::s3::name::{BucketName, ObjectKey, VersionId};
 use crate::s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, WriteCondition};
@@ -49,8 +50,27 @@ pub(crate) struct Authorized {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Object<'a> {
     pub(crate) bucket: &'a BucketContext,
+    /// The past state in which it is read.
+    pub(crate) point: Option<&'a Point>,
     pub(crate) key: &'a str,
     pub(crate) version_id: Option<&'a str>,
+}
+
+impl<'a> Object<'a> {
+    /// An object in the state of `bucket` that `name` addresses.
+    pub(crate) fn named(
+        name: &'a BucketName,
+        bucket: &'a BucketContext,
+        key: &'a ObjectKey,
+        version_id: Option<&'a VersionId>,
+    ) -> Self {
+        Self {
+            bucket,
+            point: name.point(),
+            key: key.as_str(),
+            version_id: version_id.map(VersionId::as_str),
+        }
+    }
 }
 
 /// Refuses a request whose head shows that it is not allowed, or whose bucket does not exist.
@@ -72,7 +92,7 @@ pub(crate) fn authorize(request: &Request, target: &Target) -> Result<Authorized
         }
         (Scope::Account | Scope::NewBucket, ..) | (_, None, _) => check,
         (_, Some(name), None) => return Err(missing_bucket(&check, kind, name)),
-        (_, Some(_), Some(bucket)) => check.in_bucket(bucket),
+        (_, Some(name), Some(bucket)) => check.in_bucket(bucket).at(name.point()),
     };
     let needs_document = match (check.operation(kind), check.lacked_document()) {
         (Ok(()), _) => false,
@@ -118,11 +138,7 @@ pub(crate) fn authorize_parsed(
     }
     if let Operation::RenameObject(rename) = operation {
         let bucket = authorize_source(request, &rename.bucket, &rename.source, None)?;
-        let source = Object {
-            bucket,
-            key: rename.source.as_str(),
-            version_id: None,
-        };
+        let source = Object::named(&rename.bucket, bucket, &rename.source, None);
         let delete = needs::main(OperationKind::DeleteObject, None);
         let if_match = request.facts.header(header::RENAME_SOURCE_IF_MATCH);
         let mut deleting = request.clone();
@@ -138,7 +154,7 @@ pub(crate) fn other_source_bucket<'o>(
     target: &Target,
 ) -> Option<&'o BucketName> {
     let source = &copy_source(operation)?.bucket;
-    (Some(source) != target.bucket()).then_some(source)
+    (Some(source.as_str()) != target.bucket().map(BucketName::as_str)).then_some(source)
 }
 
 /// Checks one key of DeleteObjects or GetObjects as if `kind` had been sent for it.
@@ -153,6 +169,22 @@ pub(crate) fn authorize_listed(
         request.charge();
     }
     Ok(())
+}
+
+/// Refuses GetObjects of a past state as a whole unless one of its keys can be allowed. Otherwise the lookup would
+/// show every caller whether the state exists.
+pub(crate) fn authorize_any_listed<'a>(
+    request: &Request,
+    objects: impl Iterator<Item = Object<'a>>,
+) -> Result<(), S3Error> {
+    let mut first_refusal = None;
+    for object in objects {
+        match authorize_listed(request, OperationKind::GetObject, object) {
+            Ok(()) => return Ok(()),
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+        }
+    }
+    Err(first_refusal.unwrap_or(S3Error::new(ErrorCode::AccessDenied)))
 }
 
 /// Checks one key of DeleteObjects, with the condition that the document gives it.
@@ -243,22 +275,19 @@ pub(crate) fn authorize_copied_tags(
     (from, version): (&BucketContext, &Version),
     to: &BucketContext,
 ) -> Result<(), S3Error> {
-    let source = Object {
-        bucket: from,
-        key: copy.source.key.as_str(),
-        version_id: copy.source.version_id.as_ref().map(VersionId::as_str),
-    };
+    let source = Object::named(
+        &copy.source.bucket,
+        from,
+        &copy.source.key,
+        copy.source.version_id.as_ref(),
+    );
     let read = needs::main(OperationKind::GetObjectTagging, source.version_id);
     Check::of(request, source)
         .on(Stored::Version(version))
         .require(read)?;
     let mut tagging = request.clone();
     tagging.facts.tags = version.attributes.tags.clone();
-    let destination = Object {
-        bucket: to,
-        key: copy.key.as_str(),
-        version_id: None,
-    };
+    let destination = Object::named(&copy.bucket, to, &copy.key, None);
     Check::of(&tagging, destination).operation(OperationKind::CopyObject)
 }
 
@@ -278,7 +307,7 @@ fn authorize_source<'r>(
     let Some(found) = request.bucket_named(bucket) else {
         return Err(missing_bucket(&check, kind, bucket));
     };
-    check.in_bucket(found).operation(kind)?;
+    check.in_bucket(found).at(bucket.point()).operation(kind)?;
     Ok(found)
 }
 

@@ -41,6 +41,8 @@ struct Rule {
 pub(super) const LIST_BUCKET: &str = "s3:ListBucket";
 pub(super) const PUT_OBJECT_TAGGING: &str = "s3:PutObjectTagging";
 pub(super) const PUT_OBJECT_ACL: &str = "s3:PutObjectAcl";
+/// Needed in addition to each action on a past state, on the same resource.
+pub(super) const READ_HISTORY: &str = "holdfast:ReadHistory";
 const BYPASS: &str = "s3:BypassGovernanceRetention";
 
 #[rustfmt::skip]
@@ -87,6 +89,11 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::CommitGroup => on(Bucket, "s3:CommitAtomicGroup"),
         Op::AbortGroup => on(Bucket, "s3:AbortAtomicGroup"),
 
+        Op::CreateSnapshot => on(Bucket, "holdfast:CreateSnapshot"),
+        Op::ListSnapshots => on(Bucket, "holdfast:ListSnapshots"),
+        Op::DeleteSnapshot => on(Bucket, "holdfast:DeleteSnapshot"),
+        Op::ListChanges => on(Bucket, "holdfast:ReadChanges"),
+
         Op::GetBucketLocation => on(Bucket, "s3:GetBucketLocation"),
         Op::GetBucketVersioning => on(Bucket, "s3:GetBucketVersioning"),
         Op::PutBucketVersioning => on(Bucket, "s3:PutBucketVersioning"),
@@ -120,6 +127,16 @@ const fn rule(kind: OperationKind) -> Rule {
         Op::GetBucketLogging => on(Bucket, "s3:GetBucketLogging"),
         Op::GetBucketRequestPayment => on(Bucket, "s3:GetBucketRequestPayment"),
         Op::GetBucketAccelerateConfiguration => on(Bucket, "s3:GetAccelerateConfiguration"),
+    }
+}
+
+impl Need {
+    /// The action that is needed with this one on a past state.
+    pub(super) const fn of_history(self) -> Self {
+        Self {
+            action: READ_HISTORY,
+            ..self
+        }
     }
 }
 
@@ -237,7 +254,12 @@ mod tests {
             for version_id in [None, Some("v")] {
                 let action = main(kind, version_id).action;
                 let reads = action.starts_with("s3:Get") || action.starts_with("s3:List");
-                assert_eq!(reads, is_read, "{}", entry.name);
+                assert_eq!(
+                    reads,
+                    is_read && action.starts_with("s3:"),
+                    "{}",
+                    entry.name
+                );
             }
         }
     }

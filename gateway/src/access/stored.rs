@@ -71,6 +71,7 @@ pub(crate) fn authorize_staged(
     };
     let object = Object {
         bucket,
+        point: None,
         key: &String::from_utf8_lossy(&write.key),
         version_id: None,
     };

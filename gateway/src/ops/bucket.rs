@@ -8,6 +8,7 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::model::{Bucket, Versioning};
+use holdfast_metadata::snapshots::HistoryError;
 
 use super::Handler;
 use super::error::{Target, corrupt, metadata_failure, unavailable};
@@ -110,7 +111,13 @@ impl Handler {
         input: DeleteBucketInput,
     ) -> Result<DeleteBucketOutput, S3Error> {
         let removed = self.metadata.delete_bucket(input.bucket.as_str()).await;
-        removed.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        removed.map_err(|error| match error {
+            MetadataError::History(HistoryError::Conflict(obstacle)) => {
+                S3Error::message(ErrorCode::BucketNotEmpty, obstacle)
+                    .with("BucketName", input.bucket.as_str())
+            }
+            other => Target::bucket(&input.bucket).error(other),
+        })?;
         Ok(DeleteBucketOutput {})
     }
 
@@ -118,7 +125,7 @@ impl Handler {
         &self,
         input: &HeadBucketInput,
     ) -> Result<HeadBucketOutput, S3Error> {
-        self.bucket(&input.bucket).await?;
+        self.check_exists(&input.bucket).await?;
         Ok(HeadBucketOutput {
             region: self.region.to_string(),
         })
@@ -129,7 +136,7 @@ impl Handler {
         input: &GetBucketLocationInput,
     ) -> Result<GetBucketLocationOutput, S3Error> {
         // Clients sign for the region that they find here, so it is never a policy's name.
-        self.bucket(&input.bucket).await?;
+        self.check_exists(&input.bucket).await?;
         Ok(GetBucketLocationOutput {
             region: self.region.to_string(),
         })
@@ -213,6 +220,10 @@ impl Handler {
         &self,
         input: &GetBucketVersioningInput,
     ) -> Result<GetBucketVersioningOutput, S3Error> {
+        if input.bucket.point().is_some() {
+            self.check_exists(&input.bucket).await?;
+            return Ok(GetBucketVersioningOutput { status: None });
+        }
         let status = match self.bucket(&input.bucket).await?.versioning {
             Versioning::Unversioned => None,
             Versioning::Enabled => Some(VersioningStatus::Enabled),

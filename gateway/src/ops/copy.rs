@@ -61,7 +61,9 @@ impl Handler {
         for _ in 0..ATTEMPTS {
             let found = self.copy_source(&input).await?;
             let stored = found.version.attributes.encryption.as_ref();
-            let is_itself = input.source.bucket == input.bucket && input.source.key == input.key;
+            // Also from the bucket's own past.
+            let is_itself = input.source.bucket.as_str() == input.bucket.as_str()
+                && input.source.key == input.key;
             // By a copy onto itself an object is encrypted as its bucket was told since; what is
             // encrypted is not written in the clear because nobody said anything.
             let loses = chosen == Chosen::Plain && stored == Some(&Encryption::ServerKey);

@@ -13,7 +13,7 @@ use super::convert;
 use super::error::Target;
 use crate::access::{self, Object};
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::{BucketName, VersionId};
+use crate::s3::name::BucketName;
 use crate::s3::op::{
     DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeleteResult,
     ObjectToDelete,
@@ -50,11 +50,8 @@ impl Handler {
             .map_err(|e| Target::bucket(bucket).error(e))?;
         let results: Vec<DeleteResult> = futures::stream::iter(input.objects)
             .map(|object| async move {
-                let listed = Object {
-                    bucket: context,
-                    key: object.key.as_str(),
-                    version_id: object.version_id.as_ref().map(VersionId::as_str),
-                };
+                let listed =
+                    Object::named(bucket, context, &object.key, object.version_id.as_ref());
                 let outcome =
                     match access::authorize_listed_delete(&self.request, listed, &object.condition)
                     {

@@ -9,6 +9,7 @@ use holdfast_erasure::{GetError, PutError};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
+use holdfast_metadata::snapshots::HistoryError;
 use holdfast_types::{Drive, FailureDomain, Layout};
 
 use crate::metrics::PutFailure;
@@ -137,6 +138,7 @@ impl<'a> Target<'a> {
             | MetadataError::StaleContext
             | MetadataError::Secret(_) => metadata_failure(error),
             MetadataError::Refused(refusal) => super::public_access::refusal(&refusal),
+            MetadataError::History(error) => self.history_error(&error),
             MetadataError::NoRoom(_) => {
                 unavailable("The metadata store is out of space. Please retry later.")
                     .because(error)
@@ -148,6 +150,32 @@ impl<'a> Target<'a> {
             | MetadataError::Database(_)
             | MetadataError::Corrupt(_) => S3Error::internal(error),
         }
+    }
+
+    /// Like [`Self::error`], for a request about a snapshot itself.
+    pub(super) fn snapshot_error(&self, error: MetadataError) -> S3Error {
+        match error {
+            MetadataError::History(missing @ HistoryError::NoSuchSnapshot { .. }) => {
+                S3Error::message(ErrorCode::NoSuchSnapshot, missing.to_string())
+            }
+            other => self.error(other),
+        }
+    }
+
+    fn history_error(&self, error: &HistoryError) -> S3Error {
+        let code = match error {
+            // A client stops at this code. It could take an unknown 404 for a missing key.
+            HistoryError::NoSuchSnapshot { .. } | HistoryError::OutsideWindow(_) => {
+                ErrorCode::NoSuchBucket
+            }
+            HistoryError::SnapshotExists { .. } => ErrorCode::SnapshotAlreadyExists,
+            HistoryError::Locked { .. } => ErrorCode::AccessDenied,
+            HistoryError::Conflict(_) => ErrorCode::InvalidBucketState,
+            HistoryError::Invalid(_) => ErrorCode::InvalidArgument,
+            HistoryError::CursorTooOld => ErrorCode::CursorTooOld,
+            HistoryError::Full => ErrorCode::QuotaExceeded,
+        };
+        S3Error::message(code, error.to_string()).with("BucketName", self.bucket.to_string())
     }
 
     fn of_bucket(&self, code: ErrorCode) -> S3Error {

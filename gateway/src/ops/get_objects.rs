@@ -4,6 +4,7 @@
 //! Everything else is an ordinary GetObject: larger objects, objects in other regions, and small objects that failed at
 //! the first try. So this file needs no retries of its own, and a row that has become stale does no harm: a blob's
 //! id is never used again, and GetObject looks the key up anew. Nothing is read ahead of the current window.
+//! In a past state or a fork, every object is an ordinary GetObject.
 
 mod memory;
 mod small;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::model::{LocatedSlice, Version};
 use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) use self::memory::BatchMemory;
@@ -21,6 +23,7 @@ use self::memory::Window;
 use self::small::SmallRead;
 use super::Handler;
 use super::error::Target;
+use super::history::needs_history;
 use crate::access::{self, Object};
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
@@ -77,6 +80,11 @@ impl Handler {
     ) -> Result<GetObjectsOutput, S3Error> {
         let bucket = self.bucket_context(&input.bucket).await?;
         self.check_region(&bucket.bucket)?;
+        if input.bucket.point().is_some() {
+            let objects = input.objects.iter();
+            let objects = objects.map(|it| Object::named(&input.bucket, &bucket, &it.key, None));
+            access::authorize_any_listed(&self.request, objects)?;
+        }
         let mut batch = Batch {
             gateway: self.clone(),
             input: input.clone(),
@@ -96,6 +104,27 @@ impl Handler {
             piece.map(|piece| piece.map(|piece| (piece, batch)))
         });
         Ok(pieces.boxed())
+    }
+
+    /// The objects that exist, each with its only slice if that is known.
+    async fn find_listed(
+        &self,
+        name: &BucketName,
+        context: &BucketContext,
+        objects: &[ObjectToGet],
+        window_bytes: u64,
+    ) -> Result<Vec<(Version, Option<LocatedSlice>)>, MetadataError> {
+        let (bucket, keys) = (&context.bucket, objects.iter().map(|it| it.key.as_bytes()));
+        if !needs_history(name, bucket) {
+            let keys: Vec<_> = keys.collect();
+            return self
+                .metadata
+                .find_many(bucket.id, &keys, window_bytes)
+                .await;
+        }
+        let keys: Vec<_> = keys.map(<[u8]>::to_vec).collect();
+        let found = Box::pin(self.metadata.objects_at(bucket, name.point(), &keys)).await?;
+        Ok(found.into_iter().map(|version| (version, None)).collect())
     }
 
     async fn get_listed(
@@ -161,10 +190,7 @@ impl Batch {
         let (gateway, bucket) = (&self.gateway, &self.input.bucket);
         let rest = &self.input.objects[self.sent..];
         let objects = &rest[..rest.len().min(self.window.keys)];
-        let keys: Vec<&[u8]> = objects.iter().map(|object| object.key.as_bytes()).collect();
-        let found = gateway
-            .metadata
-            .find_many(self.bucket.bucket.id, &keys, self.window.bytes);
+        let found = gateway.find_listed(bucket, &self.bucket, objects, self.window.bytes);
         let found = match found.await {
             Ok(found) => Some(found),
             // One damaged row must not fail the other objects.
@@ -177,11 +203,7 @@ impl Batch {
         });
         for object in objects {
             let request = &gateway.request;
-            let listed = Object {
-                bucket: &self.bucket,
-                key: object.key.as_str(),
-                version_id: None,
-            };
+            let listed = Object::named(bucket, &self.bucket, &object.key, None);
             let row = by_key.as_ref().map(|rows| rows.get(object.key.as_bytes()));
             let allowed = match row {
                 // GetObject authorizes the version that it finds.

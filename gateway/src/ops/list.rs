@@ -7,7 +7,7 @@ use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{BucketId, ListEntry, ListPage, ListQuery, Version};
 
 use super::Handler;
-use super::error::{Target, corrupt};
+use super::error::corrupt;
 use super::{convert, owners};
 use crate::s3::error::S3Error;
 use crate::s3::op::{
@@ -23,13 +23,13 @@ impl Handler {
     ) -> Result<ListObjectsOutput, S3Error> {
         let context = self.bucket_context(&input.bucket).await?;
         let Some(query) = query(context.bucket.id, &input.filter, input.marker.as_bytes()) else {
+            self.check_exists(&input.bucket).await?;
             return Ok(ListObjectsOutput::default());
         };
-        let found = self.metadata.list_objects(&query).await;
-        let page = object_page(
-            &context.access,
-            found.map_err(|e| Target::bucket(&input.bucket).error(e))?,
-        )?;
+        let found = self
+            .list_visible(&input.bucket, &context.bucket, &query)
+            .await?;
+        let page = object_page(&context.access, found)?;
         Ok(ListObjectsOutput {
             bucket_owner: Owner::from(&context.access.owner),
             objects: page.objects,
@@ -49,13 +49,13 @@ impl Handler {
             .as_ref()
             .map_or(start_after, |position| &position.0);
         let Some(query) = query(context.bucket.id, &input.filter, after) else {
+            self.check_exists(&input.bucket).await?;
             return Ok(ListObjectsV2Output::default());
         };
-        let found = self.metadata.list_objects(&query).await;
-        let page = object_page(
-            &context.access,
-            found.map_err(|e| Target::bucket(&input.bucket).error(e))?,
-        )?;
+        let found = self
+            .list_visible(&input.bucket, &context.bucket, &query)
+            .await?;
+        let page = object_page(&context.access, found)?;
         Ok(ListObjectsV2Output {
             bucket_owner: Owner::from(&context.access.owner),
             objects: page.objects,

@@ -5,6 +5,7 @@ use holdfast_metadata::model::{ListEntry, Version};
 
 use super::Handler;
 use super::error::Target;
+use super::history::needs_history;
 use super::list;
 use super::{convert, owners};
 use crate::s3::error::S3Error;
@@ -30,11 +31,18 @@ impl Handler {
             &input.filter,
             input.key_marker.as_bytes(),
         ) else {
+            self.check_exists(&input.bucket).await?;
             return Ok(ListObjectVersionsOutput::default());
         };
-        query.after_version = after_version.filter(|_| query.after.is_some());
-        let page = self.metadata.list_versions(&query).await;
-        let page = page.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        let page = if needs_history(&input.bucket, &context.bucket) {
+            // Each key has one version, so the page begins after the key marker.
+            self.list_visible(&input.bucket, &context.bucket, &query)
+                .await?
+        } else {
+            query.after_version = after_version.filter(|_| query.after.is_some());
+            let page = self.metadata.list_versions(&query).await;
+            page.map_err(|e| Target::bucket(&input.bucket).error(e))?
+        };
         let next = page
             .entries
             .last()

@@ -3,10 +3,11 @@
 //! The command that publishes decides. Here only a write that adds all its bytes, whatever it
 //! replaces, is looked at, so that nothing is refused that might fit.
 
+use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{
     AccountUsage, Bucket, ChangeCause, Usage, VersionSelector, Versioning,
 };
-
+use holdfast_metadata::snapshots::HistoryError;
 use uuid::Uuid;
 
 use super::Handler;
@@ -27,7 +28,7 @@ pub(super) enum Adds<'k> {
 }
 
 impl Handler {
-    /// Refuses `len` bytes that the quota of the bucket, or of its account, has no room for now.
+    /// Refuses `len` bytes that the quota of the bucket or its account, or the state of its history, does not allow now.
     pub(super) async fn check_quota(
         &self,
         bucket: &Bucket,
@@ -35,9 +36,15 @@ impl Handler {
         adds: Adds<'_>,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
+        if bucket.history.is_deleting {
+            return Err(target.error(MetadataError::NoSuchBucket));
+        }
         // A form says only at its end how long its file was.
         if self.origin.cause == ChangeCause::Form {
             return Ok(());
+        }
+        if bucket.history.is_full && len > 0 {
+            return Err(target.error(HistoryError::Full.into()));
         }
         let more = Usage {
             versions: u64::from(matches!(adds, Adds::Object(_))),

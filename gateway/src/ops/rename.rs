@@ -48,15 +48,11 @@ impl Handler {
     ) -> Result<RenameObject, S3Error> {
         let found = self.find(&input.bucket, &input.source, None).await?;
         let context = self.bucket_context(&input.bucket).await?;
-        let source = Object {
-            bucket: &context,
-            key: input.source.as_str(),
-            version_id: None,
-        };
+        let source = Object::named(&input.bucket, &context, &input.source, None);
         access::authorize_renamed(&self.request, (source, &found.version), input.key.as_str())?;
         Self::check_stored_acl(&context, &found.version.attributes)?;
         check(&input.source_conditions, &found, "x-amz-rename-source-")?;
-        let destination = self.check_destination(input).await?;
+        let destination = self.check_destination(input, &context.bucket).await?;
         let Found {
             bucket, version, ..
         } = &found;
@@ -82,6 +78,7 @@ impl Handler {
     async fn check_destination(
         &self,
         input: &RenameObjectInput,
+        bucket: &Bucket,
     ) -> Result<ExpectedObject, S3Error> {
         let conditions = &input.conditions;
         if *conditions == ReadConditions::default() {
@@ -89,7 +86,13 @@ impl Handler {
         }
         // The conditions were authorized with the head, as those of a PUT are.
         match self
-            .look_up(&input.bucket, &input.key, None, None, Detail::Plain)
+            .look_up(
+                (&input.bucket, bucket),
+                &input.key,
+                None,
+                None,
+                Detail::Plain,
+            )
             .await
         {
             Ok(found) => {

@@ -8,6 +8,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::model::ChangeCause;
 
+use super::inherit::Write as _;
 use super::{Gateway, Handler};
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
@@ -34,10 +35,13 @@ macro_rules! run {
         Handler::for_read($self, $context).$method(&$input).await
     };
     // To its end, whoever leaves.
-    (write $name:ident, $self:ident, $context:ident, $method:ident($($input:ident),*)) => {{
+    (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
         let handler = Handler::for_write($self, $context, cause(OperationKind::$name));
         // Boxed at once: it has many kilobytes, and each move would copy them.
-        let work = Box::pin(async move { handler.$method($($input),*).await });
+        let work = Box::pin(async move {
+            handler.inherit($input.changed_keys()).await?;
+            handler.$method($input $(, $body)?).await
+        });
         $self.to_its_end(work).await
     }};
 }

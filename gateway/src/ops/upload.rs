@@ -105,6 +105,7 @@ impl Handler {
         }
         let object = Object {
             bucket: &context,
+            point: None,
             key: key.as_str(),
             version_id: None,
         };

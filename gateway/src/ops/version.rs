@@ -11,6 +11,7 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
+use super::history::needs_history;
 use super::object_lock;
 use crate::access::{self, Object};
 use crate::s3::error::{ErrorCode, S3Error};
@@ -124,12 +125,10 @@ impl Handler {
         detail: Detail,
     ) -> Result<Found, S3Error> {
         let bucket = self.bucket_context(bucket_name).await?;
-        let found = self.look_up(bucket_name, key, version_id, at, detail).await;
-        let object = Object {
-            bucket: &bucket,
-            key: key.as_str(),
-            version_id: version_id.map(VersionId::as_str),
-        };
+        let found = self
+            .look_up((bucket_name, &bucket.bucket), key, version_id, at, detail)
+            .await;
+        let object = Object::named(bucket_name, &bucket, key, version_id);
         match &found {
             Ok(found) => access::authorize_version(&self.request, object, &found.version)?,
             Err(error) if is_missing(error) => access::authorize_missing(&self.request, object)?,
@@ -141,17 +140,20 @@ impl Handler {
     /// [`Self::find_with`] without authorization.
     pub(super) async fn look_up(
         &self,
-        bucket_name: &BucketName,
+        (bucket_name, bucket): (&BucketName, &Bucket),
         key: &ObjectKey,
         version_id: Option<&VersionId>,
         at: Option<u64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
         let selector = convert::selector(version_id)?;
-        let found = self
-            .metadata
-            .find_with(bucket_name.as_str(), key.as_bytes(), &selector, at, detail)
-            .await;
+        let found = if needs_history(bucket_name, bucket) {
+            Box::pin(self.find_in_history((bucket_name, bucket), key, &selector, at, detail)).await
+        } else {
+            self.metadata
+                .find_with(bucket_name.as_str(), key.as_bytes(), &selector, at, detail)
+                .await
+        };
         let target = Target::object(bucket_name, key, version_id);
         let found = found.map_err(|e| target.error(e))?;
         let authorized = self.request.bucket_named(bucket_name);
@@ -253,11 +255,12 @@ impl Handler {
             return Ok(());
         }
         let bucket = self.bucket_context(&input.bucket).await?;
-        let object = Object {
-            bucket: &bucket,
-            key: input.key.as_str(),
-            version_id: input.version_id.as_ref().map(VersionId::as_str),
-        };
+        let object = Object::named(
+            &input.bucket,
+            &bucket,
+            &input.key,
+            input.version_id.as_ref(),
+        );
         let may = |kind| access::would_allow(&self.request, kind, object, &found.version);
         if !may(OperationKind::GetObjectTagging) {
             head.attributes.tags = TagSet::default();

@@ -44,7 +44,7 @@ impl Addressing {
             return None;
         }
         let bucket = host.strip_suffix(LOCALHOST)?.strip_suffix('.')?;
-        BucketName::parse(bucket).ok()
+        BucketName::parse_addressed(bucket).ok()
     }
 
     /// The same, with [`LOCALHOST`] as a domain.
@@ -63,7 +63,7 @@ impl Addressing {
             return (host, Vec::new());
         }
         let names = host.match_indices('.').map(|(at, _)| &host[..at]);
-        let buckets = names.filter_map(|name| BucketName::parse(name).ok());
+        let buckets = names.filter_map(|name| BucketName::parse_addressed(name).ok());
         let buckets = buckets.take(MAX_POSSIBLE).collect();
         (host, buckets)
     }
@@ -166,7 +166,7 @@ impl Target {
         if bucket.is_empty() && key.is_empty() {
             return Ok(Self::Service);
         }
-        let bucket = BucketName::parse(&decode_path(bucket)?)?;
+        let bucket = BucketName::parse_addressed(&decode_path(bucket)?)?;
         if key.is_empty() {
             return Ok(Self::Bucket(bucket));
         }

@@ -125,9 +125,10 @@ fn allow(headers: &mut HeaderMap, rule: &CorsRule, matched: OriginMatch, origin:
     vary(headers);
 }
 
-/// Tells caches that the response depends on the request's origin.
+/// Tells caches that the response depends on the request's origin, and on the state that it reads.
 pub fn vary(headers: &mut HeaderMap) {
-    let names = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
+    let names =
+        "Origin, Access-Control-Request-Headers, Access-Control-Request-Method, x-holdfast-as-of";
     if !headers.get_all(VARY).iter().any(|value| value == names) {
         headers.append(VARY, HeaderValue::from_static(names));
     }

@@ -72,6 +72,7 @@ codes! {
     BucketNotEmpty 409 "The bucket you tried to delete is not empty"
     ConditionalRequestConflict 409 "The conditional request cannot succeed due to a conflicting operation against this resource."
     CredentialsNotSupported 400 "This request does not support credentials."
+    CursorTooOld 410 "The change feed no longer has all changes after the cursor."
     EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed object size."
     EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed size"
     ExpiredToken 400 "The provided token has expired."
@@ -125,6 +126,7 @@ codes! {
     NoSuchLifecycleConfiguration 404 "The lifecycle configuration does not exist"
     NoSuchObjectLockConfiguration 404 "The specified object does not have a ObjectLock configuration"
     NoSuchPublicAccessBlockConfiguration 404 "The public access block configuration was not found"
+    NoSuchSnapshot 404 "The specified snapshot does not exist."
     NoSuchTagSet 404 "The TagSet does not exist"
     NoSuchUpload 404 "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed."
     NoSuchVersion 404 "The specified version does not exist."
@@ -146,6 +148,7 @@ codes! {
     ServiceUnavailable 503 "Service is unable to handle request."
     SignatureDoesNotMatch 403 "The request signature we calculated does not match the signature you provided. Check your key and signing method."
     SlowDown 503 "Please reduce your request rate."
+    SnapshotAlreadyExists 409 "The bucket already has a snapshot of this name."
     TooManyBuckets 400 "You have attempted to create more buckets than allowed"
     UnexpectedContent 400 "This request does not support content"
     UnresolvableGrantByEmailAddress 400 "Accounts have no e-mail address here. Name the account by its canonical id."
@@ -348,7 +351,7 @@ impl S3Error {
     /// `NoSuchBucket`.
     #[must_use]
     pub fn no_such_bucket(bucket: &BucketName) -> Self {
-        Self::new(ErrorCode::NoSuchBucket).with("BucketName", bucket.as_str())
+        Self::new(ErrorCode::NoSuchBucket).with("BucketName", bucket.addressed())
     }
 
     /// `NoSuchKey`.

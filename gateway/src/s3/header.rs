@@ -23,6 +23,7 @@ headers! {
     CHECKSUM_MODE "x-amz-checksum-mode"
     CHECKSUM_TYPE "x-amz-checksum-type"
     CLIENT_TOKEN "x-amz-client-token"
+    AS_OF "x-holdfast-as-of"
     COMMIT "x-holdfast-commit"
     GROUP "x-holdfast-group"
     CONTENT_MD5 "content-md5"

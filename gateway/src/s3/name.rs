@@ -5,15 +5,31 @@
 //! bytes like all others. Bucket names follow AWS's rules for general purpose buckets, reserved
 //! prefixes and suffixes included, so that a bucket made here can be made there.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use holdfast_metadata::snapshots::Point;
+
 use super::error::{ErrorCode, S3Error};
 
 /// A bucket's name: 3 to 63 of `a-z`, `0-9`, `.` and `-`, by AWS's rules.
+///
+/// In a request it can also name a past state of the bucket. It then differs from the plain name, and
+/// [`Self::as_str`] is still the name of the real bucket. `Display` writes it as the client did.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BucketName(Arc<str>);
+pub struct BucketName {
+    name: Arc<str>,
+    past: Option<Arc<Past>>,
+}
+
+/// A past state, by how the request named it.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Past {
+    Alias(Point),
+    Header(Point),
+}
 
 impl BucketName {
     /// The shortest name, in bytes.
@@ -27,28 +43,95 @@ impl BucketName {
     /// `InvalidBucketName`, with the name, if it breaks a rule.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         if follows_the_rules(text) {
-            Ok(Self(text.into()))
+            Ok(Self {
+                name: text.into(),
+                past: None,
+            })
         } else {
             Err(S3Error::new(ErrorCode::InvalidBucketName).with("BucketName", text))
         }
     }
 
-    /// The name.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
+    /// Reads a bucket's name, or the alias of a past state such as `films--v1-s3alias`.
+    ///
+    /// # Errors
+    /// `InvalidBucketName`.
+    pub fn parse_addressed(text: &str) -> Result<Self, S3Error> {
+        let alias = text.strip_suffix(ALIAS_SUFFIX);
+        let Some((name, point)) = alias.and_then(|it| it.rsplit_once("--")) else {
+            return Self::parse(text);
+        };
+        // `Point::parse` also accepts spaces and RFC 3339, which no bucket name has.
+        let point = Point::parse(point)
+            .ok()
+            .filter(|it| it.to_string().eq_ignore_ascii_case(point));
+        match point {
+            Some(point) if follows_the_rules(name) => Ok(Self {
+                name: name.into(),
+                past: Some(Arc::new(Past::Alias(point))),
+            }),
+            _ => {
+                let message = "The alias is not valid. Write it like BUCKET--SNAPSHOT-s3alias or \
+                               BUCKET--20261226t091500z-s3alias.";
+                Err(S3Error::message(ErrorCode::InvalidBucketName, message)
+                    .with("BucketName", text))
+            }
+        }
     }
 
-    /// The name's bytes.
+    /// Makes it name the state that `x-holdfast-as-of` asks for.
+    pub(crate) fn set_as_of(&mut self, point: Point) {
+        self.past = Some(Arc::new(Past::Header(point)));
+    }
+
+    /// The past state that it names; `None` for the present.
+    #[must_use]
+    pub fn point(&self) -> Option<&Point> {
+        let (Past::Alias(point) | Past::Header(point)) = self.past.as_deref()?;
+        Some(point)
+    }
+
+    /// The name of the real bucket.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.name
+    }
+
+    /// The bytes of that name.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
+        self.name.as_bytes()
+    }
+
+    /// The name as the request gave it: the alias, if it used one.
+    #[must_use]
+    pub fn addressed(&self) -> Cow<'_, str> {
+        match self.past.as_deref() {
+            Some(Past::Alias(point)) => point.alias(&self.name).into(),
+            Some(Past::Header(_)) | None => self.as_str().into(),
+        }
     }
 }
 
+impl fmt::Display for BucketName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.addressed())
+    }
+}
+
+impl fmt::Debug for BucketName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.name)?;
+        self.point()
+            .map_or(Ok(()), |point| write!(f, " at {point}"))
+    }
+}
+
+const ALIAS_SUFFIX: &str = "-s3alias";
+
 /// Names that AWS keeps for itself.
 const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
-const RESERVED_SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
+const RESERVED_SUFFIXES: [&str; 5] = [ALIAS_SUFFIX, "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
 
 fn follows_the_rules(text: &str) -> bool {
     let alphanumeric = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
@@ -217,7 +300,7 @@ macro_rules! show {
     };
 }
 
-show!(BucketName ObjectKey VersionId UploadId);
+show!(ObjectKey VersionId UploadId);
 
 /// A part's number: 1 to 10,000.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

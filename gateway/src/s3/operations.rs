@@ -342,6 +342,30 @@ macro_rules! operations {
                 answer: no_content,
             }
 
+            /// Takes a snapshot of a bucket.
+            write CreateSnapshot(SnapshotInput) -> CreateSnapshotOutput {
+                method: create_snapshot,
+                answer: |created| document(xml::snapshot::create_snapshot(created)),
+            }
+
+            /// Lists a bucket's snapshots, the newest first.
+            read ListSnapshots(ListSnapshotsInput) -> ListSnapshotsOutput {
+                method: list_snapshots,
+                answer: |asked, page| document(xml::snapshot::list_snapshots(asked, &page)),
+            }
+
+            /// Deletes a snapshot.
+            write DeleteSnapshot(SnapshotInput) {
+                method: delete_snapshot,
+                answer: no_content,
+            }
+
+            /// Reads a bucket's change feed after a cursor.
+            read ListChanges(ListChangesInput) -> ListChangesOutput {
+                method: list_changes,
+                answer: |asked, page| document(xml::snapshot::list_changes(asked, &page)),
+            }
+
             /// Replaces a bucket's policy.
             write PutBucketPolicy(PutBucketPolicyInput) {
                 method: put_bucket_policy,

@@ -76,7 +76,9 @@ impl CommitWish {
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, S3Error> {
         let mut wish = Self::Policy;
         for (name, value) in headers {
-            if !name.as_str().starts_with(PREFIX) || [READ, SESSION, header::GROUP].contains(name) {
+            if !name.as_str().starts_with(PREFIX)
+                || [READ, SESSION, header::AS_OF, header::GROUP].contains(name)
+            {
                 continue;
             }
             let value = String::from_utf8_lossy(value.as_bytes());

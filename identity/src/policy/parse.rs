@@ -5,6 +5,7 @@ use super::json::Json;
 use super::pattern::Syntax;
 use super::principals::Principals;
 use super::{Effect, Pattern, PatternSet, PolicyError, PolicyErrorKind, PolicyKind, Statement};
+use crate::evaluate::is_bucket_action;
 use crate::limits::{
     BUCKET_POLICY_BYTES, IDENTITY_POLICY_CHARS, POLICY_TEXT_BYTES, POLICY_VARIABLES, policy_chars,
 };
@@ -136,9 +137,9 @@ impl Parser {
         match text.split_once(':') {
             None if text == "*" => Ok(Pattern::action(text)),
             Some((service, name)) if is_word(service, "-") && is_word(name, "*?-_") => {
-                if self.kind == PolicyKind::Bucket && !service.eq_ignore_ascii_case("s3") {
+                if self.kind == PolicyKind::Bucket && !is_bucket_action(text) {
                     return Err(format!(
-                        "`{text}` does not apply to buckets; use actions that begin with `s3:`"
+                        "`{text}` does not apply to buckets; use actions that begin with `s3:` or `holdfast:`"
                     ));
                 }
                 Ok(Pattern::action(text))

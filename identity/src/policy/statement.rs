@@ -3,6 +3,7 @@
 use super::condition::Condition;
 use super::principals::Principals;
 use super::{Named, Pattern, Truth};
+use crate::evaluate::is_of_service;
 use crate::{Conditions, Identity};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +55,16 @@ impl Statement {
     pub(super) fn has_action(&self, action: &str) -> bool {
         let mut actions = self.actions.patterns.iter();
         actions.any(|it| it.matches_action(action)) != self.actions.is_negated
+            || self.denies_as_part_of_s3(action)
+    }
+
+    /// A Deny of `s3:*`, such as one for other networks, is meant to cover every request to the S3 endpoint.
+    fn denies_as_part_of_s3(&self, action: &str) -> bool {
+        let mut actions = self.actions.patterns.iter();
+        self.effect == Effect::Deny
+            && !self.actions.is_negated
+            && is_of_service(action, "holdfast")
+            && actions.any(|it| it.text().eq_ignore_ascii_case("s3:*"))
     }
 
     /// Tests the action and the resource.

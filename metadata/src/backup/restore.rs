@@ -156,7 +156,9 @@ fn stored(bytes: u64) -> i64 {
 /// never come: what the change log has is put before all that will be. A key's rows stay in order by
 /// their numbers; a reader of the log begins anew, so that it is told some things twice rather than
 /// one never.
-const NEW_LOG: [&str; 4] = [
+const NEW_LOG: [&str; 5] = [
+    // The cursors of change feeds are no longer valid.
+    "DELETE FROM change_consumers WHERE name LIKE 'feed/%'",
     "UPDATE change_consumers SET transaction_id = 0, change_number = 0 WHERE transaction_id <> 0",
     "UPDATE notifications SET until_transaction = 0, \
      until_number = (SELECT COALESCE(MAX(change_number), 0) + 1 FROM changes) \

@@ -13,6 +13,7 @@ use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
 use crate::identity::{bucket_access, reads};
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
+use crate::snapshots::{HistoryFlags, forks, histories};
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::{copies, searches};
 
@@ -79,6 +80,7 @@ impl Apply for CreateBucket {
             regions: Vec::new(),
             replication: BucketReplication::default(),
             owner,
+            history: HistoryFlags::default(),
             account_room: AccountRoom::default(),
         })
     }
@@ -104,6 +106,8 @@ impl Apply for DeleteBucket {
         if left.is_some() {
             return Err(MetadataError::BucketNotEmpty);
         }
+        histories::end_with_bucket(tx, BucketId(bucket)).await?;
+        forks::end_with_bucket(tx, BucketId(bucket)).await?;
         release::abort_all(tx, bucket).await?;
         tx.execute(
             "DELETE FROM bucket_settings WHERE bucket_id = $1",
@@ -146,6 +150,9 @@ impl Apply for SetVersioning {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let bucket = lock_alone(tx, &self.name).await?;
         let now = bucket.versioning;
+        if self.versioning != now {
+            forks::refuse_if_fork(&bucket, "versioning")?;
+        }
         if bucket.object_lock != BucketLock::Off && self.versioning != Versioning::Enabled {
             return Err(MetadataError::HasObjectLock);
         }
@@ -179,9 +186,11 @@ impl Apply for Confine {
         let goes_on = |region: &Region| self.regions.contains(region);
         let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
         if !self.regions.is_empty() && !admits_all {
+            forks::refuse_if_fork(&bucket, "its data confined to regions")?;
             let left = tx
                 .fetch_one(
                     "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \
+                     SELECT 1 FROM histories WHERE bucket_id = $1 UNION ALL \
                      SELECT 1 FROM uploads WHERE bucket_id = $1 AND state = 'open' LIMIT 1",
                     values![bucket.id.0],
                 )
@@ -234,7 +243,7 @@ macro_rules! bucket_columns {
     () => {
         "bucket_id, name, created_ms, versioning, policy, location, encryption, \
          lifecycle_generation, object_lock, quota_bytes, quota_objects, regions, replication, \
-         owner_id"
+         owner_id, history_flags"
     };
 }
 pub(crate) use bucket_columns;
@@ -293,7 +302,16 @@ pub(crate) async fn lock_alone(tx: &mut Tx<'_>, name: &str) -> Result<Bucket, Me
     Ok(bucket)
 }
 
-/// The same; its number, and that of the rules of who is told of its changes.
+/// Like [`lock_alone`], by the bucket's number; `None` if it is gone.
+pub(crate) async fn lock_alone_by_id(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<Option<Bucket>, MetadataError> {
+    let row = locks::fetch_under(tx, locks::bucket_of_alone(bucket), by_id(bucket)).await?;
+    row.as_ref().map(read_for_write).transpose()
+}
+
+/// The same as [`lock_alone`]; its number, and that of the rules of who is told of its changes.
 pub(crate) async fn lock_with_notification(
     tx: &mut Tx<'_>,
     name: &str,
@@ -328,6 +346,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
         regions: copies::parse_names(&row.optional_text(11)?.unwrap_or_default())?,
         replication: row.optional_json(12)?.unwrap_or_default(),
         owner: reads::account_id(row, 13)?,
+        history: HistoryFlags::from_bits(row.optional_number(14)?),
         account_room: AccountRoom::default(),
     })
 }
@@ -335,7 +354,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
 /// A bucket from the row of [`by_name`] or [`by_id`], with the room in its account.
 pub(crate) fn read_for_write(row: &Row) -> Result<Bucket, MetadataError> {
     Ok(Bucket {
-        account_room: account_quota::read_room(row, 14)?,
+        account_room: account_quota::read_room(row, 15)?,
         ..read(row)?
     })
 }

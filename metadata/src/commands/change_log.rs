@@ -164,7 +164,13 @@ async fn pass_by_force(
             values![to.transaction, to.number, now_ms],
         )
         .await?;
-    rows.iter().map(read_consumer).collect()
+    let mut late = rows
+        .iter()
+        .map(read_consumer)
+        .collect::<Result<Vec<_>, _>>()?;
+    // A change feed tells its own readers.
+    late.retain(|it| !it.name.starts_with(crate::snapshots::feed::CONSUMER_PREFIX));
+    Ok(late)
 }
 
 /// A consumer from its row.

@@ -103,7 +103,8 @@ fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
              WHERE lost_blobs.blob_id = slices.blob_id) AND ",
             overlap!(),
             " HAVING EXISTS (SELECT 1 FROM versions WHERE versions.uid = $1 \
-             AND versions.is_marker = 0 AND versions.size >= $3)"
+             AND versions.is_marker = 0 AND versions.size >= $3) \
+             OR EXISTS (SELECT 1 FROM history WHERE history.uid = $1 AND history.size >= $3)"
         ),
         values![source, range.start, range.end],
     )

@@ -9,11 +9,14 @@
 //! of them and leaves the rest to the release queue (`release.rs`): clients and totals have done with
 //! it, while its blobs are still referred to.
 
+use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use crate::commands::object_lock::Unlocked;
 use crate::commands::release::{self, Place};
 use crate::error::MetadataError;
+use crate::model::Bucket;
+use crate::snapshots::kept;
 use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
 use crate::tables::{fallbacks, slices, versions};
 
@@ -58,6 +61,20 @@ pub(crate) enum Disposal {
     Queued { upload: Uuid, part_number: u32 },
     /// The version keeps them, as a fallback, until its successor is where it is to be.
     Fallback,
+    /// The version keeps them until no cut needs it.
+    Kept,
+}
+
+impl Disposal {
+    /// In a bucket with history, the worker decides when bytes go. It also does when a fallback ends.
+    pub(crate) fn within(self, bucket: &Bucket) -> Self {
+        let is_kept = bucket.history.is_on && !mutant::active(Mutant::FreeSnapshotBytes);
+        if is_kept && self != Self::Fallback {
+            Self::Kept
+        } else {
+            self
+        }
+    }
 }
 
 /// A version that nothing locks and that goes, with its slices and parts. Nothing else removes one.
@@ -88,6 +105,7 @@ impl Dropping {
                 upload,
                 part_number,
             } => vec![release::queued_part(upload, *part_number, uid, self.now_ms)],
+            Disposal::Kept => vec![kept::keep_version(uid)],
             Disposal::Fallback => vec![fallbacks::keep(uid, self.now_ms)],
         };
         writes.push(self.deletion());

@@ -12,6 +12,7 @@ use crate::error::MetadataError;
 use crate::model::{BucketId, ChangeEvent, LockState, Origin};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::kept;
 use crate::sql::{Reads, Statement, Tx, Writes, values};
 use crate::tables::copies::{self, Policies};
 use crate::tables::fallbacks::{self, can_replace_lost};
@@ -72,10 +73,11 @@ impl Apply for ReviewFallback {
             return fallbacks::postpone(tx, uid, need, *replaced_ms).await;
         }
         fallbacks::pass_on_age(tx, uid).await?;
+        let is_kept = kept::keep_fallback(tx, uid).await?;
         let gone = tx
             .execute("DELETE FROM fallbacks WHERE uid = $1", values![uid])
             .await?;
-        if gone > 0 {
+        if gone > 0 && !is_kept {
             drop_bytes::drop_or_queue(tx, uid, Place::AtKey(*bucket, key)).await?;
         }
         Ok(())
@@ -98,7 +100,8 @@ impl Apply for FallBack {
         let key = Open::new(&self.bucket, &self.key, Keys::Known).add_to(tx, &mut reads);
         let fallback = reads.add(self.fallback());
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = Opened::read(&mut rows, bucket, key)?;
+        let mut opened = Opened::read(&mut rows, bucket, key)?;
+        opened.bucket.history.is_full = false;
         let (Some(found), Some(lost)) = (rows.row(fallback), opened.existing.as_ref()) else {
             return Ok(false);
         };
@@ -129,7 +132,10 @@ impl Apply for FallBack {
         let taken = BytesOf::Version(found.uid);
         let mut writes = Writes::new();
         writes.extend(owed.stored(&taken, Turn::Written, tx.now_ms()));
-        writes.extend(slices::reassign(&found.uid, &uid));
+        writes.extend(match kept::keep_fallback(tx, &found.uid).await? {
+            true => slices::copy(&found.uid, &uid),
+            false => slices::reassign(&found.uid, &uid),
+        });
         writes.push(Statement::new(
             "DELETE FROM fallbacks WHERE uid = $1",
             values![&found.uid],

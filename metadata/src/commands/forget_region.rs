@@ -108,6 +108,9 @@ impl Apply for ForgetRegion {
             for sql in [
                 "DELETE FROM region_searches WHERE region = $1",
                 "DELETE FROM layout_checks WHERE region = $1",
+                "UPDATE histories SET review_due_ms = 0 WHERE bucket_id IN \
+                 (SELECT bucket_id FROM snapshot_copies WHERE region = $1)",
+                "DELETE FROM snapshot_copies WHERE region = $1",
                 "DELETE FROM missed_objectives WHERE region = $1",
                 "DELETE FROM bandwidth_limits WHERE from_region = $1 OR to_region = $1",
                 "DELETE FROM regions WHERE name = $1",

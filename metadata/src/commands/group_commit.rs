@@ -23,6 +23,7 @@ use crate::error::MetadataError;
 use crate::groups::{CommitGroup, GroupState, GroupWrite};
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::copies::{Owed, Policies};
 use crate::tables::group_writes;
@@ -125,13 +126,17 @@ impl<'c> Commit<'c> {
         writes: &'c [GroupWrite],
     ) -> Result<Growth, MetadataError> {
         let (mut growth, mut part_numbers) = (Growth::default(), 1..);
+        let mut locked = Vec::with_capacity(writes.len());
         for writes in writes.chunks(KEYS_AT_ONCE) {
-            let keys = self.lock(tx, writes).await?;
+            locked.extend(self.lock(tx, writes).await?);
+        }
+        let cut = undo_log::read_newest(tx, self.bucket).await?;
+        for keys in locked.chunks(KEYS_AT_ONCE) {
             let (mut changes, mut statements) = (Vec::new(), Vec::new());
             for (key, part_number) in keys.iter().zip(&mut part_numbers) {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
-                    Some(change) => changes.push(change),
+                    Some(change) => changes.push(change.after(cut)),
                     // Locking the unknown key gave it a head.
                     None => {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))

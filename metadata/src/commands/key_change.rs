@@ -11,6 +11,7 @@ use crate::commands::release::Place;
 use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
+use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
 use crate::tables::{copies, fallbacks, heads, versions};
 
@@ -27,6 +28,9 @@ pub(crate) struct KeyChange<'c> {
     /// What it adds to the bucket's totals. Checking the quota is up to the caller.
     pub(crate) growth: Growth,
     writing: Writing<'c>,
+    /// The version that was current, if the key's visible object may change. The undo log records it first.
+    recorded: Option<Option<&'c Existing>>,
+    cut: AfterCut,
     /// Reads the slices of the version that goes, so it comes before `dropping`.
     before: Option<Statement<'c>>,
     dropping: Option<Dropping>,
@@ -56,6 +60,7 @@ impl<'c> KeyChange<'c> {
         disposal: Disposal,
     ) -> Result<Self, MetadataError> {
         let Writing { bucket, key, head } = writing;
+        undo_log::check_admitted(bucket, new)?;
         let replaced = before
             .null
             .filter(|_| bucket.versioning != Versioning::Enabled);
@@ -72,7 +77,7 @@ impl<'c> KeyChange<'c> {
                 disposal
             };
             let unlocked = object_lock::release_replaced(tx, bucket, old)?;
-            dropping = Some(Dropping::new(tx, unlocked, disposal));
+            dropping = Some(Dropping::new(tx, unlocked, disposal.within(bucket)));
             // Nor are its own fallbacks, which are older than the version that stays.
             if (new.is_marker || !old.is_current) && tx.has_regions() {
                 updates.push(fallbacks::end(bucket.id, key));
@@ -94,6 +99,8 @@ impl<'c> KeyChange<'c> {
                 part_bytes: -new.of_parts.cast_signed(),
             },
             writing,
+            recorded: Some(before.current),
+            cut: AfterCut::Newest,
             before: None,
             dropping,
             updates,
@@ -145,9 +152,11 @@ impl<'c> KeyChange<'c> {
                 part_bytes: 0,
             },
             writing,
+            recorded: removed.is_current.then_some(Some(removed)),
+            cut: AfterCut::Newest,
             before: (!removed.is_current && tx.has_regions())
                 .then(|| copies::pass_age_to_next_version(bucket.id, key, &removed.uid)),
-            dropping: Some(Dropping::new(tx, unlocked, disposal)),
+            dropping: Some(Dropping::new(tx, unlocked, disposal.within(bucket))),
             updates,
             added: None,
             changed: Changed {
@@ -159,6 +168,11 @@ impl<'c> KeyChange<'c> {
         })
     }
 
+    /// The same change, in a transaction that changes other keys too.
+    pub(crate) fn after(self, cut: AfterCut) -> Self {
+        Self { cut, ..self }
+    }
+
     /// Sends it behind the writes `with`; how many rows each of those has changed.
     pub(crate) async fn run(
         &self,
@@ -166,7 +180,7 @@ impl<'c> KeyChange<'c> {
         with: Writes<'_>,
     ) -> Result<Counts, MetadataError> {
         let mut writes = with;
-        writes.extend(self.before.clone());
+        writes.extend(self.first_writes());
         let dropping = self.dropping.as_ref();
         let dropped = dropping.and_then(|dropping| dropping.add_to(&mut writes));
         writes.extend(self.writes());
@@ -182,9 +196,17 @@ impl<'c> KeyChange<'c> {
 
     /// Its statements for [`Tx::fetch_in_turn`], without the bucket's totals. Not with [`Disposal::Now`].
     pub(crate) fn in_turn(&self) -> Vec<Statement<'_>> {
-        let before = Vec::from_iter(self.before.clone());
+        let before = Vec::from_iter(self.first_writes());
         let dropping = self.dropping.iter().flat_map(Dropping::writes).collect();
         [before, dropping, self.writes(), self.afterwards.clone()].concat()
+    }
+
+    fn first_writes(&self) -> impl Iterator<Item = Statement<'c>> {
+        let record = |current| undo_log::record(&self.writing, current, self.cut);
+        self.recorded
+            .and_then(record)
+            .into_iter()
+            .chain(self.before.clone())
     }
 
     fn writes(&self) -> Vec<Statement<'_>> {

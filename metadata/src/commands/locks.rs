@@ -152,6 +152,31 @@ pub(crate) fn share_bucket_of(id: BucketId) -> Statement<'static> {
     )
 }
 
+/// Takes the same lock exclusively.
+pub(crate) fn bucket_of_alone(id: BucketId) -> Statement<'static> {
+    Statement::lock(
+        concat!(
+            alone!("'bucket ' || name"),
+            " FROM buckets WHERE bucket_id = $1"
+        ),
+        values![id.0],
+    )
+}
+
+/// Reads which transactions hold the lock of one of the buckets `ids`, which are separated by commas. PostgreSQL only.
+pub(crate) fn holders_of_buckets(ids: &str) -> Statement<'_> {
+    Statement::new(
+        concat!(
+            "SELECT virtualtransaction FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1 AND granted \
+             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+             AND (CAST(classid AS BIGINT) << 32 | CAST(objid AS BIGINT)) = ANY(ARRAY(SELECT ",
+            number!("'bucket ' || name"),
+            " FROM buckets WHERE bucket_id = ANY(CAST(string_to_array($1, ',') AS BIGINT[]))))"
+        ),
+        values![ids],
+    )
+}
+
 /// Shares the lock of an upload: that it is open.
 pub(crate) fn share_upload(id: &Uuid) -> Statement<'_> {
     Statement::lock(share!("'upload ' || encode($1, 'hex')"), values![id])

@@ -40,7 +40,7 @@ impl Apply for CreateWebhook {
 
 /// Lets a consumer begin with what is committed from now on: on PostgreSQL at the oldest
 /// transaction that has not ended, because rows of it are still to come.
-async fn register(tx: &mut Tx<'_>, name: &str) -> Result<(), MetadataError> {
+pub(crate) async fn register(tx: &mut Tx<'_>, name: &str) -> Result<(), MetadataError> {
     let sql = tx.dialect().pick(
         "INSERT INTO change_consumers (name, transaction_id, change_number, skipped) \
          SELECT $1, 0, COALESCE(MAX(change_number), 0), 0 FROM changes \

@@ -6,11 +6,11 @@ use crate::cluster::SeenProcess;
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::queries::cluster;
-use crate::schema::{OLDEST_WITH_IDENTITY, at_least};
+use crate::schema::{OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
 use crate::sql::{Tx, values};
 
-/// How long an older process that neither reports nor has stopped cleanly holds up the features of 0.6.0. It may
-/// only hang, and would ignore a Deny when it continues.
+/// How long an older process that neither reports nor has stopped cleanly holds up access control and history. It may
+/// only hang, and would ignore a Deny or a snapshot when it continues.
 const SILENT_COUNTS_MS: u64 = 3_600_000;
 
 /// [`require`] as a command of its own.
@@ -44,7 +44,8 @@ pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()
     }
     for seen in cluster::processes(tx).await? {
         let counts = seen.may_serve()
-            || (release == OLDEST_WITH_IDENTITY && seen.seen_ms_ago < SILENT_COUNTS_MS);
+            || ([OLDEST_WITH_IDENTITY, OLDEST_WITH_HISTORY].contains(&release)
+                && seen.seen_ms_ago < SILENT_COUNTS_MS);
         if counts && !at_least(&seen.process.version, release) {
             return Err(MetadataError::OlderProcess {
                 needs: release,

@@ -16,6 +16,7 @@ use crate::groups::GroupWrite;
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::undo_log;
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::tables::copies::{self, Policies};
 use crate::tables::layout_checks::ClassChange;
@@ -181,6 +182,24 @@ impl Apply for CopyObject {
     }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published, MetadataError> {
+        self.publish(tx, HistoryLimit::Enforced).await
+    }
+}
+
+/// Whether a write is refused while the bucket's history is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HistoryLimit {
+    Enforced,
+    /// For a restore, which is needed most after the flood that filled it.
+    Ignored,
+}
+
+impl CopyObject {
+    pub(crate) async fn publish(
+        &self,
+        tx: &mut Tx<'_>,
+        limit: HistoryLimit,
+    ) -> Result<Published, MetadataError> {
         let (source, class) = (&self.source, copies::class_of(&self.attributes));
         let mut reads = Reads::new();
         let bucket = BucketRead::add(
@@ -197,7 +216,8 @@ impl Apply for CopyObject {
             .has_regions()
             .then(|| reads.add(copies::can_not_share(source, &self.bucket)));
         let mut rows = tx.fetch_batch(&reads).await?;
-        let opened = Opened::read(&mut rows, bucket, key)?;
+        let mut opened = Opened::read(&mut rows, bucket, key)?;
+        opened.bucket.history.is_full &= limit == HistoryLimit::Enforced;
         let (found, slices) = (rows.row(found), rows.row(slices));
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         if can_not_share.is_some_and(|read| rows.row(read).is_some()) {
@@ -288,13 +308,17 @@ impl Apply for Staged<CopyObject> {
     }
 }
 
-/// The source, which must still be whole, and how many slices it has.
+/// The source, which may be in history and must still be complete, and how many slices it has.
 pub(super) async fn read_source(
     tx: &mut Tx<'_>,
     source: &Uuid,
     found: Option<Row>,
     slices: Option<Row>,
 ) -> Result<(Version, u64), MetadataError> {
+    let found = match found {
+        Some(found) => Some(found),
+        None => tx.fetch_statement(&undo_log::by_uid(source)).await?.pop(),
+    };
     let found = found.as_ref().map(versions::read).transpose()?;
     let found = found
         .filter(|found| !found.is_delete_marker)

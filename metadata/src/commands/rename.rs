@@ -25,6 +25,7 @@ use crate::model::{
 };
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::copies::Policies;
 use crate::tables::layout_checks;
@@ -172,8 +173,9 @@ impl RenameObject {
             writes.push(layout_checks::check_version(&source.uid));
         }
         writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
-        let mut changed = creation.run(tx, writes).await?;
-        deletion.run(tx, Writes::new()).await?;
+        let cut = undo_log::read_newest(tx, bucket).await?;
+        let mut changed = creation.after(cut).run(tx, writes).await?;
+        deletion.after(cut).run(tx, Writes::new()).await?;
         sharing.check(&mut changed, slices)
     }
 }

@@ -12,6 +12,7 @@ use crate::model::{Attributes, ChangeEvent, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Reads, Tx};
 use crate::tables::copies::Policies;
 use crate::tables::versions::set_attributes;
@@ -67,7 +68,9 @@ impl Apply for PutTags {
         let tagged = set_attributes(&existing.uid, &attributes);
         let change = changed.write(&writing, self.origin.logs(event));
         let bytes = BytesOf::Version(version.uid);
-        let mut writes = vec![tagged, change];
+        let recorded = undo_log::record(&writing, Some(existing), AfterCut::Newest);
+        let mut writes = Vec::from_iter(recorded.filter(|_| existing.is_current));
+        writes.extend([tagged, change]);
         writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
         tx.execute_all(&writes).await?;
         let dating = Dating::of(tx, &opened.bucket).await?;

@@ -10,6 +10,7 @@ use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
 use crate::queries::{buckets, regions};
 use crate::regions::{Outage, RegionState};
+use crate::snapshots::copies::is_any_pending_in;
 
 /// The bucket setting that keeps the rules as their client wrote them.
 const DOCUMENT: &str = "replication";
@@ -50,7 +51,7 @@ impl Metadata {
         query!(self.reader, buckets::with_replication())
     }
 
-    /// Whether any policy or replication rule names this region.
+    /// Whether any policy, replication rule or pending snapshot names this region.
     ///
     /// # Errors
     /// See above; `Corrupt`.
@@ -64,7 +65,8 @@ impl Metadata {
             return Ok(true);
         }
         let buckets = self.buckets_with_replication().await?;
-        Ok(buckets.iter().any(|it| it.replication.names(self.region())))
+        Ok(buckets.iter().any(|it| it.replication.names(self.region()))
+            || query!(self.reader, is_any_pending_in(self.region()))?)
     }
 
     /// The regions that are declared down, and since when.

@@ -6,6 +6,7 @@
 use uuid::Uuid;
 
 use crate::error::MetadataError;
+use crate::model::Bucket;
 use crate::sql::{Tx, values};
 
 /// The start of the key of a backup that was not given a name.
@@ -14,6 +15,16 @@ pub(crate) const TIMED_NAME: &str = "holdfast-metadata-";
 /// The start of the `place` of the backups in a bucket.
 pub(crate) fn place_prefix(bucket: &str) -> String {
     format!("s3://{bucket}/")
+}
+
+/// Whether a bucket holds metadata backups, or has held one.
+pub(crate) async fn has_backups(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 FROM backups WHERE substr(place, 1, length($2)) = $2 UNION ALL \
+               SELECT 1 FROM bucket_settings WHERE bucket_id = $1 AND substr(name, 1, 7) = 'backup:' LIMIT 1";
+    Ok(tx
+        .fetch_one(sql, values![bucket.id.0, &place_prefix(&bucket.name)])
+        .await?
+        .is_some())
 }
 
 /// Records the key of a complete backup in its bucket's settings, before its row is deleted.

@@ -17,7 +17,7 @@ use super::{AccessRefusal, BucketAccessChange, NewBucketAccess};
 use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
-use crate::schema::OLDEST_WITH_IDENTITY;
+use crate::schema::{OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY};
 use crate::sql::{Tx, values};
 
 type Result<T = ()> = std::result::Result<T, MetadataError>;
@@ -206,6 +206,15 @@ pub(crate) async fn of_new_bucket(
     Ok(settings.0)
 }
 
+/// The oldest release that can read a setting.
+fn oldest_reader(name: &str, value: &str) -> &'static str {
+    let policy = (name == POLICY).then(|| AccessPolicy::parse(value, PolicyKind::Bucket));
+    match policy {
+        Some(Ok(policy)) if policy.names_history_actions() => OLDEST_WITH_HISTORY,
+        _ => OLDEST_WITH_IDENTITY,
+    }
+}
+
 /// Checks an object's new ACL against the settings of its bucket, whose lock the caller holds.
 pub(crate) async fn check_object_acl(tx: &mut Tx<'_>, bucket: BucketId, acl: &Acl) -> Result {
     Settings::load(tx, bucket).await?.check_acl(acl)
@@ -233,7 +242,7 @@ impl Apply for ChangeBucketAccess {
         }
         for (name, value) in &after.0 {
             if before.0.get(name) != Some(value) {
-                oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
+                oldest_binary::require(tx, oldest_reader(name, value)).await?;
                 let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
                            ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
                 tx.execute(sql, values![bucket.id.0, name, value]).await?;

@@ -12,6 +12,7 @@ use crate::error::MetadataError;
 use crate::model::{BucketId, DebtKind, VersionId};
 use crate::queries::row_check::Columns;
 use crate::queries::versions::versions_after;
+use crate::snapshots::kept::in_history;
 use crate::sql::{Row, Tx, values};
 use crate::tables::debts::{self, kind};
 use crate::tables::{blobs, placements, strays};
@@ -408,9 +409,10 @@ pub(crate) async fn owners(
 ) -> Result<Vec<OwnerName>, MetadataError> {
     let rows = tx
         .fetch(
-            "SELECT b.name, v.key, v.version_id FROM slices s JOIN versions v ON v.uid = s.owner \
+            concat!("SELECT b.name, v.key, v.version_id, v.sequence FROM slices s JOIN versions v ON v.uid = s.owner \
              LEFT JOIN buckets b ON b.bucket_id = v.bucket_id WHERE s.blob_id = $1 \
-             ORDER BY b.name, v.key, v.sequence LIMIT $2",
+             UNION ALL SELECT b.name, k.key, ", in_history!(), ", k.sequence FROM slices s JOIN kept_versions k ON k.uid = s.owner \
+             LEFT JOIN buckets b ON b.bucket_id = k.bucket_id WHERE s.blob_id = $1 ORDER BY 1, 2, 4 LIMIT $2"),
             values![blob, limit],
         )
         .await?;

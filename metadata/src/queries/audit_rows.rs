@@ -47,6 +47,7 @@ pub(crate) async fn ownerless_slices(
             "SELECT s.owner, s.start, s.blob_id, CAST(CASE WHEN \
              EXISTS (SELECT 1 FROM versions v WHERE v.uid = s.owner LIMIT 1 OFFSET 0) OR \
              EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = s.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM kept_versions k WHERE k.uid = s.owner LIMIT 1 OFFSET 0) OR \
              EXISTS (SELECT 1 FROM parts p WHERE p.uid = s.owner LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT) FROM slices s \
              WHERE (s.owner, s.start) > ($1, $2) ORDER BY s.owner, s.start LIMIT $3",
@@ -75,6 +76,7 @@ pub(crate) async fn ownerless_parts(
             "SELECT o.owner, o.part_number, CAST(CASE WHEN \
              EXISTS (SELECT 1 FROM versions v WHERE v.uid = o.owner LIMIT 1 OFFSET 0) OR \
              EXISTS (SELECT 1 FROM fallbacks f WHERE f.uid = o.owner LIMIT 1 OFFSET 0) OR \
+             EXISTS (SELECT 1 FROM kept_versions k WHERE k.uid = o.owner LIMIT 1 OFFSET 0) OR \
              EXISTS (SELECT 1 FROM parts p WHERE p.uid = o.owner LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT) FROM object_parts o \
              WHERE (o.owner, o.part_number) > ($1, $2) ORDER BY o.owner, o.part_number LIMIT $3",

@@ -13,6 +13,7 @@ use crate::queries::owners;
 use crate::queries::regions::region as read_region;
 use crate::reencode::BlobOwners;
 use crate::regions::Turn;
+use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 use crate::tables::fallbacks::{is_in_use, is_next_to_copy, is_of_fallback};
 use crate::tables::placements::{self, PackedBlob};
@@ -53,9 +54,16 @@ pub(crate) async fn pages(
 ) -> Result<Vec<Vec<PackedOwed>>, MetadataError> {
     let (mut reads, mut lists) = (Reads::new(), Vec::with_capacity(pages.len()));
     for wanted in pages {
-        let sql = "SELECT buckets.replication, policies.detail FROM buckets \
-                   LEFT JOIN policies ON policies.name = buckets.policy WHERE buckets.bucket_id = $1";
-        let bucket = reads.add(Statement::new(sql, values![wanted.list.0.0]));
+        let sql = concat!(
+            "SELECT buckets.replication, policies.detail, ",
+            is_snapshot_pending!("$1", "$2"),
+            " FROM buckets \
+                   LEFT JOIN policies ON policies.name = buckets.policy WHERE buckets.bucket_id = $1"
+        );
+        let bucket = reads.add(Statement::new(
+            sql,
+            values![wanted.list.0.0, region.as_str()],
+        ));
         lists.push((wanted, bucket, reads.add(page(tx, region, wanted, limit))));
     }
     let mut rows = tx.fetch_batch(&reads).await?;
@@ -83,11 +91,13 @@ pub(crate) async fn pages(
     Ok(pages)
 }
 
-/// Whether a bucket's rules or its policy name a region. What can't be read names none.
+/// Whether a bucket's rules, its policy or a pending snapshot name a region. What can't be read names none.
 fn names(bucket: &Row, region: &Region) -> bool {
     let rules: Option<BucketReplication> = bucket.optional_json(0).ok().flatten();
     let policy: Option<Policy> = bucket.optional_json(1).ok().flatten();
-    rules.is_some_and(|it| it.names(region)) || policy.is_some_and(|it| it.names(region))
+    bucket.truth(2).unwrap_or(false)
+        || rules.is_some_and(|it| it.names(region))
+        || policy.is_some_and(|it| it.names(region))
 }
 
 /// Gives a row for each placement of each blob. The newest blobs are left for the next time: a transaction that dated
@@ -121,6 +131,8 @@ fn page<'v>(tx: &Tx<'_>, region: &'v Region, page: &'v OwedPage, limit: usize) -
              COALESCE((SELECT versions.key FROM slices JOIN versions ON versions.uid = slices.owner \
              WHERE slices.blob_id = owed.blob_id LIMIT 1), \
              (SELECT fallbacks.key FROM slices JOIN fallbacks ON fallbacks.uid = slices.owner \
+             WHERE slices.blob_id = owed.blob_id LIMIT 1), \
+             (SELECT kept.key FROM slices JOIN kept_versions AS kept ON kept.uid = slices.owner \
              WHERE slices.blob_id = owed.blob_id LIMIT 1), \
              (SELECT staged.key FROM slices JOIN group_writes AS staged ON staged.uid = slices.owner \
              WHERE slices.blob_id = owed.blob_id LIMIT 1), \

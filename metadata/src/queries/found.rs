@@ -30,7 +30,7 @@ macro_rules! version_and {
             of_table!(
                 "buckets", "bucket_id", "name", "created_ms", "versioning", "policy", "location",
                 "encryption", "lifecycle_generation", "object_lock", "quota_bytes", "quota_objects",
-                "regions", "replication", "owner_id"
+                "regions", "replication", "owner_id", "history_flags"
             ),
             ", ",
             of_table!(
@@ -75,7 +75,7 @@ macro_rules! names_regions {
 }
 
 /// How many columns a bucket has.
-const BUCKET: usize = 14;
+const BUCKET: usize = 15;
 /// How many columns a version has.
 const VERSION: usize = 15;
 /// How many columns a slice has.

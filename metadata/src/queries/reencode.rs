@@ -127,7 +127,7 @@ async fn parts(
 
 /// What comes behind every key with this prefix. Where nothing ends the prefix, it is longer than
 /// any key.
-pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).unwrap_or_else(|| vec![0xFF; 1100])
 }
 

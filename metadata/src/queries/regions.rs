@@ -4,7 +4,7 @@ use holdfast_types::{BlobId, Region};
 
 use crate::error::MetadataError;
 use crate::model::BucketId;
-use crate::queries::versions::versions_after;
+use crate::queries::versions::stored_after;
 use crate::regions::{
     BytesOf, ExposedVersion, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise,
     StoredVersion,
@@ -254,7 +254,7 @@ pub(crate) async fn only_in(
                 ") THEN 0 WHEN EXISTS (SELECT 1 FROM slices WHERE slices.owner = versions.uid AND NOT ",
                 is_readable!("slices.blob_id"),
                 ") THEN 2 ELSE 1 END AS BIGINT) FROM ",
-                versions_after!("$2", "$3", "$4", "$5"),
+                stored_after!("$2", "$3", "$4", "$5"),
                 " AS versions ORDER BY key, sequence DESC"
             ),
             values![region.as_str(), bucket.0, &after.0, after.1, limit],
@@ -286,14 +286,17 @@ pub(crate) async fn only_in(
 static EXPOSED: ListSql = ListSql::new(
     &[Column::Bytes("blob_id")],
     concat!(
-        "SELECT buckets.name, versions.key, versions.version_id, versions.size FROM versions \
-         JOIN buckets ON buckets.bucket_id = versions.bucket_id \
-         WHERE versions.uid IN (SELECT slices.owner FROM slices WHERE slices.blob_id {IN_LIST} AND NOT ",
+        ", owners AS MATERIALIZED (SELECT DISTINCT slices.owner FROM slices WHERE slices.blob_id {IN_LIST} AND NOT ",
         is_held!(
             "slices.blob_id",
             "<> $2 AND holder.region NOT IN (SELECT name FROM regions_down)"
         ),
-        ") LIMIT $3"
+        ") SELECT buckets.name, versions.key, versions.version_id, versions.size FROM versions \
+         JOIN buckets ON buckets.bucket_id = versions.bucket_id WHERE versions.uid IN (SELECT owner FROM owners) \
+         UNION ALL SELECT buckets.name, kept.key, ",
+        crate::snapshots::kept::in_history!(),
+        ", kept.size FROM kept_versions AS kept JOIN buckets ON buckets.bucket_id = kept.bucket_id \
+         WHERE kept.uid IN (SELECT owner FROM owners) LIMIT $3"
     ),
 );
 

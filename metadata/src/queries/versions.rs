@@ -8,12 +8,17 @@ use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, Version
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Row, Statement, Tx, values};
 
-/// A subquery: the next `$limit` rows of `versions` in a bucket after a key and sequence, each key's newest first.
+/// A subquery: the next `$limit` rows of `$table` in a bucket after a key and sequence, each key's newest first.
 /// With one condition for both parts, a page would read all earlier versions of its first key.
 macro_rules! versions_after {
     ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
+        $crate::queries::versions::versions_after!("versions", $bucket, $key, $sequence, $limit)
+    };
+    ($table:literal, $bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
         concat!(
-            "(SELECT * FROM (SELECT * FROM (SELECT * FROM versions WHERE bucket_id = ",
+            "(SELECT * FROM (SELECT * FROM (SELECT * FROM ",
+            $table,
+            " WHERE bucket_id = ",
             $bucket,
             " AND key = ",
             $key,
@@ -21,7 +26,9 @@ macro_rules! versions_after {
             $sequence,
             " ORDER BY sequence DESC LIMIT ",
             $limit,
-            ") AS same_key UNION ALL SELECT * FROM (SELECT * FROM versions WHERE bucket_id = ",
+            ") AS same_key UNION ALL SELECT * FROM (SELECT * FROM ",
+            $table,
+            " WHERE bucket_id = ",
             $bucket,
             " AND key > ",
             $key,
@@ -34,6 +41,24 @@ macro_rules! versions_after {
     };
 }
 pub(crate) use versions_after;
+
+/// The same of `versions` and of those that only history holds.
+macro_rules! stored_after {
+    ($bucket:literal, $key:literal, $sequence:literal, $limit:literal) => {
+        concat!(
+            "(SELECT * FROM (SELECT uid, key, sequence, version_id, size, last_modified_ms, attributes FROM ",
+            $crate::queries::versions::versions_after!($bucket, $key, $sequence, $limit),
+            " AS live UNION ALL SELECT uid, key, sequence, ",
+            $crate::snapshots::kept::in_history!(),
+            ", size, last_modified_ms, attributes FROM ",
+            $crate::queries::versions::versions_after!("kept_versions", $bucket, $key, $sequence, $limit),
+            " AS kept) AS stored ORDER BY key, sequence DESC LIMIT ",
+            $limit,
+            ")"
+        )
+    };
+}
+pub(crate) use stored_after;
 
 /// The columns of a version, in the order of [`read`].
 macro_rules! version_columns {

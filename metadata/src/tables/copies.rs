@@ -19,6 +19,7 @@ use crate::destinations::{BucketReplication, Candidate, Destination, destination
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId, Policy};
 use crate::regions::{BytesOf, Turn};
+use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{Row, Statement, Tx, Value, Writes, values};
 use crate::tables::demand::{self, has_full_copy, is_on_demand};
 use crate::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
@@ -262,8 +263,9 @@ pub(crate) fn check_admitted(bucket: &Bucket, blob: Option<&NewBlob>) -> Result<
 /// Gives a row if a version can't share its bytes with the bucket `to`: see [`Bucket::shares_with`].
 pub(crate) fn can_not_share<'v>(version: &'v Uuid, to: &'v str) -> Statement<'v> {
     Statement::new(
-        "SELECT 1 FROM versions JOIN buckets AS source ON source.bucket_id = versions.bucket_id \
-         JOIN buckets AS target ON target.name = $2 WHERE versions.uid = $1 \
+        "SELECT 1 FROM buckets AS source JOIN buckets AS target ON target.name = $2 \
+         WHERE source.bucket_id = COALESCE((SELECT bucket_id FROM versions WHERE uid = $1), \
+         (SELECT bucket_id FROM history WHERE uid = $1 LIMIT 1)) \
          AND source.bucket_id <> target.bucket_id \
          AND (source.regions IS NOT NULL OR target.regions IS NOT NULL)",
         values![version, to],
@@ -436,12 +438,13 @@ async fn forget_unwanted_between(
 ) -> Result<(), MetadataError> {
     let reasons = tx
         .fetch(
-            "SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication, of_bucket.detail \
-             FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
+            concat!("SELECT owed.bucket_id, owed.policy, policies.detail, buckets.replication, of_bucket.detail, ",
+             is_snapshot_pending!("owed.bucket_id", "$1"),
+             " FROM (SELECT DISTINCT bucket_id, policy FROM owed_copies \
              WHERE region = $1 AND blob_id BETWEEN $2 AND $3 AND bucket_id <> 0) AS owed \
              LEFT JOIN policies ON policies.name = owed.policy \
              LEFT JOIN buckets ON buckets.bucket_id = owed.bucket_id \
-             LEFT JOIN policies AS of_bucket ON of_bucket.name = buckets.policy",
+             LEFT JOIN policies AS of_bucket ON of_bucket.name = buckets.policy"),
             values![region.as_str(), first, last],
         )
         .await?;
@@ -449,7 +452,8 @@ async fn forget_unwanted_between(
         let policy: Option<Policy> = row.optional_json(2)?;
         let rules: BucketReplication = row.optional_json(3)?.unwrap_or_default();
         let of_bucket: Option<Policy> = row.optional_json(4)?;
-        let by_bucket = rules.names(region) || of_bucket.is_some_and(|it| it.names(region));
+        let by_bucket =
+            row.truth(5)? || rules.names(region) || of_bucket.is_some_and(|it| it.names(region));
         if policy.is_some_and(|policy| policy.names(region) || by_bucket) {
             continue;
         }

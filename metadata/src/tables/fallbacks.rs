@@ -19,13 +19,14 @@ use crate::model::BucketId;
 use crate::sql::{Statement, Tx, values};
 use crate::tables::intact::{is_complete, is_held};
 
-/// Whether a blob belongs to anything but fallbacks.
+/// Whether a blob belongs to anything but fallbacks that no cut needs.
 macro_rules! is_in_use {
     ($blob:literal) => {
         concat!(
             "EXISTS (SELECT 1 FROM slices WHERE slices.blob_id = ",
             $blob,
-            " AND NOT EXISTS (SELECT 1 FROM fallbacks WHERE fallbacks.uid = slices.owner))"
+            " AND (NOT EXISTS (SELECT 1 FROM fallbacks WHERE fallbacks.uid = slices.owner) \
+             OR (SELECT 1 FROM history WHERE history.uid = slices.owner LIMIT 1) IS NOT NULL))"
         )
     };
 }

@@ -10,7 +10,7 @@ use crate::commands::locks::transaction_id;
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId};
-use crate::queries::versions::versions_after;
+use crate::queries::versions::stored_after;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
 use crate::tables::copies::{self, Policies};
@@ -159,7 +159,7 @@ async fn next_versions(
          WHERE slices.owner = versions.uid AND NOT ",
             has_full_copy!("slices.blob_id", "$5"),
             ") FROM ",
-            versions_after!("$1", "$2", "$3", "$4"),
+            stored_after!("$1", "$2", "$3", "$4"),
             " AS versions ORDER BY key, sequence DESC"
         ),
         values![search.bucket.0, key, *sequence, limit, region.as_str()],

@@ -8,7 +8,9 @@
 use sqlx::SqliteConnection;
 
 /// `$1` is the highest number that was ever given.
-const STEPS: [&str; 6] = [
+const STEPS: [&str; 7] = [
+    // The cursors of change feeds are no longer valid.
+    "DELETE FROM change_consumers WHERE name LIKE 'feed/%' AND $1 >= 0",
     // A reader has passed as many rows as before.
     "UPDATE change_consumers SET transaction_id = 0, change_number = $1 + (SELECT COUNT(*) FROM changes \
      WHERE (changes.transaction_id, changes.change_number) <= \

@@ -20,12 +20,12 @@ use super::world::{World, complete_of, on_postgres, policy, region};
 
 const MINUTE_MS: u64 = 60_000;
 
-fn west() -> Region {
+pub(crate) fn west() -> Region {
     Region::parse("west").unwrap()
 }
 
 /// The metadata as the region that is owed sees it.
-pub(crate) struct West(Metadata);
+pub(crate) struct West(pub(crate) Metadata);
 
 impl West {
     pub(crate) async fn of(world: &World) -> Self {
@@ -70,7 +70,7 @@ impl West {
         self.receive_blob(world, from).await;
     }
 
-    async fn receive_blob(&self, world: &World, from: BlobLocation) {
+    pub(crate) async fn receive_blob(&self, world: &World, from: BlobLocation) {
         let begin = BeginCopy {
             blob: from.blob,
             len: from.len,

@@ -18,7 +18,23 @@ pub(crate) const FORBIDDEN: &[(&str, &str)] = &[
         "SELECT COUNT(*) FROM slices \
          WHERE NOT EXISTS (SELECT 1 FROM versions WHERE versions.uid = slices.owner) \
          AND NOT EXISTS (SELECT 1 FROM fallbacks WHERE fallbacks.uid = slices.owner) \
+         AND NOT EXISTS (SELECT 1 FROM kept_versions WHERE kept_versions.uid = slices.owner) \
          AND NOT EXISTS (SELECT 1 FROM parts WHERE parts.uid = slices.owner)",
+    ),
+    (
+        "objects in history whose slices are not their size",
+        "SELECT COUNT(*) FROM history WHERE size <> \
+         (SELECT COALESCE(SUM(len), 0) FROM slices WHERE slices.owner = history.uid)",
+    ),
+    (
+        "kept versions that nothing needs and the worker will not check",
+        "SELECT COUNT(*) FROM kept_versions WHERE is_due = 0 \
+         AND NOT EXISTS (SELECT 1 FROM history WHERE history.uid = kept_versions.uid)",
+    ),
+    (
+        "totals of history that are not the sum of its kept versions",
+        "SELECT COUNT(*) FROM histories WHERE kept_bytes <> (SELECT COALESCE(SUM(size), 0) \
+         FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_counted = 1)",
     ),
     (
         "versions whose slices are not their size",
@@ -72,6 +88,7 @@ pub(crate) const FORBIDDEN: &[(&str, &str)] = &[
         "SELECT COUNT(*) FROM object_parts \
          WHERE NOT EXISTS (SELECT 1 FROM versions WHERE versions.uid = object_parts.owner) \
          AND NOT EXISTS (SELECT 1 FROM fallbacks WHERE fallbacks.uid = object_parts.owner) \
+         AND NOT EXISTS (SELECT 1 FROM kept_versions WHERE kept_versions.uid = object_parts.owner) \
          AND NOT EXISTS (SELECT 1 FROM parts WHERE parts.uid = object_parts.owner)",
     ),
     (

@@ -8,6 +8,11 @@ use super::world::{Place, World};
 
 /// Fails with the name of what does not hold.
 pub(crate) async fn check(world: &World) {
+    check_none(world, FORBIDDEN).await;
+}
+
+/// Each of the named statements must count no rows.
+pub(crate) async fn check_none(world: &World, counts: &[(&str, &'static str)]) {
     match &world.place {
         Place::Sqlite(folder) => {
             let path = folder.path().join("metadata.db");
@@ -15,7 +20,7 @@ pub(crate) async fn check(world: &World) {
             let mut connection = sqlx::SqliteConnection::connect_with(&options)
                 .await
                 .unwrap();
-            for (name, sql) in FORBIDDEN {
+            for (name, sql) in counts {
                 let count = sqlx::query_scalar::<_, i64>(*sql);
                 let found = count.fetch_one(&mut connection).await.unwrap();
                 assert_eq!(found, 0, "{name}");
@@ -26,7 +31,7 @@ pub(crate) async fn check(world: &World) {
                 .unwrap()
                 .url(database, "invariants");
             let mut connection = sqlx::PgConnection::connect(&url).await.unwrap();
-            for (name, sql) in FORBIDDEN {
+            for (name, sql) in counts {
                 let count = sqlx::query_scalar::<_, i64>(*sql);
                 let found = count.fetch_one(&mut connection).await.unwrap();
                 assert_eq!(found, 0, "{name}");

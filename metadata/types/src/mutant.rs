@@ -102,6 +102,14 @@ pub enum Mutant {
     SkipRowCheck,
     /// A replaced version leaves a region's backlog without passing its age on, which moves the watermark.
     ForgetBacklogAge,
+    /// A cut is confirmed without waiting for the writers that may have read an older one.
+    CutWithoutWait,
+    /// Each key of a group or a rename reads the newest cut by itself, so that a cut can have some of them.
+    CutForEachKey,
+    /// A version's bytes are released although a cut needs them.
+    FreeSnapshotBytes,
+    /// A snapshot counts as complete in a region once its blobs are queued.
+    SnapshotCompleteWhenQueued,
 }
 
 impl Mutant {
@@ -156,6 +164,10 @@ impl Mutant {
             Self::TrustAnyClock => "trust-any-clock",
             Self::SkipRowCheck => "skip-row-check",
             Self::ForgetBacklogAge => "forget-backlog-age",
+            Self::CutWithoutWait => "cut-without-wait",
+            Self::CutForEachKey => "cut-for-each-key",
+            Self::FreeSnapshotBytes => "free-snapshot-bytes",
+            Self::SnapshotCompleteWhenQueued => "snapshot-complete-when-queued",
         }
     }
 }

@@ -27,6 +27,7 @@ pub mod rename;
 pub mod replication;
 pub mod restore;
 pub mod service;
+pub mod snapshot;
 pub mod tags;
 pub mod website;
 
@@ -55,5 +56,6 @@ pub use rename::*;
 pub use replication::*;
 pub use restore::*;
 pub use service::*;
+pub use snapshot::*;
 pub use tags::*;
 pub use website::*;

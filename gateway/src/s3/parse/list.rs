@@ -22,7 +22,7 @@ fn text(request: &Request<'_>, name: &str) -> Result<String, S3Error> {
     Ok(request.query.get(name)?.unwrap_or_default().to_owned())
 }
 
-fn encoding(request: &Request<'_>) -> Result<Encoding, S3Error> {
+pub(super) fn encoding(request: &Request<'_>) -> Result<Encoding, S3Error> {
     match request.parameter("encoding-type")? {
         None => Ok(Encoding::Plain),
         Some("url") => Ok(Encoding::Url),

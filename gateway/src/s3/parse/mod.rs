@@ -16,6 +16,7 @@ mod object_attributes;
 mod object_lock;
 mod rename;
 mod restore;
+mod snapshot;
 mod tags;
 
 use super::address::Target;

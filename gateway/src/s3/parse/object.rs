@@ -270,7 +270,7 @@ pub(super) fn copy_source(headers: &Headers) -> Result<CopySource, S3Error> {
         return Err(invalid("Invalid copy source object key"));
     }
     Ok(CopySource {
-        bucket: BucketName::parse(bucket)
+        bucket: BucketName::parse_addressed(bucket)
             .map_err(|_| invalid("Invalid copy source bucket name"))?,
         key: ObjectKey::parse(key)?,
         version_id: version.as_deref().map(VersionId::parse).transpose()?,

@@ -58,7 +58,7 @@ impl Pipeline {
         &self,
         head: &Parts,
         addressing: &Addressing,
-        route: Result<Route, S3Error>,
+        mut route: Result<Route, S3Error>,
         body: B,
         id: &str,
         plan: &mut ReadPlan,
@@ -68,6 +68,9 @@ impl Pipeline {
     {
         if head.method == http::Method::OPTIONS {
             return self.preflight(head, addressing).await;
+        }
+        if let Ok(route) = &mut route {
+            route.resolve_past(&head.headers)?;
         }
         if let Ok(route) = &route
             && route.kind == OperationKind::PostObject
@@ -338,7 +341,7 @@ impl Pipeline {
             }
             let found = self.load(None, Some(&bucket)).await?.bucket;
             if found.is_some_and(|it| it.bucket.owner == caller.account.id) {
-                let domain = &host[bucket.as_str().len() + 1..];
+                let domain = &host[bucket.addressed().len() + 1..];
                 return Err(S3Error::invalid_request(format!(
                     "The host {host} begins with the name of the bucket {}, and the server takes \
                      buckets from the path. If the host names the bucket, start the server with \

@@ -9,6 +9,7 @@
 //! before the signature is checked.
 
 mod names;
+mod past;
 mod table;
 
 use http::HeaderValue;

@@ -3,6 +3,7 @@
 use super::table::{Level, Verb};
 use super::{Query, is_word};
 use crate::s3::head::is_hoisted;
+use crate::s3::header;
 
 /// What narrows or shapes an answer, in lower case and in order.
 const PARAMETERS: &[&str] = &[
@@ -43,6 +44,10 @@ pub(super) fn not_understood(verb: Verb, level: Level, query: &Query) -> Option<
     let is_version_2 = query.has("AWSAccessKeyId");
     let understood = |name: &str, value: &str| {
         let lower = name.to_ascii_lowercase();
+        // If it were ignored, the client would take the present for the past.
+        if lower == header::AS_OF.as_str() {
+            return false;
+        }
         // A promise such as `x-holdfast-commit` is a header: in the query of a write it would not be kept.
         (lower.starts_with("x-") && (is_read || !lower.starts_with("x-holdfast-")))
             || lower.starts_with("response-")

@@ -385,6 +385,16 @@ pub const OPERATIONS: &[Entry] = &[
     entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
     entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
     entry("GetObjects", Post, Bucket, &["x-holdfast-get-objects"]),
+    // No PUT or DELETE either: those would be taken for CreateBucket and DeleteBucket.
+    entry("CreateSnapshot", Post, Bucket, &["x-holdfast-snapshot"]),
+    entry("ListSnapshots", Get, Bucket, &["x-holdfast-snapshots"]),
+    entry(
+        "DeleteSnapshot",
+        Post,
+        Bucket,
+        &["x-holdfast-snapshot-delete"],
+    ),
+    entry("ListChanges", Get, Bucket, &["x-holdfast-changes"]),
 ];
 
 /// `annotationName` names one of an object's annotations.
@@ -445,8 +455,12 @@ pub const WORDS: &[&str] = &[
     "versioning",
     "versions",
     "website",
+    "x-holdfast-changes",
     "x-holdfast-get-objects",
     "x-holdfast-group",
     "x-holdfast-group-abort",
     "x-holdfast-group-commit",
+    "x-holdfast-snapshot",
+    "x-holdfast-snapshot-delete",
+    "x-holdfast-snapshots",
 ];

@@ -41,10 +41,12 @@ impl<'r> SignedRequest<'r> {
         addressing: &Addressing,
         date_line: &str,
     ) -> Result<Self, AuthError> {
-        if head.headers.contains_key(header::GROUP) {
-            return Err(AuthError::HeadersNotSigned {
-                headers: header::GROUP.to_string(),
-            });
+        for name in [header::AS_OF, header::GROUP] {
+            if head.headers.contains_key(&name) {
+                return Err(AuthError::HeadersNotSigned {
+                    headers: name.to_string(),
+                });
+            }
         }
         Ok(Self {
             lines: lines(head, query, date_line)?,

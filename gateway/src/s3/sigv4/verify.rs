@@ -397,8 +397,8 @@ pub(super) struct ScopeMismatch {
     pub(super) expected_region: Option<String>,
 }
 
-/// `host`, `x-holdfast-group` and every `x-amz-*` header: whoever can add one to a request can change what it does,
-/// for instance turn a presigned PUT into a copy.
+/// `host`, `x-holdfast-as-of`, `x-holdfast-group` and every `x-amz-*` header: adding one to a request can change
+/// what it does, for instance turn a presigned PUT into a copy.
 fn check_signed_headers(
     headers: &HeaderMap,
     signed: &[String],
@@ -407,7 +407,9 @@ fn check_signed_headers(
     let mut unsigned: Vec<&str> = headers
         .keys()
         .map(http::HeaderName::as_str)
-        .filter(|name| name.starts_with("x-amz-") || *name == "x-holdfast-group")
+        .filter(|name| {
+            name.starts_with("x-amz-") || matches!(*name, "x-holdfast-as-of" | "x-holdfast-group")
+        })
         .filter(|name| method == AuthMethod::Header || !UNSIGNED_WHEN_PRESIGNED.contains(name))
         .chain(["host"])
         .filter(|name| !signed.iter().any(|signed| signed == name))

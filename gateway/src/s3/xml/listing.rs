@@ -18,7 +18,7 @@ const OBJECT_BYTES: usize = 384;
 
 /// How the names of one page are written.
 #[derive(Clone, Copy)]
-struct Names(Encoding);
+pub(super) struct Names(pub(super) Encoding);
 
 impl Names {
     fn for_page<'n>(filter: &ListFilter, mut names: impl Iterator<Item = &'n str>) -> Self {
@@ -31,7 +31,7 @@ impl Names {
         Self(if fit { filter.encoding } else { Encoding::Url })
     }
 
-    fn leaf(self, xml: &mut XmlWriter, element: &str, name: &str) {
+    pub(super) fn leaf(self, xml: &mut XmlWriter, element: &str, name: &str) {
         match self.0 {
             Encoding::Plain => xml.leaf(element, name),
             Encoding::Url => xml.leaf(element, &encode_name(name)),
@@ -44,7 +44,7 @@ impl Names {
         }
     }
 
-    fn encoding_type(self, xml: &mut XmlWriter) {
+    pub(super) fn encoding_type(self, xml: &mut XmlWriter) {
         if self.0 == Encoding::Url {
             xml.leaf("EncodingType", "url");
         }
@@ -127,7 +127,7 @@ pub fn list_objects(input: &ListObjectsInput, output: &ListObjectsOutput) -> Str
         .as_deref()
         .filter(|_| filter.delimiter.is_some());
     XmlWriter::document("ListBucketResult", |xml| {
-        xml.leaf("Name", input.bucket.as_str());
+        xml.leaf("Name", &input.bucket.addressed());
         names.leaf(xml, "Prefix", &filter.prefix);
         names.leaf(xml, "Marker", &input.marker);
         names.leaf_if(xml, "NextMarker", next);
@@ -158,7 +158,7 @@ pub fn list_objects_v2(input: &ListObjectsV2Input, output: &ListObjectsV2Output)
     let next = output.next.as_ref().map(|position| token(&position.0));
     let start_after = Some(input.start_after.as_str()).filter(|after| !after.is_empty());
     XmlWriter::document("ListBucketResult", |xml| {
-        xml.leaf("Name", input.bucket.as_str());
+        xml.leaf("Name", &input.bucket.addressed());
         names.leaf(xml, "Prefix", &filter.prefix);
         xml.leaf_if("ContinuationToken", input.continuation_token.as_deref());
         xml.leaf_if("NextContinuationToken", next.as_deref());
@@ -194,7 +194,7 @@ pub fn list_object_versions(
         keys.chain(prefixes).chain([input.key_marker.as_str()]),
     );
     XmlWriter::document("ListVersionsResult", |xml| {
-        xml.leaf("Name", input.bucket.as_str());
+        xml.leaf("Name", &input.bucket.addressed());
         names.leaf(xml, "Prefix", &filter.prefix);
         names.leaf(xml, "KeyMarker", &input.key_marker);
         let marker = input

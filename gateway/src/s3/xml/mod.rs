@@ -16,6 +16,7 @@ mod reader;
 mod replication;
 pub mod request;
 mod response;
+pub mod snapshot;
 pub mod tags;
 pub mod website;
 mod writer;

@@ -10,7 +10,8 @@ const RULES: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.exa
     </AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule><CORSRule><AllowedOrigin>*\
     </AllowedOrigin><AllowedMethod>HEAD</AllowedMethod></CORSRule></CORSConfiguration>";
 
-const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
+const VARY: &str =
+    "Origin, Access-Control-Request-Headers, Access-Control-Request-Method, x-holdfast-as-of";
 
 async fn with_rules() -> Bench {
     let bench = Bench::new();

@@ -1,0 +1,174 @@
+//! The changes of a bucket: the diff between two points, and the change feed. Both reveal keys, sizes and ETags only.
+
+use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind, Version};
+use holdfast_metadata::snapshots::{DiffCursor, DiffEntry, FeedCursor, Point};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::find_bucket;
+use crate::endpoint::endpoints;
+use crate::error::AdminError;
+use crate::route::{Call, Reply, page_limit};
+use crate::{Catalog, api};
+
+endpoints! {
+    on Catalog;
+    /// Lists one page of the keys that differ between the points `from` and `to`; without `to`, the present.
+    ListDifferences(bucket; from, to, prefix, after, limit): GET "/admin/v1/buckets/{bucket}/diff",
+        () => DiffView, diff;
+    /// Lists one page of a bucket's change feed; without `after`, from its oldest change.
+    ListChanges(bucket; after, limit): GET "/admin/v1/buckets/{bucket}/changes",
+        () => FeedView, feed;
+}
+
+/// The most changes that a page examines.
+const MAX_CHANGES: usize = 1000;
+
+/// A page of a diff.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiffView {
+    /// In the order of the keys' first changes. There may be none although more follow.
+    pub entries: Vec<DiffEntryView>,
+    /// The value of `after` for the next page; `null` on the last.
+    pub next: Option<String>,
+}
+
+/// A key that differs between two points.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiffEntryView {
+    /// The key.
+    pub key: String,
+    /// How it differs.
+    pub change: Difference,
+    /// Its object at `from`; `null` if it was added.
+    pub from: Option<DiffObjectView>,
+    /// Its object at `to`; `null` if it was removed.
+    pub to: Option<DiffObjectView>,
+}
+
+/// How a key differs between two points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Difference {
+    /// It has an object only at `to`.
+    Added,
+    /// It has an object only at `from`.
+    Removed,
+    /// Its content, metadata or tags differ.
+    Changed,
+}
+
+/// An object at one point of a diff.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiffObjectView {
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its ETag, without quotes.
+    pub etag: String,
+    /// When it was written, in milliseconds since 1970.
+    pub last_modified_ms: u64,
+}
+
+/// A page of a change feed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FeedView {
+    /// The changes of a key are in their order. There may be none although more follow.
+    pub changes: Vec<ChangeView>,
+    /// The value of `after` for the next request, also if this is the last page for now.
+    pub next: String,
+    /// Whether the next page can be read at once.
+    pub has_more: bool,
+}
+
+/// A change of an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangeView {
+    /// The key.
+    pub key: String,
+    /// A later change of the key has a higher one.
+    pub sequence: u64,
+    /// `put`, `marker` (a delete marker was added), `delete`, or `update` (of tags, locks or the storage class).
+    #[schemars(with = "String")]
+    pub kind: ChangeKind,
+    /// The operation, such as `put`, `copy`, `complete` or `expire_delete`.
+    #[schemars(with = "String")]
+    pub event: ChangeEvent,
+    /// The version that changed.
+    pub version_id: String,
+    /// That version's size in bytes.
+    pub size: u64,
+    /// That version's ETag, without quotes; empty for a delete marker.
+    pub etag: String,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+}
+
+impl From<DiffEntry> for DiffEntryView {
+    fn from(entry: DiffEntry) -> Self {
+        let object = |version: Version| DiffObjectView {
+            size: version.size,
+            etag: version.etag,
+            last_modified_ms: version.last_modified_ms,
+        };
+        Self {
+            key: String::from_utf8_lossy(&entry.key).into_owned(),
+            change: match (&entry.from, &entry.to) {
+                (None, _) => Difference::Added,
+                (_, None) => Difference::Removed,
+                _ => Difference::Changed,
+            },
+            from: entry.from.map(object),
+            to: entry.to.map(object),
+        }
+    }
+}
+
+impl From<Change> for ChangeView {
+    fn from(change: Change) -> Self {
+        Self {
+            key: String::from_utf8_lossy(&change.key).into_owned(),
+            sequence: change.sequence,
+            kind: change.kind,
+            event: change.event,
+            version_id: change.version_id.0,
+            size: change.size,
+            etag: change.etag,
+            at_ms: change.at_ms,
+        }
+    }
+}
+
+async fn diff(catalog: &Catalog, call: &Call<api::ListDifferences>) -> Reply<DiffView> {
+    let params = &call.params;
+    let limit = page_limit(params.limit.as_deref(), MAX_CHANGES, MAX_CHANGES)?;
+    let Some(from) = &params.from else {
+        return Err(AdminError::invalid(
+            "the parameter `from` is required: a snapshot's name or a time",
+        ));
+    };
+    let from = Point::parse(from)?;
+    let to = params.to.as_deref().map(Point::parse).transpose()?;
+    let after = params.after.as_deref().map(DiffCursor::parse).transpose()?;
+    let prefix = params.prefix.as_deref().unwrap_or_default().as_bytes();
+    let bucket = find_bucket(catalog, &params.bucket).await?;
+    let (metadata, points) = (&catalog.metadata, (&from, to.as_ref()));
+    let page = metadata.diff(&bucket, points, prefix, after.as_ref(), limit);
+    let page = page.await?;
+    Ok(DiffView {
+        entries: page.entries.into_iter().map(Into::into).collect(),
+        next: page.next.map(|next| next.to_string()),
+    })
+}
+
+async fn feed(catalog: &Catalog, call: &Call<api::ListChanges>) -> Reply<FeedView> {
+    let params = &call.params;
+    let limit = page_limit(params.limit.as_deref(), MAX_CHANGES, MAX_CHANGES)?;
+    let after = params.after.as_deref().map(FeedCursor::parse).transpose()?;
+    let bucket = find_bucket(catalog, &params.bucket).await?;
+    let page = catalog.metadata.feed(&bucket, after, limit).await?;
+    Ok(FeedView {
+        changes: page.changes.into_iter().map(Into::into).collect(),
+        next: page.next.to_string(),
+        has_more: page.has_more,
+    })
+}

@@ -1,0 +1,158 @@
+//! Restores, forks, and the background work of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use super::{MAX_ROWS, Metadata, Result};
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId};
+use crate::snapshots::forks::{self, CreateFork, EndFork, Inherit, OBJECTS_AT_ONCE};
+use crate::snapshots::kept::CheckKept;
+use crate::snapshots::prune::{self, Prune};
+use crate::snapshots::restore::{self, CancelRestore};
+use crate::snapshots::review::{self, Review, UpdateFlags, Work};
+use crate::snapshots::{Fork, ForkState, Point, Restore, RestoreRequest, copies};
+
+impl Metadata {
+    /// Takes the snapshot that undoes a restore, and leaves the rest to the worker. For a dry run see [`Self::diff`].
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
+        let (undo, restore) = self.run(request).await?;
+        self.confirm_cuts(vec![undo]).await.map(|()| restore)
+    }
+
+    /// The newest restore of a bucket.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn newest_restore(&self, bucket: BucketId) -> Result<Option<Restore>> {
+        query!(self.reader(Lookup), restore::newest(bucket))
+    }
+
+    /// Stops a running restore.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn cancel_restore(&self, bucket: &str) -> Result<Restore> {
+        self.run(CancelRestore(bucket.to_owned())).await
+    }
+
+    /// Creates the bucket `name`, which the caller has validated, as `base` was at a point.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `BucketExists`, `History`, `Refused`.
+    pub async fn create_fork(&self, name: &str, base: &str, point: Point) -> Result<()> {
+        let (name, base) = (name.to_owned(), base.to_owned());
+        self.run(CreateFork { name, base, point }).await
+    }
+
+    /// Has the worker make a fork an ordinary bucket, which no longer needs its base.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn detach_fork(&self, name: &str) -> Result<()> {
+        self.run(EndFork {
+            name: name.to_owned(),
+            state: ForkState::Detaching,
+        })
+        .await
+    }
+
+    /// Has the worker delete a fork with all its objects.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn delete_fork(&self, name: &str) -> Result<()> {
+        self.run(EndFork {
+            name: name.to_owned(),
+            state: ForkState::Deleting,
+        })
+        .await
+    }
+
+    /// The fork of this name; `None` if there is no such bucket, or it is an ordinary one.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn fork(&self, name: &str) -> Result<Option<Fork>> {
+        Ok(query!(self.reader, forks::page(Some(name), "", 1))?.pop())
+    }
+
+    /// The forks whose names follow `after`.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn forks(&self, after: &str, limit: usize) -> Result<Vec<Fork>> {
+        query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
+    }
+
+    /// Makes the objects that a fork inherits under these keys its own. This must come before every command that
+    /// changes a key of a fork, and before the lookups for it. It does nothing in other buckets.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
+        for keys in keys
+            .chunks(OBJECTS_AT_ONCE)
+            .filter(|_| bucket.history.is_fork)
+        {
+            let objects = query!(self.snapshot(Lookup), forks::inherited(bucket.id, keys))?;
+            if !objects.is_empty() {
+                self.run(Inherit {
+                    fork: bucket.id,
+                    objects,
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The worker's step: a bounded part of each pending review, pruning, restore, change of a fork and copy to a region.
+    /// Returns how many of them made progress.
+    ///
+    /// # Errors
+    /// The first one, if none made progress. So one damaged bucket does not stop the others.
+    pub async fn maintain_history(&self) -> Result<usize> {
+        let (mut done, mut failure) = (0, None);
+        for (work, bucket) in query!(self.reader, review::pending())? {
+            match self.do_history_work(work, bucket).await {
+                Ok(has_worked) => done += usize::from(has_worked),
+                Err(error @ (MetadataError::LeaseLost(_) | MetadataError::Unavailable(_))) => {
+                    return Err(error);
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.filter(|_| done == 0).map_or(Ok(done), Err)
+    }
+
+    async fn do_history_work(&self, work: Work, bucket: BucketId) -> Result<bool> {
+        match work {
+            Work::Review => {
+                if self.run(Review(bucket)).await? {
+                    self.run(UpdateFlags(bucket)).await?;
+                }
+            }
+            Work::Prune => {
+                let cuts = query!(self.reader(Lookup), prune::dropped(bucket))?;
+                // A writer that has read one of these cuts may still add a row for it.
+                self.await_writers(&[bucket]).await?;
+                self.run(Prune { bucket, cuts }).await?;
+            }
+            Work::CheckKept => self.run(CheckKept(bucket)).await?,
+            Work::Restore => match query!(self.snapshot, restore::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+            Work::Fork => match query!(self.snapshot, forks::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+            Work::Copy => match query!(self.snapshot, copies::plan(bucket))? {
+                Some(step) => self.run(step).await?,
+                None => return Ok(false),
+            },
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,164 @@
+//! Reads of past states, of forks and of change feeds. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use super::{Metadata, Result};
+use crate::error::MetadataError;
+use crate::model::{
+    Bucket, Detail, Found, ListPage, ListQuery, Version, VersionSelector, Versioning,
+};
+use crate::queries::scan::MAX_PAGE;
+use crate::snapshots::listing::{self, Listing, StoreRanges};
+use crate::snapshots::view::View;
+use crate::snapshots::{DiffCursor, DiffPage, FeedCursor, FeedPage, Point, diff, feed};
+use crate::sql::Tx;
+
+impl Metadata {
+    /// Fails unless a point of the bucket can be read.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn check_point(&self, bucket: &Bucket, point: &Point) -> Result<()> {
+        query!(self.reader(Lookup), View::at(bucket, Some(point))).map(drop)
+    }
+
+    /// [`Self::find_with`] of the visible object at a point, or with `None` of the present one, which a fork may inherit.
+    ///
+    /// A past or inherited object has the version id `null`, no lock and no replication status, and is found in a
+    /// bucket without versioning and lifecycle. Its `uid` can be read and be the source of a copy.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchKey`, `History`, `Lost`.
+    pub async fn find_at(
+        &self,
+        bucket: &Bucket,
+        point: Option<&Point>,
+        key: &[u8],
+        at: Option<u64>,
+        detail: Detail,
+    ) -> Result<Found> {
+        if point.is_none() {
+            match self
+                .find_with(&bucket.name, key, &VersionSelector::Current, at, detail)
+                .await
+            {
+                Err(MetadataError::NoSuchKey) if bucket.history.is_fork => {}
+                found => return found,
+            }
+        }
+        let version = self.objects_at(bucket, point, &[key.to_vec()]).await?.pop();
+        let version = version.ok_or(MetadataError::NoSuchKey)?;
+        let first = match at.filter(|at| *at < version.size) {
+            Some(at) => self.slices(version.uid, at..at + 1).await?.pop(),
+            None => None,
+        };
+        let bucket = Bucket {
+            versioning: Versioning::Unversioned,
+            lifecycle_generation: 0,
+            ..bucket.clone()
+        };
+        Ok(Found {
+            bucket,
+            version,
+            first,
+            replication: None,
+            durable_in: Vec::new(),
+        })
+    }
+
+    /// The objects of up to 1,000 keys as [`Self::find_at`] finds them, in the order of the keys.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn objects_at(
+        &self,
+        bucket: &Bucket,
+        point: Option<&Point>,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Version>> {
+        query!(self.snapshot(Lookup), objects_at(bucket, point, keys))
+    }
+
+    /// [`Self::list_objects`] at a point, or with `None` of the present objects, with those that a fork inherits.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`; `SourceChanged` if the snapshot was replaced meanwhile.
+    pub async fn list_at(
+        &self,
+        bucket: &Bucket,
+        point: Option<&Point>,
+        query: &ListQuery,
+    ) -> Result<ListPage> {
+        let mut page = Listing::new(query);
+        loop {
+            page = query!(
+                self.snapshot,
+                listing::advance(bucket, point, query, page.clone())
+            )?;
+            let sparse = std::mem::take(&mut page.sparse);
+            // A read from a standby must not wait for the leader.
+            if !sparse.is_empty()
+                && self.replica.is_none()
+                && let Err(error) = self.run(StoreRanges(bucket.id, sparse)).await
+            {
+                tracing::debug!(%error, "can't store the keys of a snapshot's sparse range");
+            }
+            if page.is_complete() {
+                return Ok(ListPage {
+                    entries: page.entries,
+                    truncated: page.is_truncated,
+                    rows_visited: page.rows_visited,
+                });
+            }
+        }
+    }
+
+    /// The keys below `prefix` that differ between two points, or between a point and the present. A page examines up
+    /// to `limit` recorded changes, 1,000 at most.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`.
+    pub async fn diff(
+        &self,
+        bucket: &Bucket,
+        (from, to): (&Point, Option<&Point>),
+        prefix: &[u8],
+        after: Option<&DiffCursor>,
+        limit: usize,
+    ) -> Result<DiffPage> {
+        query!(
+            self.snapshot,
+            diff::page(bucket, (from, to), prefix, after, limit.clamp(1, MAX_PAGE))
+        )
+    }
+
+    /// Up to `limit` changes of a bucket after a cursor, or from the oldest that its feed has; 1,000 at most.
+    ///
+    /// # Errors
+    /// `History`.
+    pub async fn feed(
+        &self,
+        bucket: &Bucket,
+        after: Option<FeedCursor>,
+        limit: usize,
+    ) -> Result<FeedPage> {
+        query!(
+            self.snapshot,
+            feed::page(bucket, after, limit.clamp(1, MAX_PAGE))
+        )
+    }
+}
+
+async fn objects_at(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    point: Option<&Point>,
+    keys: &[Vec<u8>],
+) -> Result<Vec<Version>> {
+    let objects = View::at(tx, bucket, point).await?.objects(tx, keys).await?;
+    Ok(objects
+        .into_values()
+        .map(|it| Version {
+            bucket: bucket.id,
+            ..it
+        })
+        .collect())
+}

@@ -1,0 +1,229 @@
+//! Snapshots in regions.
+//!
+//! The worker walks a snapshot twice: first it queues the blobs that the region lacks, then it checks that each has
+//! arrived, and waits at the first page that has not. Only then is the snapshot complete there. If an earlier snapshot is
+//! complete in the region, both walks cover only the keys that were written since.
+
+use async_trait::async_trait;
+use holdfast_types::Region;
+use holdfast_types::mutant::{self, Mutant};
+use serde::{Deserialize, Serialize};
+
+use super::cuts::Cut;
+use super::histories::{HistoryRow, request_review};
+use super::view::View;
+use super::{DiffCursor, diff, listing};
+use crate::commands::{Apply, buckets, json};
+use crate::destinations::{Candidate, Destination};
+use crate::error::MetadataError;
+use crate::model::{BucketId, Version};
+use crate::queries::regions::region;
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Column, ListSql, Tx, list, values};
+use crate::tables::copies::{self, Policies};
+use crate::tables::intact::is_complete;
+
+const OBJECTS_AT_ONCE: usize = 200;
+
+/// How long the check waits for a page.
+const RETRY_MS: u64 = 2000;
+
+/// Whether a snapshot of the bucket `$bucket` is pending in the region `$region`.
+macro_rules! is_snapshot_pending {
+    ($bucket:literal, $region:literal) => {
+        concat!(
+            "CAST(CASE WHEN (SELECT 1 FROM snapshot_copies AS pending WHERE pending.bucket_id = ",
+            $bucket,
+            " AND pending.region = ",
+            $region,
+            " AND pending.complete_ms IS NULL LIMIT 1) IS NULL THEN 0 ELSE 1 END AS BIGINT)"
+        )
+    };
+}
+pub(crate) use is_snapshot_pending;
+
+/// The column `progress`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    is_checking: bool,
+    /// In a walk of the whole snapshot, `key` is the next key and `cut` is unused.
+    at: DiffCursor,
+}
+
+/// Asks for a cut's bytes in a region. The caller holds the bucket's [`HistoryRow`].
+pub(super) async fn request(
+    tx: &mut Tx<'_>,
+    cut: Cut,
+    region: &Region,
+) -> Result<(), MetadataError> {
+    let sql = "INSERT INTO snapshot_copies (bucket_id, region, cut, due_ms) VALUES ($1, $2, $3, 0) \
+               ON CONFLICT (bucket_id, region, cut) DO NOTHING";
+    tx.execute(sql, values![cut.bucket.0, region.as_str(), cut.number])
+        .await
+        .map(drop)
+}
+
+pub(crate) async fn is_any_pending_in(
+    tx: &mut Tx<'_>,
+    region: &Region,
+) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 FROM snapshot_copies WHERE region = $1 AND complete_ms IS NULL LIMIT 1";
+    Ok(tx.fetch_one(sql, values![region.as_str()]).await?.is_some())
+}
+
+/// The next step of the oldest pending snapshot of a bucket in one region.
+pub(crate) struct CopyStep {
+    cut: Cut,
+    region: Region,
+    /// `None` before the first step, which chooses `since_cut`.
+    before: Option<Progress>,
+    /// `None` once the snapshot is complete.
+    after: Option<Progress>,
+    lacking: Vec<Version>,
+}
+
+pub(crate) async fn plan(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<Option<CopyStep>, MetadataError> {
+    let sql = "SELECT region, cut, since_cut, progress FROM snapshot_copies AS copies WHERE bucket_id = $1 \
+               AND complete_ms IS NULL AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1) \
+               AND cut = (SELECT MIN(cut) FROM snapshot_copies AS oldest WHERE oldest.bucket_id = $1 \
+               AND oldest.region = copies.region AND oldest.complete_ms IS NULL) \
+               ORDER BY CASE WHEN due_ms > $2 THEN 0 ELSE due_ms END LIMIT 1";
+    let far_ms = tx.now_ms() + 2 * RETRY_MS;
+    let Some(row) = tx.fetch_one(sql, values![bucket.0, far_ms]).await? else {
+        return Ok(None);
+    };
+    let mut step = CopyStep {
+        cut: Cut {
+            bucket,
+            number: row.number(1)?,
+        },
+        region: region(&row, 0)?,
+        before: row.optional_json(3)?,
+        after: Some(Progress::default()),
+        lacking: Vec::new(),
+    };
+    if let Some(progress) = &step.before {
+        let (objects, next) =
+            next_objects(tx, step.cut, row.optional_number(2)?, &progress.at).await?;
+        step.lacking = lacking(tx, &step.region, objects).await?;
+        let is_checking = progress.is_checking;
+        step.after = match next {
+            _ if is_checking
+                && !step.lacking.is_empty()
+                && !mutant::active(Mutant::SnapshotCompleteWhenQueued) =>
+            {
+                Some(progress.clone())
+            }
+            Some(at) => Some(Progress { is_checking, at }),
+            None => (!is_checking).then(|| Progress {
+                is_checking: true,
+                at: DiffCursor::default(),
+            }),
+        };
+    }
+    Ok(Some(step))
+}
+
+async fn next_objects(
+    tx: &mut Tx<'_>,
+    cut: Cut,
+    since: Option<u64>,
+    at: &DiffCursor,
+) -> Result<(Vec<Version>, Option<DiffCursor>), MetadataError> {
+    let view = View::of_cut(tx, cut.bucket, cut.number).await?;
+    let Some(since) = since else {
+        let (objects, next) = listing::walk(tx, &view, &at.key, OBJECTS_AT_ONCE).await?;
+        return Ok((objects, next.map(|key| DiffCursor { cut: 0, key })));
+    };
+    let written = diff::written(tx, &view, since, &[], Some(at), OBJECTS_AT_ONCE).await?;
+    Ok((
+        written
+            .entries
+            .into_iter()
+            .filter_map(|it| it.from)
+            .collect(),
+        written.next,
+    ))
+}
+
+/// The objects of which the region does not have all bytes.
+async fn lacking(
+    tx: &mut Tx<'_>,
+    region: &Region,
+    mut objects: Vec<Version>,
+) -> Result<Vec<Version>, MetadataError> {
+    static LACKING: ListSql = ListSql::new(
+        &[Column::Bytes("uid")],
+        concat!(
+            "SELECT uid FROM listed WHERE (SELECT 1 WHERE ",
+            is_complete!("listed.uid", "$2"),
+            ") IS NULL"
+        ),
+    );
+    let uids = list(objects.iter().map(|it| [hex::encode(it.uid.as_bytes())]))?;
+    let rows = tx
+        .fetch(LACKING.text(tx.dialect()), values![&uids, region.as_str()])
+        .await?;
+    let uids = rows
+        .iter()
+        .map(|row| row.uuid(0))
+        .collect::<Result<Vec<_>, _>>()?;
+    objects.retain(|it| uids.contains(&it.uid));
+    Ok(objects)
+}
+
+#[async_trait]
+impl Apply for CopyStep {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let (id, region, cut) = (self.cut.bucket, self.region.as_str(), self.cut.number);
+        let Some(bucket) = buckets::lock_by_id(tx, id).await? else {
+            return Ok(());
+        };
+        HistoryRow::lock(tx, id).await?;
+        let now_ms = tx.now_ms();
+        let due_ms = now_ms
+            + if self.after == self.before {
+                RETRY_MS
+            } else {
+                0
+            };
+        let [before, after] =
+            [&self.before, &self.after].map(|it| it.as_ref().map(json).transpose());
+        let (before, after) = (before?, after?);
+        // The step counts only if the row is as it was planned from.
+        let changed = tx
+            .execute(
+                "UPDATE snapshot_copies SET progress = $5, due_ms = $6, complete_ms = $7, \
+                 since_cut = CASE WHEN progress IS NOT NULL THEN since_cut ELSE (SELECT MAX(earlier.cut) FROM snapshot_copies AS earlier \
+                 WHERE earlier.bucket_id = $1 AND earlier.region = $2 AND earlier.complete_ms IS NOT NULL) END \
+                 WHERE bucket_id = $1 AND region = $2 AND cut = $3 AND complete_ms IS NULL AND COALESCE(progress, '') = $4",
+                values![id.0, region, cut, before.as_deref().unwrap_or(""), after.as_deref(), due_ms - 1, after.is_none().then_some(now_ms)],
+            )
+            .await?;
+        if changed == 0 {
+            return Ok(());
+        }
+        if after.is_none() {
+            request_review(tx, id).await?;
+        }
+        let (policies, mut debts) = (Policies::fetch(tx).await?, Vec::new());
+        for object in &self.lacking {
+            let mut owed = policies.owed(
+                &bucket,
+                &Candidate::new(&object.key, &object.attributes, object.size),
+            );
+            owed.to = vec![Destination {
+                region: self.region.clone(),
+                objective_seconds: None,
+            }];
+            debts.push((owed, BytesOf::Version(object.uid)));
+        }
+        copies::owe_all(tx, &debts, Turn::Older).await
+    }
+}

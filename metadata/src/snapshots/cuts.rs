@@ -1,0 +1,209 @@
+//! The table `cuts`: taking a cut in three steps, finding one by a point, and dropping those that nothing needs.
+//!
+//! 1. [`insert`] commits the cut. Writes that read the newest cut from then on are after it.
+//! 2. The caller waits for the [`writers`] of that moment, which may have read an older cut and so are before it.
+//! 3. [`Confirm`] makes it readable.
+
+use async_trait::async_trait;
+
+use super::histories::HistoryRow;
+use super::point::time_text;
+use super::{HistoryError, Point};
+use crate::commands::Apply;
+use crate::commands::locks;
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId};
+use crate::sql::{Dialect, Reads, Statement, Tx, values};
+
+/// A moment must be this old: a cut with an earlier time may still be committing.
+const SETTLE_MS: u64 = 10_000;
+
+/// A cut of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cut {
+    pub(crate) bucket: BucketId,
+    pub(crate) number: u64,
+}
+
+/// Whether a fork, a running restore or a pending copy needs the row `cuts`.
+macro_rules! is_used_by_job {
+    () => {
+        "((SELECT 1 FROM forks WHERE base_bucket_id = cuts.bucket_id AND base_cut = cuts.cut LIMIT 1) IS NOT NULL \
+         OR (SELECT 1 FROM restores WHERE restores.bucket_id = cuts.bucket_id AND is_running = 1 \
+         AND cuts.cut IN (restores.cut, undo_cut)) IS NOT NULL \
+         OR (SELECT 1 FROM snapshot_copies AS copies WHERE copies.bucket_id = cuts.bucket_id \
+         AND complete_ms IS NULL AND since_cut = cuts.cut LIMIT 1) IS NOT NULL)"
+    };
+}
+pub(super) use is_used_by_job;
+
+/// The next cut after the row `cuts`, or else `$2`.
+macro_rules! next_cut {
+    () => {
+        "COALESCE((SELECT MIN(later.cut) FROM cuts AS later WHERE later.bucket_id = cuts.bucket_id \
+         AND later.cut > cuts.cut), $2)"
+    };
+}
+pub(super) use next_cut;
+
+/// Adds a cut. The caller has locked `history`, and saves it.
+pub(super) async fn insert(
+    tx: &mut Tx<'_>,
+    history: &mut HistoryRow,
+) -> Result<Cut, MetadataError> {
+    history.last_cut += 1;
+    let (bucket, number) = (history.bucket, history.last_cut);
+    let sql = "INSERT INTO cuts (bucket_id, cut) VALUES ($1, $2)";
+    tx.execute(sql, values![bucket.0, number]).await?;
+    Ok(Cut { bucket, number })
+}
+
+/// The transactions that hold the lock of one of these buckets. SQLite has none between its commands.
+pub(crate) async fn writers(
+    tx: &mut Tx<'_>,
+    buckets: &[BucketId],
+) -> Result<Vec<String>, MetadataError> {
+    if tx.dialect() == Dialect::Sqlite {
+        return Ok(Vec::new());
+    }
+    let ids: Vec<String> = buckets.iter().map(|it| it.0.to_string()).collect();
+    let ids = ids.join(",");
+    let rows = tx.fetch_statement(&locks::holders_of_buckets(&ids)).await?;
+    rows.iter().map(|row| row.text(0)).collect()
+}
+
+/// Confirms cuts whose writers have ended, and with each the earlier ones. The buckets are in order.
+pub(crate) struct Confirm(pub(crate) Vec<Cut>);
+
+#[async_trait]
+impl Apply for Confirm {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        for cut in &self.0 {
+            let history = HistoryRow::lock(tx, cut.bucket).await?;
+            let is_pending =
+                |it: &HistoryRow| (it.confirmed_cut + 1..=it.last_cut).contains(&cut.number);
+            let Some(mut history) = history.filter(is_pending) else {
+                continue;
+            };
+            // The time must not be before that of any write in the cut, by any process's clock.
+            let now_ms = tx.now_ms() + tx.dates_apart_ms();
+            history.confirmed_ms = history.confirmed_ms.max(now_ms);
+            tx.execute(
+                "UPDATE cuts SET confirmed_ms = $4 WHERE bucket_id = $1 AND cut > $2 AND cut <= $3",
+                values![
+                    cut.bucket.0,
+                    history.confirmed_cut,
+                    cut.number,
+                    history.confirmed_ms
+                ],
+            )
+            .await?;
+            history.confirmed_cut = cut.number;
+            history.save(tx).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The confirmed cut that a point names.
+pub(super) async fn resolve(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    point: &Point,
+) -> Result<u64, MetadataError> {
+    let name = match point {
+        Point::Moment(seconds) => return at_moment(tx, bucket, seconds.saturating_mul(1000)).await,
+        Point::Snapshot(name) => name,
+    };
+    let sql = "SELECT cut FROM snapshots WHERE bucket_id = $1 AND name = $2 \
+               AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1)";
+    let row = tx
+        .fetch_one(sql, values![bucket.id.0, name.as_str()])
+        .await?;
+    let missing = || HistoryError::NoSuchSnapshot {
+        bucket: bucket.name.clone(),
+        name: name.to_string(),
+    };
+    row.ok_or_else(missing)?.number(0)
+}
+
+async fn at_moment(tx: &mut Tx<'_>, bucket: &Bucket, at_ms: u64) -> Result<u64, MetadataError> {
+    let (name, at) = (&bucket.name, time_text(at_ms));
+    let outside = |message| Err(HistoryError::OutsideWindow(message).into());
+    let history = HistoryRow::read(tx, bucket.id).await?;
+    let Some((seconds, first)) =
+        history.and_then(|it| it.settings.window_seconds.zip(it.window_cut))
+    else {
+        return outside(format!(
+            "bucket {name} has no history window, so only its snapshots can be read: see `holdfast admin history set`"
+        ));
+    };
+    if at_ms.saturating_add(SETTLE_MS) > tx.now_ms() {
+        return outside(format!(
+            "{at} is not yet 10 seconds in the past. Times are in UTC"
+        ));
+    }
+    let is_in_window = at_ms + seconds * 1000 >= tx.trusted_ms();
+    match newest_by(tx, bucket.id, at_ms)
+        .await?
+        .filter(|cut| is_in_window && *cut >= first)
+    {
+        Some(cut) => Ok(cut),
+        None => outside(format!(
+            "{at} is before the history window of bucket {name}: `holdfast admin history show {name}` says when it begins"
+        )),
+    }
+}
+
+/// The newest cut that was confirmed by `at_ms`.
+pub(super) async fn newest_by(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    at_ms: u64,
+) -> Result<Option<u64>, MetadataError> {
+    let sql = "SELECT cut FROM cuts WHERE bucket_id = $1 AND confirmed_ms <= $2 \
+               ORDER BY confirmed_ms DESC, cut DESC LIMIT 1";
+    let row = tx.fetch_one(sql, values![bucket.0, at_ms]).await?;
+    row.map(|row| row.number(0)).transpose()
+}
+
+/// Drops up to `limit` cuts before the window that nothing needs, and returns how many.
+pub(super) async fn drop_unneeded(
+    tx: &mut Tx<'_>,
+    history: &HistoryRow,
+    limit: usize,
+) -> Result<usize, MetadataError> {
+    let (bucket, end) = (history.bucket.0, history.last_cut + 1);
+    let sql = concat!(
+        "SELECT cut, ",
+        next_cut!(),
+        " FROM cuts WHERE bucket_id = $1 AND cut < $3 AND (SELECT 1 FROM snapshots \
+         WHERE snapshots.bucket_id = cuts.bucket_id AND snapshots.cut = cuts.cut LIMIT 1) IS NULL AND NOT ",
+        is_used_by_job!(),
+        " ORDER BY cut LIMIT $4"
+    );
+    let rows = tx
+        .fetch(
+            sql,
+            values![bucket, end, history.window_cut.unwrap_or(end), limit],
+        )
+        .await?;
+    let mut batch = Reads::new();
+    for row in &rows {
+        let (cut, until) = (row.number(0)?, row.number(1)?);
+        batch.extend([
+            Statement::new("DELETE FROM cuts WHERE bucket_id = $1 AND cut = $2", values![bucket, cut]),
+            Statement::new(
+                "INSERT INTO dropped_cuts (bucket_id, cut, until_cut, after_cut, after_key) VALUES ($1, $2, $3, $2, $4)",
+                values![bucket, cut, until, &b""[..]],
+            ),
+        ]);
+    }
+    if !rows.is_empty() {
+        tx.fetch_batch(&batch).await?;
+    }
+    Ok(rows.len())
+}

@@ -1,0 +1,152 @@
+//! The keys that differ between two states of a bucket. The cost follows the rows of the undo log between them.
+
+use super::prune::rows_after;
+use super::view::{PRESENT, View};
+use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
+use crate::error::MetadataError;
+use crate::model::{Attributes, Bucket, BucketId, Version};
+use crate::sql::{Tx, values};
+use crate::tables::copies;
+
+/// The keys that were written between two cuts, from one page of the undo log.
+pub(super) struct Written {
+    /// Also those whose objects are alike.
+    pub(super) entries: Vec<DiffEntry>,
+    pub(super) rows: u64,
+    pub(super) next: Option<DiffCursor>,
+}
+
+/// Compares `from` with the cut `to` of the same bucket, which may be the earlier one.
+pub(super) async fn written(
+    tx: &mut Tx<'_>,
+    from: &View,
+    to: u64,
+    prefix: &[u8],
+    after: Option<&DiffCursor>,
+    limit: usize,
+) -> Result<Written, MetadataError> {
+    let (first, until) = (from.cut().min(to), from.cut().max(to));
+    let start = DiffCursor::before(first);
+    let after = after.filter(|it| it.cut >= first).unwrap_or(&start);
+    // A key is reported at its first row, which stays as long as the earlier cut does.
+    let sql = concat!(
+        "SELECT key, cut, (SELECT first.cut FROM history AS first WHERE first.bucket_id = $2 AND first.key = page.key \
+         AND first.cut >= $1 ORDER BY first.key, first.cut LIMIT 1) FROM ",
+        rows_after!(),
+        " AS page ORDER BY cut, key"
+    );
+    let rows = tx
+        .fetch(
+            sql,
+            values![first, from.bucket().0, after.cut, &after.key, until, limit],
+        )
+        .await?;
+    let (mut keys, mut next) = (Vec::new(), None);
+    for row in &rows {
+        let (key, cut) = (row.bytes(0)?, row.number(1)?);
+        if cut == row.number(2)? && key.starts_with(prefix) {
+            keys.push(key.clone());
+        }
+        next = Some(DiffCursor { cut, key });
+    }
+    let (mut before, mut after) = (
+        from.objects(tx, &keys).await?,
+        from.with_cut(to).objects(tx, &keys).await?,
+    );
+    let entry = |key: Vec<u8>| DiffEntry {
+        from: before.remove(&key),
+        to: after.remove(&key),
+        key,
+    };
+    Ok(Written {
+        entries: keys.into_iter().map(entry).collect(),
+        rows: rows.len() as u64,
+        next: next.filter(|_| rows.len() == limit),
+    })
+}
+
+/// Leaves out the keys whose two objects a client can't tell apart, except by Last-Modified.
+pub(super) async fn differing(
+    tx: &mut Tx<'_>,
+    entries: Vec<DiffEntry>,
+) -> Result<Vec<DiffEntry>, MetadataError> {
+    let mut differing = Vec::new();
+    for entry in entries {
+        let differs = match (&entry.from, &entry.to) {
+            (None, None) => false,
+            (Some(from), Some(to)) if are_alike(from, to) => {
+                // The same content, written twice, may have been lost once.
+                from.uid != to.uid
+                    && tx.has_regions()
+                    && copies::has_lost(tx, &from.uid).await?
+                        != copies::has_lost(tx, &to.uid).await?
+            }
+            _ => true,
+        };
+        differing.extend(differs.then_some(entry));
+    }
+    Ok(differing)
+}
+
+/// The ACL and the storage class change in place, and are not part of a cut.
+fn are_alike(a: &Version, b: &Version) -> bool {
+    let compared = |it: &Version| Attributes {
+        access: None,
+        storage_class: None,
+        ..it.attributes.clone()
+    };
+    (&a.etag, a.size) == (&b.etag, b.size) && compared(a) == compared(b)
+}
+
+/// A page of the diff from a point to another, or to the present.
+pub(crate) async fn page(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    (from, to): (&Point, Option<&Point>),
+    prefix: &[u8],
+    after: Option<&DiffCursor>,
+    limit: usize,
+) -> Result<DiffPage, MetadataError> {
+    let from = View::at(tx, bucket, Some(from)).await?;
+    let to = match to {
+        Some(to) => cuts::resolve(tx, bucket, to).await?,
+        None => PRESENT,
+    };
+    let Written { entries, next, .. } = written(tx, &from, to, prefix, after, limit).await?;
+    Ok(DiffPage {
+        entries: differing(tx, entries).await?,
+        next,
+    })
+}
+
+/// Counts up to `limit` rows of the undo log after a position and before the cut `until`.
+pub(super) async fn count(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    after: &DiffCursor,
+    until: u64,
+    limit: usize,
+) -> Result<(u64, Option<DiffCursor>), MetadataError> {
+    let sql = concat!(
+        "SELECT key, cut, COUNT(*) OVER () FROM ",
+        rows_after!(),
+        " AS page ORDER BY cut DESC, key DESC LIMIT $1"
+    );
+    let Some(last) = tx
+        .fetch_one(
+            sql,
+            values![1_u64, bucket.0, after.cut, &after.key, until, limit],
+        )
+        .await?
+    else {
+        return Ok((0, None));
+    };
+    let (rows, next) = (
+        last.number(2)?,
+        DiffCursor {
+            cut: last.number(1)?,
+            key: last.bytes(0)?,
+        },
+    );
+    Ok((rows, (rows == limit as u64).then_some(next)))
+}

@@ -1,0 +1,224 @@
+//! A bucket's changes, for clients that pull them.
+//!
+//! A feed is a consumer of the change log, named `feed/BUCKET/START`, that stays behind by the feed's retention. A
+//! cursor is a position in the log, and valid as long as that consumer has not passed it. A restore or move of the
+//! metadata renumbers the log, so it deletes these consumers: the review starts new ones, and old cursors are refused.
+
+use std::fmt;
+
+use super::HistoryError;
+use super::histories::HistoryRow;
+use crate::commands::Apply as _;
+use crate::commands::change_log::PassChanges;
+use crate::commands::notifications::register;
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId, Change, ChangeCursor};
+use crate::queries::housekeeping;
+use crate::sql::{Tx, values};
+
+/// The start of the names of these consumers.
+pub(crate) const CONSUMER_PREFIX: &str = "feed/";
+
+/// Rows of the log, of all buckets, that one statement reads, and the statements of a page.
+const ROWS_AT_ONCE: usize = 1000;
+const STATEMENTS_AT_ONCE: usize = 10;
+
+/// A position in a feed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FeedCursor {
+    bucket: u64,
+    started_ms: u64,
+    position: ChangeCursor,
+}
+
+/// A page of a feed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FeedPage {
+    /// The changes of a key are in their order. There may be none although more follow.
+    pub changes: Vec<Change>,
+    /// Where the next request continues, also if this is the last page for now.
+    pub next: FeedCursor,
+    /// Whether more of the log can be read at once.
+    pub has_more: bool,
+}
+
+impl FeedCursor {
+    /// Parses what `Display` writes.
+    ///
+    /// # Errors
+    /// `Invalid`.
+    pub fn parse(text: &str) -> Result<Self, HistoryError> {
+        let number = |field| {
+            i64::from_str_radix(field, 16)
+                .ok()
+                .map(i64::unsigned_abs)
+                .filter(|it| *it <= i64::MAX as u64)
+        };
+        match text
+            .trim()
+            .split('-')
+            .map(number)
+            .collect::<Option<Vec<u64>>>()
+            .as_deref()
+        {
+            Some(&[bucket, started_ms, transaction, number]) => Ok(Self {
+                bucket,
+                started_ms,
+                position: ChangeCursor {
+                    transaction,
+                    number,
+                },
+            }),
+            _ => Err(HistoryError::Invalid(
+                "the cursor is not that of a change feed".to_owned(),
+            )),
+        }
+    }
+
+    fn consumer(&self) -> String {
+        format!("{CONSUMER_PREFIX}{}/{}", self.bucket, self.started_ms)
+    }
+}
+
+impl fmt::Display for FeedCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ChangeCursor {
+            transaction,
+            number,
+        } = self.position;
+        write!(
+            f,
+            "{:x}-{:x}-{transaction:x}-{number:x}",
+            self.bucket, self.started_ms
+        )
+    }
+}
+
+/// The oldest position of a bucket's feed.
+async fn start(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Option<FeedCursor>, MetadataError> {
+    let (first, end) = (
+        format!("{CONSUMER_PREFIX}{}/", bucket.0),
+        format!("{CONSUMER_PREFIX}{}0", bucket.0),
+    );
+    let sql = "SELECT name, transaction_id, change_number FROM change_consumers WHERE name >= $1 AND name < $2";
+    let Some(row) = tx.fetch_one(sql, values![&first, &end]).await? else {
+        return Ok(None);
+    };
+    let started_ms = row.str(0)?[first.len()..].parse();
+    Ok(Some(FeedCursor {
+        bucket: bucket.0.unsigned_abs(),
+        started_ms: started_ms
+            .map_err(|_| MetadataError::Corrupt("the name of a feed's consumer".to_owned()))?,
+        position: ChangeCursor {
+            transaction: row.number(1)?,
+            number: row.number(2)?,
+        },
+    }))
+}
+
+/// Starts or ends a bucket's feed as its settings say. Returns its start if it was there before.
+pub(super) async fn follow_settings(
+    tx: &mut Tx<'_>,
+    history: &HistoryRow,
+) -> Result<Option<FeedCursor>, MetadataError> {
+    match (
+        start(tx, history.bucket).await?,
+        history.settings.feed_seconds,
+    ) {
+        (None, Some(_)) => {
+            let (bucket, started_ms) = (history.bucket.0.unsigned_abs(), tx.now_ms());
+            let new = FeedCursor {
+                bucket,
+                started_ms,
+                position: ChangeCursor::default(),
+            };
+            register(tx, &new.consumer()).await?;
+            Ok(None)
+        }
+        (Some(old), None) => {
+            tx.execute(
+                "DELETE FROM change_consumers WHERE name = $1",
+                values![&old.consumer()],
+            )
+            .await?;
+            Ok(None)
+        }
+        (found, _) => Ok(found),
+    }
+}
+
+/// Moves a feed's start past changes that are older than its retention. Returns whether more of them may follow.
+pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool, MetadataError> {
+    let Some((start, seconds)) = follow_settings(tx, history)
+        .await?
+        .zip(history.settings.feed_seconds)
+    else {
+        return Ok(false);
+    };
+    let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
+    let changes = housekeeping::changes(tx, start.position, ROWS_AT_ONCE).await?;
+    let expired = changes
+        .iter()
+        .take_while(|it| it.at_ms < horizon_ms)
+        .count();
+    if let Some(last) = changes[..expired].last() {
+        PassChanges {
+            consumer: start.consumer(),
+            cursor: last.cursor,
+        }
+        .apply(tx)
+        .await?;
+    }
+    Ok(expired == ROWS_AT_ONCE)
+}
+
+/// The changes after a cursor, or from the feed's start. The transaction must see one state.
+pub(crate) async fn page(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    after: Option<FeedCursor>,
+    limit: usize,
+) -> Result<FeedPage, MetadataError> {
+    let Some(start) = start(tx, bucket.id).await? else {
+        let history = HistoryRow::read(tx, bucket.id).await?;
+        let name = &bucket.name;
+        return Err(match history.and_then(|it| it.settings.feed_seconds) {
+            Some(_) => MetadataError::Unavailable("the change feed is being restarted".to_owned()),
+            None => HistoryError::Conflict(format!(
+                "bucket {name} has no change feed: start one with `holdfast admin history set {name} --feed 1d`"
+            ))
+            .into(),
+        });
+    };
+    let next = after.unwrap_or(start);
+    if next.bucket != start.bucket {
+        return Err(
+            HistoryError::Invalid("the cursor is that of another bucket".to_owned()).into(),
+        );
+    }
+    if next.started_ms != start.started_ms || next.position < start.position {
+        return Err(HistoryError::CursorTooOld.into());
+    }
+    let mut page = FeedPage {
+        changes: Vec::new(),
+        next,
+        has_more: true,
+    };
+    for _ in 0..STATEMENTS_AT_ONCE {
+        let rows = housekeeping::changes(tx, page.next.position, ROWS_AT_ONCE).await?;
+        let is_last = rows.len() < ROWS_AT_ONCE;
+        for change in rows {
+            if page.changes.len() == limit {
+                return Ok(page);
+            }
+            page.next.position = change.cursor;
+            page.changes
+                .extend((change.bucket == bucket.id).then_some(change));
+        }
+        if is_last {
+            page.has_more = false;
+            break;
+        }
+    }
+    Ok(page)
+}

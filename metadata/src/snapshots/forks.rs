@@ -1,0 +1,456 @@
+//! Forks: buckets that inherit the objects of a cut until they change them.
+//!
+//! Before a fork's key is written, [`Inherit`] copies the inherited object's metadata into the fork and records the key
+//! in `fork_keys`. That changes nothing that a client sees, so it is a transaction of its own, and the write that follows
+//! needs to know nothing about forks.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use super::histories::{self, HistoryRow, request_review, set_flags};
+use super::view::{MAX_LAYERS, PRESENT, View};
+use super::{Fork, ForkState, HistoryError, HistoryFlags, Point, cuts, listing, take};
+use crate::command::{CreateBucket, DeleteObject, WriteCondition};
+use crate::commands::buckets::{self, DeleteBucket};
+use crate::commands::lifecycle::Dating;
+use crate::commands::quota::{self, Growth};
+use crate::commands::write::{self, NewVersion, Writing};
+use crate::commands::{Apply, locks};
+use crate::destinations::Candidate;
+use crate::error::MetadataError;
+use crate::identity::NewBucketAccess;
+use crate::identity::backup_objects::has_backups;
+use crate::model::{
+    Bucket, BucketId, Bypass, ChangeEvent, LockState, Logged, OpId, Origin, Version, VersionId,
+    VersionSelector,
+};
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Row, Tx, values};
+use crate::tables::copies::Policies;
+use crate::tables::{slices, versions};
+
+/// Objects that one transaction copies or deletes.
+pub(crate) const OBJECTS_AT_ONCE: usize = 50;
+
+fn conflict(message: String) -> MetadataError {
+    HistoryError::Conflict(message).into()
+}
+
+/// Creates a private bucket with the owner, the storage policy and the default encryption of its base.
+pub(crate) struct CreateFork {
+    pub(crate) name: String,
+    pub(crate) base: String,
+    pub(crate) point: Point,
+}
+
+#[async_trait]
+impl Apply for CreateFork {
+    type Outcome = ();
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let base = buckets::lock_for_publish(tx, &self.base).await?;
+        let create = CreateBucket {
+            name: self.name.clone(),
+            policy: base.policy.clone(),
+            location: base.location.clone(),
+            object_lock: false,
+            settings: std::collections::BTreeMap::new(),
+            access: NewBucketAccess {
+                owner: base.owner,
+                ..NewBucketAccess::default()
+            },
+        };
+        let fork = create.apply(tx).await?;
+        HistoryRow::lock(tx, base.id).await?;
+        take::require_bucket(tx, base.id).await?;
+        let cut = cuts::resolve(tx, &base, &self.point).await?;
+        check_base(tx, &base).await?;
+        set_flags(
+            tx,
+            &fork,
+            HistoryFlags {
+                is_fork: true,
+                ..fork.history
+            },
+        )
+        .await?;
+        let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
+        tx.execute(sql, values![fork.id.0, base.encryption.as_deref()])
+            .await?;
+        tx.execute(
+            "INSERT INTO forks (bucket_id, base_bucket_id, base_cut, source, state, from_key, objects_done) \
+             VALUES ($1, $2, $3, $4, 'attached', $5, 0)",
+            values![fork.id.0, base.id.0, cut, &self.point.to_string(), &b""[..]],
+        )
+        .await
+        .map(drop)
+    }
+}
+
+async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError> {
+    let reason = if !base.regions.is_empty() {
+        "is confined to regions, and shares its bytes with no other bucket"
+    } else if has_backups(tx, base).await? {
+        "holds metadata backups, which contain secrets"
+    } else if View::of_cut(tx, base.id, PRESENT).await?.depth() == MAX_LAYERS {
+        "is the fourth in a chain of forks: detach it first"
+    } else {
+        return Ok(());
+    };
+    Err(conflict(format!(
+        "bucket {} can't be forked because it {reason}",
+        base.name
+    )))
+}
+
+/// Refuses a change that a bucket can't have while it inherits objects.
+pub(crate) fn refuse_if_fork(bucket: &Bucket, change: &str) -> Result<(), MetadataError> {
+    if bucket.history.is_fork || bucket.history.is_deleting {
+        let name = &bucket.name;
+        return Err(conflict(format!(
+            "a fork can't have {change}: first run `holdfast admin fork detach {name}`"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) async fn any_based_on(tx: &mut Tx<'_>, base: BucketId) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 FROM forks WHERE base_bucket_id = $1 LIMIT 1";
+    Ok(tx.fetch_one(sql, values![base.0]).await?.is_some())
+}
+
+/// The forks after a name; only `only`, if it is given.
+pub(crate) async fn page(
+    tx: &mut Tx<'_>,
+    only: Option<&str>,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<Fork>, MetadataError> {
+    let sql = "SELECT buckets.name, (SELECT base.name FROM buckets AS base WHERE base.bucket_id = base_bucket_id), source, \
+               state, objects_done FROM forks JOIN buckets ON buckets.bucket_id = forks.bucket_id \
+               WHERE buckets.name > $1 AND buckets.name BETWEEN $2 AND $3 ORDER BY buckets.name LIMIT $4";
+    let rows = tx
+        .fetch(
+            sql,
+            values![after, only.unwrap_or(""), only.unwrap_or("~"), limit],
+        )
+        .await?;
+    let fork = |row: &Row| {
+        Ok(Fork {
+            bucket: row.text(0)?,
+            base: row.optional_text(1)?,
+            point: row.text(2)?,
+            state: state(row, 3)?,
+            objects_done: row.number(4)?,
+        })
+    };
+    rows.iter().map(fork).collect()
+}
+
+fn state(row: &Row, column: usize) -> Result<ForkState, MetadataError> {
+    serde_json::from_value(row.text(column)?.into())
+        .map_err(|error| MetadataError::Corrupt(error.to_string()))
+}
+
+/// The objects of these keys that the fork still inherits.
+pub(crate) async fn inherited(
+    tx: &mut Tx<'_>,
+    fork: BucketId,
+    keys: &[Vec<u8>],
+) -> Result<Vec<Version>, MetadataError> {
+    let objects = View::of_cut(tx, fork, PRESENT)
+        .await?
+        .objects(tx, keys)
+        .await?;
+    Ok(objects
+        .into_values()
+        .filter(|it| it.bucket != fork)
+        .collect())
+}
+
+/// Makes [`inherited`] objects the fork's own, with their ETag and Last-Modified. It ignores quotas and logs no change.
+pub(crate) struct Inherit {
+    pub(crate) fork: BucketId,
+    /// In the order of their keys.
+    pub(crate) objects: Vec<Version>,
+}
+
+#[async_trait]
+impl Apply for Inherit {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        // While the fork is attached its base's cut stays, and with that the slices of these objects.
+        let fork = buckets::lock_by_id(tx, self.fork).await?;
+        let Some(fork) = fork.filter(|it| it.history.is_fork && !self.objects.is_empty()) else {
+            return Ok(());
+        };
+        let blobs: Vec<_> = self
+            .objects
+            .iter()
+            .map(|it| locks::share_blobs_of(&it.uid))
+            .collect();
+        tx.fetch_in_turn(&blobs).await?;
+        let (policies, dating) = (Policies::fetch(tx).await?, Dating::of(tx, &fork).await?);
+        for object in &self.objects {
+            let mut head = write::lock_key(tx, fork.id, &object.key).await?;
+            let sql = "INSERT INTO fork_keys (bucket_id, key) VALUES ($1, $2) ON CONFLICT (bucket_id, key) DO NOTHING";
+            if tx.execute(sql, values![fork.id.0, &object.key]).await? > 0 {
+                head.last_modified_ms = object.last_modified_ms;
+                let writing = Writing {
+                    bucket: &fork,
+                    key: &object.key,
+                    head,
+                };
+                copy_in(tx, writing, object, &policies, &dating).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn copy_in(
+    tx: &mut Tx<'_>,
+    writing: Writing<'_>,
+    object: &Version,
+    policies: &Policies,
+    dating: &Dating,
+) -> Result<(), MetadataError> {
+    let new = NewVersion {
+        uid: Uuid::now_v7(),
+        version_id: VersionId::null(),
+        is_marker: false,
+        size: object.size,
+        etag: &object.etag,
+        of_parts: 0,
+        parts: object.parts,
+        attributes: &object.attributes,
+        lock: LockState::default(),
+        is_owed: false,
+        logged: Logged {
+            event: ChangeEvent::Copy,
+            origin: None,
+        },
+    };
+    let attributes = new.sealed_attributes(&writing)?;
+    let due_ms = dating.of_new(writing.key, &new, object.last_modified_ms, true);
+    let candidate = Candidate::new(writing.key, &object.attributes, object.size);
+    let owed = policies.owed(
+        writing.bucket,
+        &candidate.written_at(object.last_modified_ms),
+    );
+    let bytes = BytesOf::Version(object.uid);
+    let mut writes = Vec::from(slices::copy(&object.uid, &new.uid));
+    writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
+    writes.push(versions::insert(&new, &writing, &attributes, due_ms));
+    writes.extend(quota::write(
+        writing.bucket,
+        Growth {
+            versions: 1,
+            bytes: object.size.cast_signed(),
+            part_bytes: 0,
+        },
+    ));
+    tx.execute_all(&writes).await
+}
+
+/// Starts to detach or to delete a fork.
+pub(crate) struct EndFork {
+    pub(crate) name: String,
+    pub(crate) state: ForkState,
+}
+
+#[async_trait]
+impl Apply for EndFork {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let fork = buckets::lock_alone(tx, &self.name).await?;
+        if fork.history.is_deleting && self.state == ForkState::Deleting {
+            return Ok(());
+        }
+        if !fork.history.is_fork {
+            return Err(conflict(format!("bucket {} is not a fork", fork.name)));
+        }
+        if self.state == ForkState::Detaching {
+            let sql = "UPDATE forks SET state = 'detaching' WHERE bucket_id = $1";
+            return tx.execute(sql, values![fork.id.0]).await.map(drop);
+        }
+        histories::end_with_bucket(tx, fork.id).await?;
+        tx.execute(
+            "UPDATE forks SET objects_done = 0 WHERE bucket_id = $1",
+            values![fork.id.0],
+        )
+        .await?;
+        release_base(tx, &fork, "deleting").await
+    }
+}
+
+/// The caller holds the fork's lock exclusively.
+async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, state: &str) -> Result<(), MetadataError> {
+    let sql =
+        "SELECT base_bucket_id FROM forks WHERE bucket_id = $1 AND base_bucket_id IS NOT NULL";
+    if let Some(base) = tx.fetch_one(sql, values![fork.id.0]).await? {
+        request_review(tx, BucketId(base.signed(0)?)).await?;
+    }
+    let sql =
+        "UPDATE forks SET state = $2, base_bucket_id = NULL, base_cut = NULL WHERE bucket_id = $1";
+    tx.execute(sql, values![fork.id.0, state]).await?;
+    set_flags(
+        tx,
+        fork,
+        HistoryFlags {
+            is_fork: false,
+            is_deleting: state == "deleting",
+            ..fork.history
+        },
+    )
+    .await
+}
+
+/// Refuses if a fork still inherits an object, and otherwise releases its base. The caller holds the bucket's lock
+/// exclusively, has found no versions in it, and deletes it.
+pub(crate) async fn end_with_bucket(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<(), MetadataError> {
+    let fork = crate::queries::buckets::of_id(tx, bucket).await?;
+    let Some(fork) = fork.filter(|it| it.history.is_fork) else {
+        return Ok(());
+    };
+    // The fork can't change now, and its base's cut never does. Only a base that is detached meanwhile could make this
+    // miss an object, and those keep a copy in the base.
+    let (view, mut from) = (View::of_cut(tx, bucket, PRESENT).await?, Some(Vec::new()));
+    while let Some(key) = from {
+        let (objects, next) = listing::walk(tx, &view, &key, 1).await?;
+        if !objects.is_empty() {
+            return Err(MetadataError::BucketNotEmpty);
+        }
+        from = next;
+    }
+    release_base(tx, &fork, "detached").await
+}
+
+/// The worker's next step on a fork that is not attached.
+pub(crate) enum ForkStep {
+    /// Copies objects in, and continues at a key.
+    Detach(Inherit, Vec<u8>),
+    /// Releases the base of a fork that inherits nothing.
+    Release(BucketId),
+    /// Removes the fork's objects if it is being deleted, then its `fork_keys`, then its row and maybe its bucket.
+    Clean(BucketId, ForkState),
+}
+
+pub(crate) async fn plan(
+    tx: &mut Tx<'_>,
+    fork: BucketId,
+) -> Result<Option<ForkStep>, MetadataError> {
+    let Some(row) = tx
+        .fetch_one(
+            "SELECT state, from_key FROM forks WHERE bucket_id = $1",
+            values![fork.0],
+        )
+        .await?
+    else {
+        return Ok(None);
+    };
+    Ok(match state(&row, 0)? {
+        ForkState::Attached => None,
+        ForkState::Detaching => {
+            let view = View::of_cut(tx, fork, PRESENT).await?;
+            let (objects, next) = listing::walk(tx, &view, &row.bytes(1)?, OBJECTS_AT_ONCE).await?;
+            // Read again, because a listing accepts a damaged row.
+            let keys: Vec<_> = objects
+                .into_iter()
+                .filter(|it| it.bucket != fork)
+                .map(|it| it.key)
+                .collect();
+            let inherit = Inherit {
+                fork,
+                objects: inherited(tx, fork, &keys).await?,
+            };
+            Some(match next.or(keys.last().cloned()) {
+                Some(next) => ForkStep::Detach(inherit, next),
+                None => ForkStep::Release(fork),
+            })
+        }
+        ended => Some(ForkStep::Clean(fork, ended)),
+    })
+}
+
+#[async_trait]
+impl Apply for ForkStep {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        match self {
+            Self::Detach(inherit, next) => {
+                inherit.apply(tx).await?;
+                let sql = "UPDATE forks SET from_key = $2, objects_done = objects_done + $3 \
+                           WHERE bucket_id = $1 AND state = 'detaching'";
+                tx.execute(sql, values![inherit.fork.0, next, inherit.objects.len()])
+                    .await
+                    .map(drop)
+            }
+            Self::Release(fork) => match buckets::lock_alone_by_id(tx, *fork).await? {
+                Some(fork) if fork.history.is_fork => release_base(tx, &fork, "detached").await,
+                _ => Ok(()),
+            },
+            Self::Clean(fork, state) => clean(tx, *fork, *state).await,
+        }
+    }
+}
+
+async fn clean(tx: &mut Tx<'_>, id: BucketId, state: ForkState) -> Result<(), MetadataError> {
+    let fork = crate::queries::buckets::of_id(tx, id)
+        .await?
+        .filter(|_| state == ForkState::Deleting);
+    if let Some(fork) = &fork
+        && delete_objects(tx, fork).await? > 0
+    {
+        return Ok(());
+    }
+    let sql = "DELETE FROM fork_keys WHERE bucket_id = $1 AND key <= (SELECT key FROM \
+               (SELECT key FROM fork_keys WHERE bucket_id = $1 ORDER BY key LIMIT 500) AS page ORDER BY key DESC LIMIT 1)";
+    if tx.execute(sql, values![id.0]).await? > 0 {
+        return Ok(());
+    }
+    if let Some(fork) = fork
+        && buckets::lock_alone_by_id(tx, id).await?.is_some()
+    {
+        DeleteBucket { name: fork.name }.apply(tx).await?;
+    }
+    tx.execute("DELETE FROM forks WHERE bucket_id = $1", values![id.0])
+        .await
+        .map(drop)
+}
+
+/// Deletes the next objects of a fork, which has no other versions, and returns how many.
+async fn delete_objects(tx: &mut Tx<'_>, fork: &Bucket) -> Result<usize, MetadataError> {
+    let sql = "SELECT key FROM versions WHERE bucket_id = $1 ORDER BY key LIMIT $2";
+    let rows = tx.fetch(sql, values![fork.id.0, OBJECTS_AT_ONCE]).await?;
+    // The commands below name the bucket, whose name may be another's by now.
+    if rows.is_empty() || buckets::lock_by_id(tx, fork.id).await?.is_none() {
+        return Ok(0);
+    }
+    for row in &rows {
+        let delete = DeleteObject {
+            op: OpId::generate(),
+            bucket: fork.name.clone(),
+            key: row.bytes(0)?,
+            version: VersionSelector::Current,
+            condition: WriteCondition::default(),
+            bypass: Bypass::No,
+            origin: Origin::default(),
+        };
+        delete.apply(tx).await?;
+    }
+    let sql = "UPDATE forks SET objects_done = objects_done + $2 WHERE bucket_id = $1";
+    tx.execute(sql, values![fork.id.0, rows.len()]).await?;
+    Ok(rows.len())
+}

@@ -1,0 +1,319 @@
+//! A bucket's row in `histories`, which is the lock on its cuts, and the commands that set it up.
+//!
+//! Lock order: the bucket's lock, then this row. Object writes never take it.
+
+use async_trait::async_trait;
+
+use super::settings::check_lock_end;
+use super::{History, HistoryError, HistoryFlags, HistorySettings, Kept, cuts, feed, forks, named};
+use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId};
+use crate::schema::OLDEST_WITH_HISTORY;
+use crate::sql::{Row, Tx, values};
+
+/// A row of `histories`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HistoryRow {
+    pub(super) bucket: BucketId,
+    pub(super) settings: HistorySettings,
+    pub(super) last_cut: u64,
+    pub(super) confirmed_cut: u64,
+    pub(super) confirmed_ms: u64,
+    pub(super) window_cut: Option<u64>,
+    pub(super) schedule_due_ms: Option<u64>,
+    pub(super) review_due_ms: Option<u64>,
+    pub(super) kept: Kept,
+}
+
+macro_rules! select_row {
+    ($lock:literal) => {
+        concat!(
+            "SELECT bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, window_cut, schedule_due_ms, \
+             review_due_ms, kept_versions, kept_bytes FROM histories WHERE bucket_id = $1",
+            $lock
+        )
+    };
+}
+
+/// Whether the bucket of the row `histories` has changed since its newest cut.
+macro_rules! has_uncut_changes {
+    () => {
+        "(SELECT 1 FROM history WHERE history.bucket_id = histories.bucket_id \
+         AND history.cut = histories.last_cut ORDER BY history.cut, history.key LIMIT 1) IS NOT NULL"
+    };
+}
+pub(super) use has_uncut_changes;
+
+impl HistoryRow {
+    pub(super) async fn read(
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+    ) -> Result<Option<Self>, MetadataError> {
+        let row = tx.fetch_one(select_row!(""), values![bucket.0]).await?;
+        row.as_ref().map(Self::of).transpose()
+    }
+
+    pub(super) async fn lock(
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+    ) -> Result<Option<Self>, MetadataError> {
+        let row = tx
+            .fetch_one(select_row!(" FOR UPDATE"), values![bucket.0])
+            .await?;
+        row.as_ref().map(Self::of).transpose()
+    }
+
+    fn of(row: &Row) -> Result<Self, MetadataError> {
+        Ok(Self {
+            bucket: BucketId(row.signed(0)?),
+            settings: row.json(1)?,
+            last_cut: row.number(2)?,
+            confirmed_cut: row.number(3)?,
+            confirmed_ms: row.number(4)?,
+            window_cut: row.optional_number(5)?,
+            schedule_due_ms: row.optional_number(6)?,
+            review_due_ms: row.optional_number(7)?,
+            kept: Kept {
+                versions: row.number(8)?,
+                bytes: row.number(9)?,
+            },
+        })
+    }
+
+    /// Writes a row that was locked.
+    pub(super) async fn save(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        tx.execute(
+            "UPDATE histories SET settings = $2, last_cut = $3, confirmed_cut = $4, confirmed_ms = $5, window_cut = $6, \
+             schedule_due_ms = $7, review_due_ms = $8, kept_versions = $9, kept_bytes = $10 WHERE bucket_id = $1",
+            values![
+                self.bucket.0,
+                &json(&self.settings)?,
+                self.last_cut,
+                self.confirmed_cut,
+                self.confirmed_ms,
+                self.window_cut,
+                self.schedule_due_ms,
+                self.review_due_ms,
+                self.kept.versions,
+                self.kept.bytes
+            ],
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Saves it, and has the worker review it.
+    pub(super) async fn save_for_review(&mut self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        self.review_due_ms = Some(0);
+        self.save(tx).await
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.settings
+            .max_bytes
+            .is_some_and(|most| self.kept.bytes >= most)
+    }
+}
+
+/// Has the worker review a bucket, of which a cut may no longer be needed.
+pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+    let sql = "UPDATE histories SET review_due_ms = 0 WHERE bucket_id = $1";
+    tx.execute(sql, values![bucket.0]).await.map(drop)
+}
+
+/// The caller holds the bucket's lock exclusively.
+pub(super) async fn set_flags(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    flags: HistoryFlags,
+) -> Result<(), MetadataError> {
+    if flags != bucket.history {
+        let sql = "UPDATE buckets SET history_flags = $2 WHERE bucket_id = $1";
+        tx.execute(sql, values![bucket.id.0, flags.bits()]).await?;
+    }
+    Ok(())
+}
+
+/// Switches history on, and returns the bucket with its locked row.
+async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow), MetadataError> {
+    let mut bucket = buckets::lock_alone(tx, name).await?;
+    if bucket.history.is_deleting {
+        return Err(MetadataError::NoSuchBucket);
+    }
+    oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
+    set_flags(
+        tx,
+        &bucket,
+        HistoryFlags {
+            is_on: true,
+            ..bucket.history
+        },
+    )
+    .await?;
+    bucket.history.is_on = true;
+    // The review switches it off again if no cut follows.
+    let review_due_ms = tx.now_ms() + 60_000;
+    tx.execute(
+        "INSERT INTO histories (bucket_id, settings, last_cut, confirmed_cut, confirmed_ms, review_due_ms, \
+         kept_versions, kept_bytes) VALUES ($1, '{}', 0, 0, 0, $2, 0, 0) ON CONFLICT (bucket_id) DO NOTHING",
+        values![bucket.id.0, review_due_ms],
+    )
+    .await?;
+    let row = HistoryRow::lock(tx, bucket.id).await?;
+    Ok((bucket, row.ok_or(MetadataError::SourceChanged)?))
+}
+
+/// Makes the writes of a bucket keep the undo log.
+pub(crate) struct SwitchOn(pub(crate) String);
+
+#[async_trait]
+impl Apply for SwitchOn {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        switch_on(tx, &self.0).await.map(drop)
+    }
+}
+
+/// Replaces a bucket's settings. Returns the cut that starts a new window, which is still to be confirmed.
+pub(crate) struct SetHistory {
+    pub(crate) bucket: String,
+    pub(crate) settings: HistorySettings,
+}
+
+#[async_trait]
+impl Apply for SetHistory {
+    type Outcome = Option<cuts::Cut>;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>, MetadataError> {
+        let (bucket, mut row) = switch_on(tx, &self.bucket).await?;
+        self.check_lock(tx, &row.settings)?;
+        self.settings.validate()?;
+        for schedule in &self.settings.schedules {
+            named::check_regions(tx, &bucket, &schedule.regions)?;
+        }
+        row.settings = self.settings.clone();
+        row.schedule_due_ms = (!row.settings.schedules.is_empty()).then_some(0);
+        let mut first = None;
+        if row.settings.window_seconds.is_none() {
+            row.window_cut = None;
+        } else if row.window_cut.is_none() {
+            first = Some(cuts::insert(tx, &mut row).await?);
+            row.window_cut = Some(row.last_cut);
+        }
+        feed::follow_settings(tx, &row).await?;
+        set_flags(
+            tx,
+            &bucket,
+            HistoryFlags {
+                is_full: row.is_full(),
+                ..bucket.history
+            },
+        )
+        .await?;
+        row.save_for_review(tx).await?;
+        Ok(first)
+    }
+}
+
+impl SetHistory {
+    fn check_lock(&self, tx: &Tx<'_>, old: &HistorySettings) -> Result<(), HistoryError> {
+        let new = &self.settings;
+        if let Some(until_ms) = old
+            .window_locked_until_ms
+            .filter(|it| *it > tx.trusted_ms())
+            && (new.window_seconds < old.window_seconds
+                || new.window_locked_until_ms < Some(until_ms))
+        {
+            let what = format!("the history window of bucket {}", self.bucket);
+            return Err(HistoryError::Locked { what, until_ms });
+        }
+        match new.window_locked_until_ms {
+            Some(until_ms) if Some(until_ms) != old.window_locked_until_ms => {
+                check_lock_end(until_ms, tx.now_ms())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Refuses if the bucket has snapshots, a window or forks, and otherwise ends its history. The caller holds the
+/// bucket's lock exclusively, and deletes the bucket.
+pub(crate) async fn end_with_bucket(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<(), MetadataError> {
+    let Some(mut row) = HistoryRow::lock(tx, bucket).await? else {
+        return Ok(());
+    };
+    let obstacle = if named::count(tx, bucket).await? > 0 {
+        "has snapshots: see `holdfast admin snapshot list`"
+    } else if row.window_cut.is_some() {
+        "has a history window: see `holdfast admin history show`"
+    } else if forks::any_based_on(tx, bucket).await? {
+        "has forks, which inherit its objects: see `holdfast admin fork list`"
+    } else {
+        tx.execute(
+            "DELETE FROM restores WHERE bucket_id = $1",
+            values![bucket.0],
+        )
+        .await?;
+        (row.settings, row.schedule_due_ms) = (HistorySettings::default(), None);
+        feed::follow_settings(tx, &row).await?;
+        return row.save_for_review(tx).await;
+    };
+    Err(HistoryError::Conflict(format!("the bucket can't be deleted because it {obstacle}")).into())
+}
+
+/// The states of the buckets with history that follow `after` by name; only that of `only`, if it is given.
+pub(crate) async fn states(
+    tx: &mut Tx<'_>,
+    only: Option<&str>,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<History>, MetadataError> {
+    let sql = concat!(
+        "SELECT buckets.name, settings, histories.confirmed_ms, kept_versions, kept_bytes, history_flags, \
+         (SELECT cuts.confirmed_ms FROM cuts WHERE cuts.bucket_id = histories.bucket_id AND cuts.cut = window_cut), \
+         (SELECT COUNT(*) FROM snapshots WHERE snapshots.bucket_id = histories.bucket_id), \
+         CAST(CASE WHEN window_cut IS NOT NULL AND (confirmed_cut < last_cut OR ",
+        has_uncut_changes!(),
+        ") THEN 1 ELSE 0 END AS BIGINT), CAST(CASE WHEN review_due_ms = 0 \
+         OR (SELECT 1 FROM dropped_cuts WHERE dropped_cuts.bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL \
+         OR (SELECT 1 FROM kept_versions AS kept WHERE kept.bucket_id = histories.bucket_id AND is_due = 1 \
+         ORDER BY kept.uid LIMIT 1) IS NOT NULL THEN 1 ELSE 0 END AS BIGINT) \
+         FROM histories JOIN buckets ON buckets.bucket_id = histories.bucket_id \
+         WHERE buckets.name > $1 AND buckets.name BETWEEN $2 AND $3 ORDER BY buckets.name LIMIT $4"
+    );
+    let (first, last) = (only.unwrap_or(""), only.unwrap_or("~"));
+    let (rows, now_ms) = (
+        tx.fetch(sql, values![after, first, last, limit]).await?,
+        tx.trusted_ms(),
+    );
+    let state = |row: &Row| {
+        let settings: HistorySettings = row.json(1)?;
+        let horizon_ms = settings
+            .window_seconds
+            .map(|it| now_ms.saturating_sub(it * 1000));
+        let first_ms = row
+            .optional_number(6)?
+            .zip(horizon_ms)
+            .map(|(a, b)| a.max(b));
+        Ok(History {
+            bucket: row.text(0)?,
+            settings,
+            window_from_ms: first_ms.map(|ms| ms.next_multiple_of(1000)),
+            last_cut_ms: Some(row.number(2)?).filter(|it| *it > 0),
+            has_uncut_changes: row.truth(8)?,
+            snapshots: row.number(7)?,
+            kept: Kept {
+                versions: row.number(3)?,
+                bytes: row.number(4)?,
+            },
+            is_full: HistoryFlags::from_bits(row.optional_number(5)?).is_full,
+            is_pruning: row.truth(9)?,
+        })
+    };
+    rows.iter().map(state).collect()
+}

@@ -1,0 +1,289 @@
+//! A page of the objects of a [`View`].
+//!
+//! A view is read in key ranges that are short enough for one statement. Where the bucket has grown since the cut, a
+//! range has few objects for its rows. The listing stores the keys of such a range in `cut_ranges`, and later
+//! listings read only those. A cut never changes, so they are never out of date.
+
+use async_trait::async_trait;
+
+use super::view::{Objects, PRESENT, View};
+use crate::commands::{Apply, json};
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId, ListEntry, ListQuery};
+use crate::queries::reencode::end_of;
+use crate::queries::scan::{Position, Scan, successor};
+use crate::snapshots::Point;
+use crate::sql::{Tx, values};
+
+/// The most rows of a table that one statement reads.
+const MAX_ROWS: usize = 8192;
+
+/// A range is sparse if it has at least so many rows, and four for each object.
+const SPARSE_ROWS: usize = 2048;
+
+/// The most keys of a stored range.
+const MAX_RANGE_KEYS: usize = 1000;
+
+/// One transaction reads about so many rows. Each range counts as a hundred more.
+const ROWS_AT_ONCE: usize = 50_000;
+
+/// A page that is being read, in one transaction or several.
+#[derive(Debug, Clone)]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<ListEntry>,
+    pub(crate) is_truncated: bool,
+    /// The sparse ranges that were read since they were last stored.
+    pub(crate) sparse: Vec<SparseRange>,
+    pub(crate) rows_visited: u64,
+    /// `None` once the page is complete.
+    from: Option<Vec<u8>>,
+    rows: usize,
+    cut: Option<u64>,
+}
+
+/// All keys that a cut has from `from` up to `until`.
+#[derive(Debug, Clone)]
+pub(crate) struct SparseRange {
+    cut: u64,
+    from: Vec<u8>,
+    until: Vec<u8>,
+    keys: Vec<String>,
+}
+
+fn scan(query: &ListQuery) -> Scan<'_> {
+    Scan::new(&query.prefix, query.delimiter.as_deref(), query.limit)
+}
+
+impl Listing {
+    pub(crate) fn new(query: &ListQuery) -> Self {
+        let scan = scan(query);
+        let from = scan
+            .start::<()>(query.after.as_deref())
+            .filter(|_| scan.limit > 0);
+        Self {
+            entries: Vec::new(),
+            is_truncated: false,
+            sparse: Vec::new(),
+            rows_visited: 0,
+            from: from.map(|(Position::From(key) | Position::Within(key, ()))| key),
+            rows: if scan.delimiter.is_some() {
+                16
+            } else {
+                scan.limit + 1
+            },
+            cut: None,
+        }
+    }
+
+    pub(crate) const fn is_complete(&self) -> bool {
+        self.from.is_none()
+    }
+
+    /// Reads on until the page is complete or the transaction has done its share.
+    pub(super) async fn read(
+        mut self,
+        tx: &mut Tx<'_>,
+        view: &View,
+        query: &ListQuery,
+    ) -> Result<Self, MetadataError> {
+        if *self.cut.get_or_insert(view.cut()) != view.cut() {
+            return Err(MetadataError::SourceChanged);
+        }
+        let (scan, end, mut work) = (scan(query), end_of(&query.prefix), 0);
+        while work < ROWS_AT_ONCE
+            && let Some(from) = self.from.take().filter(|from| *from < end)
+        {
+            work += self.rows + 100;
+            let (objects, until) = self.next_range(tx, view, from, &end).await?;
+            self.add(&scan, objects, until);
+        }
+        self.rows_visited += tx.rows_visited();
+        Ok(self)
+    }
+
+    /// The objects of a range that begins at `from`, and its end.
+    async fn next_range(
+        &mut self,
+        tx: &mut Tx<'_>,
+        view: &View,
+        from: Vec<u8>,
+        end: &[u8],
+    ) -> Result<(Objects, Vec<u8>), MetadataError> {
+        if let Some((mut keys, until)) = stored_range(tx, view, &from).await? {
+            keys.retain(|key| *key >= from && key.as_slice() < end);
+            let until = keys.get(self.rows).cloned().unwrap_or(until);
+            keys.truncate(self.rows);
+            return Ok((view.objects(tx, &keys).await?, until));
+        }
+        let mut until = view.bound(tx, &from, end, self.rows).await?;
+        let objects = if until == from {
+            // One key has more rows in `history` than a range may.
+            until.push(0);
+            view.objects(tx, std::slice::from_ref(&from)).await?
+        } else {
+            view.range(tx, &from, &until, self.rows).await?
+        };
+        let is_sparse = self.rows >= SPARSE_ROWS
+            && until != end
+            && objects.len() <= MAX_RANGE_KEYS.min(self.rows / 4);
+        if is_sparse && view.cut() != PRESENT {
+            let keys = objects.keys().map(hex::encode).collect();
+            self.note(SparseRange {
+                cut: view.cut(),
+                from,
+                until: until.clone(),
+                keys,
+            });
+        }
+        Ok((objects, until))
+    }
+
+    fn note(&mut self, range: SparseRange) {
+        match self.sparse.last_mut() {
+            Some(last)
+                if last.until == range.from
+                    && last.keys.len() + range.keys.len() <= MAX_RANGE_KEYS =>
+            {
+                last.until = range.until;
+                last.keys.extend(range.keys);
+            }
+            _ => self.sparse.push(range),
+        }
+    }
+
+    /// Adds the objects of a range that ends before `until`, and chooses the next range.
+    fn add(&mut self, scan: &Scan<'_>, objects: Objects, until: Vec<u8>) {
+        let (found, before, mut skip_to) = (objects.len(), self.entries.len(), Vec::new());
+        for (key, version) in objects {
+            if key < skip_to {
+                continue;
+            }
+            if self.entries.len() == scan.limit {
+                self.is_truncated = true;
+                return;
+            }
+            let Some(common) = scan.common_prefix(&key) else {
+                self.entries.push(ListEntry::Version(version));
+                continue;
+            };
+            self.entries.push(ListEntry::CommonPrefix(common.to_vec()));
+            let Some(next) = successor(common) else {
+                return;
+            };
+            skip_to = next;
+        }
+        let (added, room) = (
+            self.entries.len() - before,
+            scan.limit + 1 - self.entries.len(),
+        );
+        self.rows = if skip_to > until {
+            (added * 2).clamp(2, room + 1)
+        } else {
+            // As many rows as the rest of the page takes at this density, but growing step by step.
+            (room * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
+        };
+        self.from = Some(until.max(skip_to));
+    }
+}
+
+/// Continues a listing of a bucket at a point, or of its present state.
+pub(crate) async fn advance(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    point: Option<&Point>,
+    query: &ListQuery,
+    listing: Listing,
+) -> Result<Listing, MetadataError> {
+    let view = View::at(tx, bucket, point).await?;
+    listing.read(tx, &view, query).await
+}
+
+/// The objects of a view from `from` on, up to `limit`, and where the next ones begin. There may be none although more follow.
+pub(super) async fn walk(
+    tx: &mut Tx<'_>,
+    view: &View,
+    from: &[u8],
+    limit: usize,
+) -> Result<(Vec<crate::model::Version>, Option<Vec<u8>>), MetadataError> {
+    let query = ListQuery {
+        bucket: view.bucket(),
+        prefix: Vec::new(),
+        delimiter: None,
+        after: None,
+        after_version: None,
+        limit,
+    };
+    let listing = Listing {
+        from: Some(from.to_vec()),
+        ..Listing::new(&query)
+    };
+    let listing = listing.read(tx, view, &query).await?;
+    let mut objects = Vec::new();
+    for entry in listing.entries {
+        if let ListEntry::Version(version) = entry {
+            objects.push(version);
+        }
+    }
+    let after_last = objects.last().map(|last| [&last.key[..], &[0]].concat());
+    Ok((
+        objects,
+        if listing.is_truncated {
+            after_last
+        } else {
+            listing.from
+        },
+    ))
+}
+
+/// The keys and the end of a stored range that contains `at`.
+async fn stored_range(
+    tx: &mut Tx<'_>,
+    view: &View,
+    at: &[u8],
+) -> Result<Option<(Vec<Vec<u8>>, Vec<u8>)>, MetadataError> {
+    if view.cut() == PRESENT {
+        return Ok(None);
+    }
+    let sql = "SELECT keys, until_key FROM (SELECT keys, until_key FROM cut_ranges WHERE bucket_id = $1 AND cut = $2 \
+               AND from_key <= $3 ORDER BY from_key DESC LIMIT 1) AS nearest WHERE until_key > $3";
+    let Some(row) = tx
+        .fetch_one(sql, values![view.bucket().0, view.cut(), at])
+        .await?
+    else {
+        return Ok(None);
+    };
+    let keys: Result<_, _> = row
+        .json::<Vec<String>>(0)?
+        .iter()
+        .map(hex::decode)
+        .collect();
+    let keys =
+        keys.map_err(|error| MetadataError::Corrupt(format!("a row of cut_ranges: {error}")))?;
+    Ok(Some((keys, row.bytes(1)?)))
+}
+
+/// Stores sparse ranges of a bucket, if their cut is still there.
+pub(crate) struct StoreRanges(pub(crate) BucketId, pub(crate) Vec<SparseRange>);
+
+#[async_trait]
+impl Apply for StoreRanges {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        super::histories::HistoryRow::lock(tx, self.0).await?;
+        for range in &self.1 {
+            tx.execute(
+                "INSERT INTO cut_ranges (bucket_id, cut, from_key, until_key, keys) SELECT bucket_id, cut, $3, $4, $5 \
+                 FROM cuts WHERE bucket_id = $1 AND cut = $2 ON CONFLICT (bucket_id, cut, from_key) DO NOTHING",
+                values![self.0.0, range.cut, &range.from, &range.until, &json(&range.keys)?],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}

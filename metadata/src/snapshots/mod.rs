@@ -1,0 +1,35 @@
+//! Snapshots, history windows, restores, forks and change feeds.
+//!
+//! A *cut* is a consistent state of a bucket: each key's visible object with its tags. A snapshot is a named cut, and a
+//! window keeps a cut for each second with writes. `history` is an undo log: the first change of a key after a cut
+//! copies the key's old state there. So the state at cut C is the key's first row at or after C, or else its current
+//! version. No bytes are copied. `docs/adr/0024-history-is-an-undo-log.md` has the ordering rules.
+
+pub(crate) mod copies;
+pub(crate) mod cuts;
+pub(crate) mod diff;
+mod error;
+pub(crate) mod feed;
+pub(crate) mod forks;
+pub(crate) mod histories;
+pub(crate) mod kept;
+pub(crate) mod listing;
+mod model;
+pub(crate) mod named;
+mod point;
+pub(crate) mod prune;
+pub(crate) mod restore;
+pub(crate) mod review;
+mod settings;
+pub(crate) mod take;
+pub(crate) mod undo_log;
+pub(crate) mod view;
+
+pub use error::HistoryError;
+pub use feed::{FeedCursor, FeedPage};
+pub use model::{
+    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, HistoryFlags, Kept, NewSnapshot,
+    Restore, RestoreRequest, RestoreState, SkippedKey, Snapshot, SnapshotCopy,
+};
+pub use point::{Point, SnapshotName};
+pub use settings::{HistorySettings, Schedule};

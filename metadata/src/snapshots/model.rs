@@ -1,0 +1,276 @@
+//! The values that callers give and get.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use super::{HistoryError, HistorySettings, Point, SnapshotName};
+use crate::model::{Origin, Version};
+
+/// What reads and writes of a bucket must know about its history. They change under the bucket's exclusive lock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HistoryFlags {
+    /// Writes keep the undo log.
+    pub is_on: bool,
+    /// History has reached its size limit.
+    pub is_full: bool,
+    /// The bucket inherits objects from another. A bucket is a fork from its creation or never.
+    pub is_fork: bool,
+    /// The bucket is a fork that is being deleted, and takes no new objects.
+    pub is_deleting: bool,
+}
+
+impl HistoryFlags {
+    pub(crate) fn from_bits(bits: Option<u64>) -> Self {
+        let [is_on, is_full, is_fork, is_deleting] =
+            [1, 2, 4, 8].map(|bit| bits.unwrap_or(0) & bit != 0);
+        Self {
+            is_on,
+            is_full,
+            is_fork,
+            is_deleting,
+        }
+    }
+
+    pub(super) fn bits(self) -> Option<u64> {
+        let flags = [self.is_deleting, self.is_fork, self.is_full, self.is_on];
+        let bits = flags
+            .into_iter()
+            .fold(0, |bits, flag| bits << 1 | u64::from(flag));
+        (bits != 0).then_some(bits)
+    }
+}
+
+/// Versions that only history holds. Copies that share bytes count once each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Kept {
+    /// How many.
+    pub versions: u64,
+    /// Their sizes.
+    pub bytes: u64,
+}
+
+/// The state of a bucket's history.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct History {
+    /// The bucket.
+    pub bucket: String,
+    /// Its settings.
+    pub settings: HistorySettings,
+    /// The first moment that can be read, if it has a window.
+    pub window_from_ms: Option<u64>,
+    /// When the newest cut was confirmed.
+    pub last_cut_ms: Option<u64>,
+    /// Whether the window lacks a change of the bucket. If so, the worker should cut within seconds.
+    pub has_uncut_changes: bool,
+    /// How many snapshots it has.
+    pub snapshots: u64,
+    /// A few seconds behind.
+    pub kept: Kept,
+    /// Whether new objects are refused.
+    pub is_full: bool,
+    /// Whether rows of deleted snapshots, or removed versions, wait for the worker.
+    pub is_pruning: bool,
+}
+
+/// A snapshot to take.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewSnapshot {
+    /// Up to [`Self::MAX_BUCKETS`] buckets, which are cut at one consistent point.
+    pub buckets: Vec<String>,
+    /// Its name in each of them.
+    pub name: SnapshotName,
+    /// Until then it can't be deleted.
+    pub locked_until_ms: Option<u64>,
+    /// The regions that get all its bytes. The caller checks that they exist.
+    pub regions: Vec<Region>,
+}
+
+impl NewSnapshot {
+    /// The most buckets of one snapshot.
+    pub const MAX_BUCKETS: usize = 100;
+}
+
+/// A snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Snapshot {
+    /// Its name.
+    pub name: SnapshotName,
+    /// Its cut's number. A later state of the bucket has a higher one.
+    pub cut: u64,
+    /// When its cut was confirmed. It has no write that began later.
+    pub taken_ms: u64,
+    /// Until then it can't be deleted.
+    pub locked_until_ms: Option<u64>,
+    /// The interval of the schedule that took it.
+    pub every_seconds: Option<u64>,
+    /// The regions that it names.
+    pub copies: Vec<SnapshotCopy>,
+}
+
+/// A snapshot in a region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotCopy {
+    /// The region.
+    pub region: Region,
+    /// When the region was found to have all its bytes.
+    pub complete_ms: Option<u64>,
+}
+
+/// A key that differs between two states. One of the two objects exists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiffEntry {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Its object in the first state.
+    pub from: Option<Version>,
+    /// Its object in the second.
+    pub to: Option<Version>,
+}
+
+/// A page of a diff, in the order of the keys' first changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiffPage {
+    /// It may be empty although more follow.
+    pub entries: Vec<DiffEntry>,
+    /// Where the next page begins.
+    pub next: Option<DiffCursor>,
+}
+
+/// A position in a diff: after a row of the undo log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiffCursor {
+    pub(super) cut: u64,
+    pub(super) key: Vec<u8>,
+}
+
+impl DiffCursor {
+    /// Before the rows of a cut.
+    pub(crate) const fn before(cut: u64) -> Self {
+        Self {
+            cut,
+            key: Vec::new(),
+        }
+    }
+
+    /// Parses what `Display` writes.
+    ///
+    /// # Errors
+    /// `Invalid`.
+    pub fn parse(text: &str) -> Result<Self, HistoryError> {
+        let parse = || {
+            let (cut, key) = text.split_once('.')?;
+            let cut = cut.parse::<i64>().ok()?.try_into().ok()?;
+            Some(Self {
+                cut,
+                key: URL_SAFE_NO_PAD.decode(key).ok()?,
+            })
+        };
+        parse().ok_or_else(|| HistoryError::Invalid("the cursor is not that of a diff".to_owned()))
+    }
+}
+
+impl fmt::Display for DiffCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.cut, URL_SAFE_NO_PAD.encode(&self.key))
+    }
+}
+
+/// A restore to start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreRequest {
+    /// The bucket.
+    pub bucket: String,
+    /// The state to go back to.
+    pub point: Point,
+    /// Only keys that begin with this.
+    pub prefix: String,
+    /// Objects that did not exist then stay.
+    pub keep_new: bool,
+    /// Who asked, for the change log.
+    pub origin: Origin,
+}
+
+/// The newest restore of a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The state that it goes back to, as [`Point`] writes it.
+    pub point: String,
+    /// See [`RestoreRequest`].
+    pub prefix: String,
+    /// See [`RestoreRequest`].
+    pub keep_new: bool,
+    /// The snapshot of the state before it. Restoring that undoes it.
+    pub undo_snapshot: SnapshotName,
+    /// Its state.
+    pub state: RestoreState,
+    /// When it started.
+    pub started_ms: u64,
+    /// When it ended.
+    pub ended_ms: Option<u64>,
+    /// The recorded changes that it has to examine; `None` until they are counted.
+    pub changes_total: Option<u64>,
+    /// Those that it has examined.
+    pub changes_done: u64,
+    /// Objects that it put back.
+    pub restored: u64,
+    /// Objects that it deleted.
+    pub deleted: u64,
+    /// Keys that it left as they are: see `skipped_keys`.
+    pub skipped: u64,
+    /// The first hundred of those.
+    pub skipped_keys: Vec<SkippedKey>,
+}
+
+/// The state of a [`Restore`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreState {
+    /// The worker `history` is working on it.
+    Running,
+    /// It has examined every change.
+    Done,
+    /// An operator stopped it. The keys that it had restored stay so.
+    Cancelled,
+}
+
+/// A key that a restore did not change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedKey {
+    /// The key. Invalid UTF-8 is replaced.
+    pub key: String,
+    /// Why.
+    pub reason: String,
+}
+
+/// A bucket that started as a past state of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fork {
+    /// The fork.
+    pub bucket: String,
+    /// The bucket that it inherits from; `None` once it no longer does.
+    pub base: Option<String>,
+    /// The state that it started as, as [`Point`] writes it.
+    pub point: String,
+    /// Its state.
+    pub state: ForkState,
+    /// The objects that detaching has copied, or deleting has removed.
+    pub objects_done: u64,
+}
+
+/// The state of a [`Fork`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ForkState {
+    /// It inherits objects.
+    Attached,
+    /// The worker is copying their metadata.
+    Detaching,
+    /// It is an ordinary bucket, and the worker is removing its last rows as a fork.
+    Detached,
+    /// The worker is removing its objects, and then the bucket.
+    Deleting,
+}

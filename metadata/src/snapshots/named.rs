@@ -1,0 +1,252 @@
+//! The table `snapshots`: cuts with names and locks.
+
+use async_trait::async_trait;
+use holdfast_types::Region;
+
+use super::cuts::{self, Cut};
+use super::histories::HistoryRow;
+use super::settings::check_lock_end;
+use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies};
+use crate::commands::Apply;
+use crate::error::MetadataError;
+use crate::model::{Bucket, BucketId};
+use crate::queries::buckets;
+use crate::queries::regions::region;
+use crate::sql::{Tx, values};
+
+/// The most snapshots of a bucket that are not taken by a schedule or a restore.
+pub(super) const MAX_SNAPSHOTS: u64 = 10_000;
+
+/// A snapshot to insert.
+pub(super) struct Named<'n> {
+    pub(super) name: &'n SnapshotName,
+    pub(super) locked_until_ms: Option<u64>,
+    pub(super) every_seconds: Option<u64>,
+    pub(super) regions: &'n [Region],
+}
+
+impl Named<'_> {
+    /// Returns `false` if the name is taken. The caller holds the bucket's [`HistoryRow`].
+    pub(super) async fn insert(&self, tx: &mut Tx<'_>, cut: Cut) -> Result<bool, MetadataError> {
+        let now_ms = tx.now_ms();
+        let inserted = tx
+            .execute(
+                "INSERT INTO snapshots (bucket_id, name, cut, created_ms, locked_until_ms, every_seconds) \
+                 VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (bucket_id, name) DO NOTHING",
+                values![cut.bucket.0, self.name.as_str(), cut.number, now_ms, self.locked_until_ms, self.every_seconds],
+            )
+            .await?;
+        for region in self.regions.iter().filter(|_| inserted > 0) {
+            copies::request(tx, cut, region).await?;
+        }
+        Ok(inserted > 0)
+    }
+}
+
+pub(super) async fn count(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64, MetadataError> {
+    let sql = "SELECT COUNT(*) FROM snapshots WHERE bucket_id = $1";
+    let row = tx.fetch_one(sql, values![bucket.0]).await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
+/// Refuses regions that the bucket's bytes can't be copied to.
+pub(super) fn check_regions(
+    tx: &Tx<'_>,
+    bucket: &Bucket,
+    regions: &[Region],
+) -> Result<(), HistoryError> {
+    if !regions.is_empty() && !tx.has_regions() {
+        return Err(HistoryError::Invalid(
+            "only a cluster can copy snapshots to regions".to_owned(),
+        ));
+    }
+    match regions.iter().find(|it| !bucket.admits(it)) {
+        Some(region) => Err(HistoryError::Conflict(format!(
+            "bucket {} is confined to other regions than {region}",
+            bucket.name
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Deletes a snapshot's name and copies. The review drops its cut. The caller holds the bucket's [`HistoryRow`].
+pub(super) async fn delete(tx: &mut Tx<'_>, cut: Cut, name: &str) -> Result<(), MetadataError> {
+    let sql = "DELETE FROM snapshots WHERE bucket_id = $1 AND name = $2";
+    tx.execute(sql, values![cut.bucket.0, name]).await?;
+    let sql = "DELETE FROM snapshot_copies WHERE bucket_id = $1 AND cut = $2 \
+               AND NOT EXISTS (SELECT 1 FROM snapshots WHERE bucket_id = $1 AND cut = $2)";
+    tx.execute(sql, values![cut.bucket.0, cut.number])
+        .await
+        .map(drop)
+}
+
+/// A bucket with its locked row, if it has history.
+pub(super) async fn lock_bucket(
+    tx: &mut Tx<'_>,
+    name: &str,
+) -> Result<(Bucket, Option<HistoryRow>), MetadataError> {
+    let bucket = buckets::bucket(tx, name).await?;
+    tx.pin.check_bucket(bucket.id)?;
+    let history = HistoryRow::lock(tx, bucket.id).await?;
+    Ok((bucket, history))
+}
+
+/// A snapshot's cut, and the end of its lock if that has not passed.
+async fn find(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    name: &SnapshotName,
+) -> Result<(Cut, Option<u64>), MetadataError> {
+    let number = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
+    let sql = "SELECT locked_until_ms FROM snapshots WHERE bucket_id = $1 AND name = $2 AND locked_until_ms > $3";
+    let now_ms = tx.trusted_ms();
+    let lock = tx
+        .fetch_one(sql, values![bucket.id.0, name.as_str(), now_ms])
+        .await?;
+    Ok((
+        Cut {
+            bucket: bucket.id,
+            number,
+        },
+        lock.map(|row| row.number(0)).transpose()?,
+    ))
+}
+
+fn locked(name: &SnapshotName, until_ms: u64) -> MetadataError {
+    HistoryError::Locked {
+        what: format!("snapshot `{name}`"),
+        until_ms,
+    }
+    .into()
+}
+
+/// Deletes all of these snapshots, or none.
+pub(crate) struct DeleteSnapshots {
+    pub(crate) bucket: String,
+    pub(crate) names: Vec<SnapshotName>,
+}
+
+#[async_trait]
+impl Apply for DeleteSnapshots {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let (bucket, history) = lock_bucket(tx, &self.bucket).await?;
+        for name in &self.names {
+            match find(tx, &bucket, name).await? {
+                (_, Some(until_ms)) => return Err(locked(name, until_ms)),
+                (cut, None) => delete(tx, cut, name.as_str()).await?,
+            }
+        }
+        match history {
+            Some(mut history) => history.save_for_review(tx).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Extends a snapshot's lock, or adds regions to it.
+pub(crate) struct ProtectSnapshot {
+    pub(crate) bucket: String,
+    pub(crate) name: SnapshotName,
+    pub(crate) locked_until_ms: Option<u64>,
+    pub(crate) regions: Vec<Region>,
+}
+
+#[async_trait]
+impl Apply for ProtectSnapshot {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let (bucket, _) = lock_bucket(tx, &self.bucket).await?;
+        let (cut, lock) = find(tx, &bucket, &self.name).await?;
+        if let Some(until_ms) = self.locked_until_ms {
+            if let Some(longer) = lock.filter(|it| *it > until_ms) {
+                return Err(locked(&self.name, longer));
+            }
+            check_lock_end(until_ms, tx.now_ms())?;
+            let sql =
+                "UPDATE snapshots SET locked_until_ms = $3 WHERE bucket_id = $1 AND name = $2";
+            tx.execute(sql, values![bucket.id.0, self.name.as_str(), until_ms])
+                .await?;
+        }
+        check_regions(tx, &bucket, &self.regions)?;
+        for region in &self.regions {
+            copies::request(tx, cut, region).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The snapshots of the newest `limit` confirmed cuts up to `newest` that have one, the newest first.
+pub(crate) async fn page(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    newest: u64,
+    limit: usize,
+) -> Result<Vec<Snapshot>, MetadataError> {
+    let rows = tx
+        .fetch(
+            "SELECT name, page.cut, (SELECT confirmed_ms FROM cuts WHERE cuts.bucket_id = $1 AND cuts.cut = page.cut), \
+             locked_until_ms, every_seconds, copies.region, copies.complete_ms \
+             FROM (SELECT DISTINCT cut FROM snapshots WHERE bucket_id = $1 AND cut <= $2 \
+             AND cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1) ORDER BY cut DESC LIMIT $3) AS page \
+             JOIN snapshots ON snapshots.bucket_id = $1 AND snapshots.cut = page.cut \
+             LEFT JOIN snapshot_copies AS copies ON copies.bucket_id = $1 AND copies.cut = page.cut \
+             ORDER BY page.cut DESC, name, copies.region",
+            values![bucket.0, newest, limit],
+        )
+        .await?;
+    let mut snapshots: Vec<Snapshot> = Vec::new();
+    for row in &rows {
+        let name = SnapshotName::parse(row.str(0)?)
+            .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
+        if snapshots.last().is_none_or(|it| it.name != name) {
+            snapshots.push(Snapshot {
+                name,
+                cut: row.number(1)?,
+                taken_ms: row.number(2)?,
+                locked_until_ms: row.optional_number(3)?,
+                every_seconds: row.optional_number(4)?,
+                copies: Vec::new(),
+            });
+        }
+        if let (Some(snapshot), Some(_)) = (snapshots.last_mut(), row.optional_text(5)?) {
+            snapshot.copies.push(SnapshotCopy {
+                region: region(row, 5)?,
+                complete_ms: row.optional_number(6)?,
+            });
+        }
+    }
+    Ok(snapshots)
+}
+
+pub(crate) async fn one(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    name: &SnapshotName,
+) -> Result<Snapshot, MetadataError> {
+    let cut = cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
+    let mut of_cut = page(tx, bucket.id, cut, 1).await?.into_iter();
+    of_cut
+        .find(|it| it.name == *name)
+        .ok_or(MetadataError::SourceChanged)
+}
+
+/// The newest snapshot of which a region has all bytes.
+pub(crate) async fn newest_complete_in(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    region: &Region,
+) -> Result<Option<Snapshot>, MetadataError> {
+    let sql = "SELECT MAX(cut) FROM snapshot_copies WHERE bucket_id = $1 AND region = $2 AND complete_ms IS NOT NULL";
+    let row = tx
+        .fetch_one(sql, values![bucket.0, region.as_str()])
+        .await?;
+    match row.map_or(Ok(None), |row| row.optional_number(0))? {
+        Some(cut) => Ok(page(tx, bucket, cut, 1).await?.pop()),
+        None => Ok(None),
+    }
+}

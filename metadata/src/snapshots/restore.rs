@@ -1,0 +1,364 @@
+//! A restore: a job that writes the differences between a cut and the present back, as ordinary copies and deletes.
+//!
+//! It begins with a snapshot, and walks the diff between the two cuts, which never changes. Each step writes some keys
+//! and its position in one transaction. A key that was written after the snapshot is left as it is.
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::cuts::{self, Cut};
+use super::histories::request_review;
+use super::named::{self, Named};
+use super::take::require_bucket;
+use super::view::View;
+use super::{
+    DiffCursor, DiffEntry, HistoryError, Restore, RestoreRequest, RestoreState, SkippedKey,
+    SnapshotName, diff,
+};
+use crate::command::{CopyObject, DeleteObject, WriteCondition};
+use crate::commands::publish::HistoryLimit;
+use crate::commands::{Apply, buckets, json, write};
+use crate::error::MetadataError;
+use crate::identity::bucket_access::check_object_acl;
+use crate::model::{
+    Bucket, BucketId, Bypass, ChangeCause, LockState, OpId, Origin, Version, VersionSelector,
+};
+use crate::sql::{Tx, values};
+
+/// Rows of the undo log that one step examines, and that one step counts.
+const ROWS_AT_ONCE: usize = 50;
+const COUNTED_AT_ONCE: usize = 20_000;
+
+const MAX_SKIPPED_KEYS: usize = 100;
+
+/// The column `progress`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    #[serde(flatten)]
+    restore: Restore,
+    principal: Option<String>,
+    /// The position of the count, and then of the writes.
+    after: DiffCursor,
+    counted: u64,
+}
+
+/// A row of `restores`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Job {
+    cut: u64,
+    undo_cut: u64,
+    progress: Progress,
+}
+
+impl Job {
+    async fn read(
+        tx: &mut Tx<'_>,
+        bucket: BucketId,
+        sql: &'static str,
+    ) -> Result<Option<Self>, MetadataError> {
+        let Some(row) = tx.fetch_one(sql, values![bucket.0]).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            cut: row.number(0)?,
+            undo_cut: row.number(1)?,
+            progress: row.json(2)?,
+        }))
+    }
+
+    async fn save(&self, tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+        tx.execute(
+            "INSERT INTO restores (bucket_id, cut, undo_cut, is_running, progress) VALUES ($1, $2, $3, $4, $5) \
+             ON CONFLICT (bucket_id) DO UPDATE SET cut = $2, undo_cut = $3, is_running = $4, progress = $5",
+            values![bucket.0, self.cut, self.undo_cut, self.is_running(), &json(&self.progress)?],
+        )
+        .await
+        .map(drop)
+    }
+
+    fn is_running(&self) -> bool {
+        self.progress.restore.state == RestoreState::Running
+    }
+
+    fn end(&mut self, state: RestoreState, now_ms: u64) {
+        (self.progress.restore.state, self.progress.restore.ended_ms) = (state, Some(now_ms));
+    }
+}
+
+const READ: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1";
+/// After the bucket's `HistoryRow`, if that is locked too.
+const LOCK: &str = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 FOR UPDATE";
+
+pub(crate) async fn newest(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<Option<Restore>, MetadataError> {
+    Ok(Job::read(tx, bucket, READ)
+        .await?
+        .map(|it| it.progress.restore))
+}
+
+/// Returns the cut of the snapshot that undoes it, which is still to be confirmed.
+#[async_trait]
+impl Apply for RestoreRequest {
+    type Outcome = (Cut, Restore);
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(Cut, Restore), MetadataError> {
+        let (bucket, history) = named::lock_bucket(tx, &self.bucket).await?;
+        let cut = cuts::resolve(tx, &bucket, &self.point).await?;
+        let mut history = history.ok_or(MetadataError::SourceChanged)?;
+        require_bucket(tx, bucket.id).await?;
+        if Job::read(tx, bucket.id, LOCK)
+            .await?
+            .is_some_and(|it| it.is_running())
+        {
+            let message = format!(
+                "a restore of bucket {} is running: wait for it or cancel it",
+                bucket.name
+            );
+            return Err(HistoryError::Conflict(message).into());
+        }
+        let (undo, started_ms) = (cuts::insert(tx, &mut history).await?, tx.now_ms());
+        let undo_snapshot = name_undo_cut(tx, undo).await?;
+        history.save(tx).await?;
+        let restore = Restore {
+            point: self.point.to_string(),
+            prefix: self.prefix.clone(),
+            keep_new: self.keep_new,
+            undo_snapshot,
+            state: RestoreState::Running,
+            started_ms,
+            ended_ms: None,
+            changes_total: None,
+            changes_done: 0,
+            restored: 0,
+            deleted: 0,
+            skipped: 0,
+            skipped_keys: Vec::new(),
+        };
+        let (principal, after) = (self.origin.principal.clone(), DiffCursor::before(cut));
+        let progress = Progress {
+            restore: restore.clone(),
+            principal,
+            after,
+            counted: 0,
+        };
+        Job {
+            cut,
+            undo_cut: undo.number,
+            progress,
+        }
+        .save(tx, bucket.id)
+        .await?;
+        Ok((undo, restore))
+    }
+}
+
+/// Two restores within a second get the names of consecutive seconds.
+async fn name_undo_cut(tx: &mut Tx<'_>, cut: Cut) -> Result<SnapshotName, MetadataError> {
+    let mut at_ms = tx.now_ms();
+    loop {
+        let name = SnapshotName::timed("undo", at_ms);
+        let named = Named {
+            name: &name,
+            locked_until_ms: None,
+            every_seconds: None,
+            regions: &[],
+        };
+        if named.insert(tx, cut).await? {
+            return Ok(name);
+        }
+        at_ms += 1000;
+    }
+}
+
+/// Stops a bucket's running restore.
+pub(crate) struct CancelRestore(pub(crate) String);
+
+#[async_trait]
+impl Apply for CancelRestore {
+    type Outcome = Restore;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Restore, MetadataError> {
+        let (bucket, _) = named::lock_bucket(tx, &self.0).await?;
+        let job = Job::read(tx, bucket.id, LOCK)
+            .await?
+            .filter(Job::is_running);
+        let idle =
+            || HistoryError::Conflict(format!("no restore of bucket {} is running", bucket.name));
+        let mut job = job.ok_or_else(idle)?;
+        job.end(RestoreState::Cancelled, tx.now_ms());
+        job.save(tx, bucket.id).await?;
+        request_review(tx, bucket.id).await?;
+        Ok(job.progress.restore)
+    }
+}
+
+/// The next step of a restore, as planned from the job's state `before`.
+pub(crate) struct RestoreStep {
+    bucket: BucketId,
+    before: Job,
+    after: Job,
+    /// In the order of their keys, as every writer of several keys locks them.
+    entries: Vec<DiffEntry>,
+}
+
+/// `None` if no restore is running, or its snapshot is not confirmed yet.
+pub(crate) async fn plan(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+) -> Result<Option<RestoreStep>, MetadataError> {
+    let sql = "SELECT cut, undo_cut, progress FROM restores WHERE bucket_id = $1 AND is_running = 1 \
+               AND undo_cut <= (SELECT confirmed_cut FROM histories WHERE bucket_id = $1)";
+    let Some(before) = Job::read(tx, bucket, sql).await? else {
+        return Ok(None);
+    };
+    let (mut job, mut entries) = (before.clone(), Vec::new());
+    let (restore, position) = (&before.progress.restore, &before.progress.after);
+    if restore.changes_total.is_none() {
+        let (rows, next) = diff::count(tx, bucket, position, job.undo_cut, COUNTED_AT_ONCE).await?;
+        job.progress.counted += rows;
+        job.progress.restore.changes_total = next.is_none().then_some(job.progress.counted);
+        job.progress.after = next.unwrap_or(DiffCursor::before(job.cut));
+    } else {
+        let view = View::of_cut(tx, bucket, job.cut).await?;
+        let prefix = restore.prefix.as_bytes();
+        let written = diff::written(
+            tx,
+            &view,
+            job.undo_cut,
+            prefix,
+            Some(position),
+            ROWS_AT_ONCE,
+        )
+        .await?;
+        entries = diff::differing(tx, written.entries).await?;
+        entries.retain(|it| it.from.is_some() || !restore.keep_new);
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
+        job.progress.restore.changes_done += written.rows;
+        match written.next {
+            Some(next) => job.progress.after = next,
+            None => job.end(RestoreState::Done, tx.now_ms()),
+        }
+    }
+    Ok(Some(RestoreStep {
+        bucket,
+        before,
+        after: job,
+        entries,
+    }))
+}
+
+#[async_trait]
+impl Apply for RestoreStep {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let Some(bucket) = buckets::lock_by_id(tx, self.bucket).await? else {
+            return Ok(());
+        };
+        if !self.after.is_running() {
+            request_review(tx, self.bucket).await?;
+        }
+        if Job::read(tx, self.bucket, LOCK).await?.as_ref() != Some(&self.before) {
+            return Ok(());
+        }
+        let mut job = self.after.clone();
+        for entry in &self.entries {
+            let outcome = self.write(tx, &bucket, entry).await?;
+            let restore = &mut job.progress.restore;
+            match outcome {
+                Ok(()) if entry.from.is_some() => restore.restored += 1,
+                Ok(()) => restore.deleted += 1,
+                Err(reason) => {
+                    restore.skipped += 1;
+                    restore.skipped_keys.push(SkippedKey {
+                        key: String::from_utf8_lossy(&entry.key).into_owned(),
+                        reason,
+                    });
+                    restore.skipped_keys.truncate(MAX_SKIPPED_KEYS);
+                }
+            }
+        }
+        job.save(tx, self.bucket).await
+    }
+}
+
+impl RestoreStep {
+    /// The inner error says why the key was skipped.
+    async fn write(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: &Bucket,
+        entry: &DiffEntry,
+    ) -> Result<Result<(), String>, MetadataError> {
+        write::lock_key(tx, bucket.id, &entry.key).await?;
+        let sql = "SELECT 1 FROM history WHERE bucket_id = $1 AND key = $2 AND cut >= $3 ORDER BY key, cut LIMIT 1";
+        if tx
+            .fetch_one(sql, values![bucket.id.0, &entry.key, self.before.undo_cut])
+            .await?
+            .is_some()
+        {
+            return Ok(Err("it was written after the restore began".to_owned()));
+        }
+        let origin = |cause| Origin {
+            cause,
+            principal: self.before.progress.principal.clone(),
+            ..Origin::default()
+        };
+        let written = match &entry.from {
+            Some(old) => copy_back(tx, bucket, old, origin(ChangeCause::Copy)).await,
+            None => {
+                let delete = DeleteObject {
+                    op: OpId::generate(),
+                    bucket: bucket.name.clone(),
+                    key: entry.key.clone(),
+                    version: VersionSelector::Current,
+                    condition: WriteCondition::default(),
+                    bypass: Bypass::No,
+                    origin: origin(ChangeCause::Request),
+                };
+                delete.apply(tx).await.map(drop)
+            }
+        };
+        match written {
+            // These refusals come before the command's first write.
+            Err(
+                refusal @ (MetadataError::Lost
+                | MetadataError::OverQuota(_)
+                | MetadataError::Locked),
+            ) => Ok(Err(refusal.to_string())),
+            written => written.map(Ok),
+        }
+    }
+}
+
+/// An ACL that the bucket no longer allows is not restored.
+async fn copy_back(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    old: &Version,
+    origin: Origin,
+) -> Result<(), MetadataError> {
+    let mut attributes = old.attributes.clone();
+    if let Some(access) = &old.attributes.access {
+        match check_object_acl(tx, bucket.id, &access.acl).await {
+            Err(MetadataError::Refused(_)) => attributes.access = None,
+            checked => checked?,
+        }
+    }
+    let copy = CopyObject {
+        op: OpId::generate(),
+        source: old.uid,
+        bucket: bucket.name.clone(),
+        key: old.key.clone(),
+        attributes,
+        condition: WriteCondition::default(),
+        lock: LockState::default(),
+        origin,
+    };
+    copy.publish(tx, HistoryLimit::Ignored).await.map(drop)
+}

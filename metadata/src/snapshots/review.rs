@@ -1,0 +1,181 @@
+//! The worker's review of a bucket: retention of schedules and the window, the size limit, and the end of history.
+
+use async_trait::async_trait;
+
+use super::cuts::{self, Cut};
+use super::histories::{self, HistoryRow};
+use super::{HistoryFlags, HistorySettings, Schedule, feed, named};
+use crate::commands::{Apply, buckets};
+use crate::error::MetadataError;
+use crate::model::BucketId;
+use crate::queries::buckets::of_id;
+use crate::sql::{Tx, values};
+
+/// Snapshots and cuts that one review removes.
+const AT_ONCE: usize = 100;
+
+/// How often a bucket with a window, a feed or a schedule is reviewed.
+const PERIOD_MS: u64 = 10_000;
+
+/// Background work of one bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Work {
+    Review,
+    Prune,
+    CheckKept,
+    Restore,
+    Fork,
+    Copy,
+}
+
+/// Up to 20 buckets for each kind of work.
+pub(crate) async fn pending(tx: &mut Tx<'_>) -> Result<Vec<(Work, BucketId)>, MetadataError> {
+    const KINDS: [Work; 6] = [
+        Work::Review,
+        Work::Prune,
+        Work::CheckKept,
+        Work::Restore,
+        Work::Fork,
+        Work::Copy,
+    ];
+    // The last kinds take few buckets in a fixed order, and the others wait until those are done.
+    let sql = "SELECT CAST(kind AS BIGINT), bucket_id FROM (\
+        SELECT * FROM (SELECT 0 AS kind, bucket_id FROM histories WHERE review_due_ms <= $1 OR review_due_ms > $1 + $2 \
+        ORDER BY review_due_ms LIMIT 20) AS reviews \
+        UNION ALL SELECT * FROM (SELECT 1, bucket_id FROM histories WHERE (SELECT 1 FROM dropped_cuts AS dropped \
+        WHERE dropped.bucket_id = histories.bucket_id LIMIT 1) IS NOT NULL LIMIT 20) AS prunings \
+        UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM histories WHERE (SELECT 1 FROM kept_versions AS kept \
+        WHERE kept.bucket_id = histories.bucket_id AND is_due = 1 ORDER BY kept.uid LIMIT 1) IS NOT NULL LIMIT 20) AS checks \
+        UNION ALL SELECT * FROM (SELECT 2, bucket_id FROM kept_versions WHERE is_due = 1 \
+        ORDER BY bucket_id, uid LIMIT 1) AS first_check \
+        UNION ALL SELECT * FROM (SELECT 3, bucket_id FROM restores WHERE is_running = 1 LIMIT 20) AS running \
+        UNION ALL SELECT * FROM (SELECT 4, bucket_id FROM forks WHERE state <> 'attached' LIMIT 20) AS changing \
+        UNION ALL SELECT * FROM (SELECT 5, bucket_id FROM snapshot_copies AS copies WHERE complete_ms IS NULL \
+        AND due_ms NOT BETWEEN $1 AND $1 + $2 AND cut = (SELECT MIN(cut) FROM snapshot_copies AS oldest \
+        WHERE oldest.bucket_id = copies.bucket_id AND oldest.region = copies.region AND oldest.complete_ms IS NULL) \
+        ORDER BY due_ms LIMIT 20) AS copying) AS pending GROUP BY kind, bucket_id ORDER BY kind, bucket_id";
+    let now_ms = tx.now_ms();
+    let rows = tx.fetch(sql, values![now_ms, 120_000_u64]).await?;
+    rows.iter()
+        .map(|row| Ok((KINDS[row.small::<usize>(0)?], BucketId(row.signed(1)?))))
+        .collect()
+}
+
+/// Applies retention. Returns whether the bucket's flags are out of date, so that [`UpdateFlags`] must follow.
+pub(crate) struct Review(pub(crate) BucketId);
+
+#[async_trait]
+impl Apply for Review {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool, MetadataError> {
+        let Some(mut history) = HistoryRow::lock(tx, self.0).await? else {
+            return Ok(false);
+        };
+        let mut has_more = false;
+        for schedule in &history.settings.schedules {
+            has_more |= expire(tx, &history, schedule).await? == AT_ONCE;
+        }
+        if let Some(seconds) = history.settings.window_seconds {
+            let horizon_ms = tx.trusted_ms().saturating_sub(seconds * 1000);
+            history.window_cut = history
+                .window_cut
+                .max(cuts::newest_by(tx, self.0, horizon_ms).await?);
+        }
+        has_more |= cuts::drop_unneeded(tx, &history, AT_ONCE).await? == AT_ONCE;
+        has_more |= feed::expire(tx, &history).await?;
+        let flags = of_id(tx, self.0).await?.map(|it| it.history);
+        let is_outdated = flags.is_some_and(|it| it.is_full != history.is_full())
+            || is_unused(tx, &history).await?;
+        let is_timed = history.settings != HistorySettings::default();
+        history.review_due_ms = match has_more {
+            true => Some(0),
+            // Also if `UpdateFlags` fails.
+            false => (is_timed || is_outdated).then(|| tx.now_ms() + PERIOD_MS),
+        };
+        history.save(tx).await?;
+        Ok(is_outdated)
+    }
+}
+
+/// Deletes the snapshots that a schedule no longer keeps, and returns how many.
+///
+/// For each region it spares the newest complete one, which a recovery needs, and the one that is being copied, which
+/// would otherwise never be complete over a slow link.
+async fn expire(
+    tx: &mut Tx<'_>,
+    history: &HistoryRow,
+    schedule: &Schedule,
+) -> Result<usize, MetadataError> {
+    let (bucket, now_ms) = (history.bucket, tx.trusted_ms());
+    let rows = tx
+        .fetch(
+            "SELECT name, cut FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 AND COALESCE(locked_until_ms, 0) <= $4 \
+             AND cut <= (SELECT cut FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 AND cut <= $6 \
+             ORDER BY cut DESC LIMIT 1 OFFSET $3) \
+             AND cut NOT IN (SELECT MAX(cut) FROM snapshot_copies WHERE bucket_id = $1 AND complete_ms IS NOT NULL GROUP BY region) \
+             AND cut NOT IN (SELECT MIN(cut) FROM snapshot_copies WHERE bucket_id = $1 AND complete_ms IS NULL GROUP BY region) \
+             ORDER BY cut LIMIT $5",
+            values![bucket.0, schedule.every_seconds, schedule.keep, now_ms, AT_ONCE, history.confirmed_cut],
+        )
+        .await?;
+    for row in &rows {
+        named::delete(
+            tx,
+            Cut {
+                bucket,
+                number: row.number(1)?,
+            },
+            row.str(0)?,
+        )
+        .await?;
+    }
+    Ok(rows.len())
+}
+
+/// Whether the bucket has no settings, no cuts and nothing left to prune.
+async fn is_unused(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool, MetadataError> {
+    let sql = "SELECT 1 WHERE EXISTS (SELECT 1 FROM cuts WHERE bucket_id = $1) \
+               OR EXISTS (SELECT 1 FROM dropped_cuts WHERE bucket_id = $1)";
+    Ok(history.settings == HistorySettings::default()
+        && history.kept.versions == 0
+        && tx
+            .fetch_one(sql, values![history.bucket.0])
+            .await?
+            .is_none())
+}
+
+/// Sets the bucket's flags by the state of its history, and ends a history that is unused.
+pub(crate) struct UpdateFlags(pub(crate) BucketId);
+
+#[async_trait]
+impl Apply for UpdateFlags {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
+        let bucket = buckets::lock_alone_by_id(tx, self.0).await?;
+        let Some(history) = HistoryRow::lock(tx, self.0).await? else {
+            return Ok(());
+        };
+        let is_on = !is_unused(tx, &history).await?;
+        if !is_on {
+            // Cut numbers begin at 1 again, so no row of an earlier cut may stay.
+            for sql in [
+                "DELETE FROM histories WHERE bucket_id = $1",
+                "DELETE FROM cut_ranges WHERE bucket_id = $1",
+            ] {
+                tx.execute(sql, values![self.0.0]).await?;
+            }
+        }
+        let Some(bucket) = bucket else {
+            return Ok(());
+        };
+        let flags = HistoryFlags {
+            is_on,
+            is_full: history.is_full(),
+            ..bucket.history
+        };
+        histories::set_flags(tx, &bucket, flags).await
+    }
+}

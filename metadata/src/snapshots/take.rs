@@ -1,0 +1,193 @@
+//! The commands that begin cuts: for a snapshot, and for windows and schedules. See `cuts.rs` for the further steps.
+
+use async_trait::async_trait;
+
+use super::cuts::{self, Cut};
+use super::histories::{HistoryRow, has_uncut_changes};
+use super::named::{self, MAX_SNAPSHOTS, Named};
+use super::settings::check_lock_end;
+use super::{HistoryError, NewSnapshot, Schedule};
+use crate::commands::Apply;
+use crate::error::MetadataError;
+use crate::model::BucketId;
+use crate::queries::buckets;
+use crate::sql::{Tx, values};
+
+/// The least time between two cuts of a window.
+const WINDOW_STEP_MS: u64 = 800;
+
+/// Schedules are checked at least this often, so that a clock that was ahead delays none for long.
+const SCHEDULE_CHECK_MS: u64 = 60_000;
+
+/// Returns the cuts in the order of their buckets. `SourceChanged` if history is off in one of them.
+#[async_trait]
+impl Apply for NewSnapshot {
+    type Outcome = Vec<Cut>;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>, MetadataError> {
+        if let Some(until_ms) = self.locked_until_ms {
+            check_lock_end(until_ms, tx.now_ms())?;
+        }
+        let mut all = Vec::new();
+        for name in &self.buckets {
+            all.push(buckets::bucket(tx, name).await?);
+        }
+        all.sort_by_key(|it| it.id);
+        all.dedup_by_key(|it| it.id);
+        let mut begun = Vec::new();
+        for bucket in all {
+            tx.pin.check_bucket(bucket.id)?;
+            named::check_regions(tx, &bucket, &self.regions)?;
+            let history = HistoryRow::lock(tx, bucket.id).await?;
+            let mut history = history.ok_or(MetadataError::SourceChanged)?;
+            require_bucket(tx, bucket.id).await?;
+            if named::count(tx, bucket.id).await? >= MAX_SNAPSHOTS {
+                let message = format!(
+                    "bucket {} has 10,000 snapshots, which is the limit",
+                    bucket.name
+                );
+                return Err(HistoryError::Conflict(message).into());
+            }
+            let cut = cuts::insert(tx, &mut history).await?;
+            let (name, locked_until_ms, regions) =
+                (&self.name, self.locked_until_ms, &self.regions);
+            if !(Named {
+                name,
+                locked_until_ms,
+                every_seconds: None,
+                regions,
+            })
+            .insert(tx, cut)
+            .await?
+            {
+                return Err(HistoryError::SnapshotExists {
+                    bucket: bucket.name,
+                    name: name.to_string(),
+                }
+                .into());
+            }
+            history.save(tx).await?;
+            begun.push(cut);
+        }
+        Ok(begun)
+    }
+}
+
+/// Fails if the bucket was deleted while its [`HistoryRow`] was awaited. It can't be deleted while that is held.
+pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
+    let found = buckets::of_id(tx, bucket)
+        .await?
+        .filter(|it| !it.history.is_deleting);
+    found.map(drop).ok_or(MetadataError::NoSuchBucket)
+}
+
+/// Whether the row `histories` needs a cut for its window at the time `$1`.
+macro_rules! is_window_due {
+    () => {
+        concat!(
+            "(window_cut IS NOT NULL AND confirmed_ms NOT BETWEEN $1 - $2 AND $1 + $2 AND ",
+            has_uncut_changes!(),
+            ")"
+        )
+    };
+}
+
+/// The buckets that need a cut or have an unconfirmed one, in order; and whether any bucket has a window.
+pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool), MetadataError> {
+    let sql = concat!(
+        "SELECT * FROM (SELECT bucket_id FROM histories WHERE confirmed_cut < last_cut \
+         OR schedule_due_ms NOT BETWEEN $1 AND $1 + $3 OR ",
+        is_window_due!(),
+        " ORDER BY confirmed_ms LIMIT 50) AS due UNION ALL SELECT * FROM (SELECT CAST(NULL AS BIGINT) FROM histories \
+         WHERE window_cut IS NOT NULL OR schedule_due_ms IS NOT NULL LIMIT 1) AS timed"
+    );
+    let now_ms = tx.now_ms();
+    let rows = tx
+        .fetch(sql, values![now_ms, WINDOW_STEP_MS, 2 * SCHEDULE_CHECK_MS])
+        .await?;
+    let mut buckets = Vec::new();
+    for row in &rows {
+        buckets.extend(row.optional_signed(0)?.map(BucketId));
+    }
+    buckets.sort();
+    let is_any_timed = rows.len() > buckets.len();
+    Ok((buckets, is_any_timed))
+}
+
+/// Begins the cuts that windows and schedules need. Returns all unconfirmed ones, abandoned ones too.
+pub(crate) struct BeginDueCuts(pub(crate) Vec<BucketId>);
+
+#[async_trait]
+impl Apply for BeginDueCuts {
+    type Outcome = Vec<Cut>;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>, MetadataError> {
+        let mut unconfirmed = Vec::new();
+        for &bucket in &self.0 {
+            let Some(mut history) = HistoryRow::lock(tx, bucket).await? else {
+                continue;
+            };
+            begin_due(tx, &mut history).await?;
+            history.save(tx).await?;
+            if history.confirmed_cut < history.last_cut {
+                unconfirmed.push(Cut {
+                    bucket,
+                    number: history.last_cut,
+                });
+            }
+        }
+        Ok(unconfirmed)
+    }
+}
+
+async fn begin_due(tx: &mut Tx<'_>, history: &mut HistoryRow) -> Result<(), MetadataError> {
+    let (now_ms, mut is_cut) = (tx.now_ms(), false);
+    let schedules = history.settings.schedules.clone();
+    for schedule in &schedules {
+        if !is_taken(tx, history.bucket, schedule).await? {
+            let named = Named {
+                name: &schedule.name_at(now_ms),
+                locked_until_ms: schedule.lock_seconds.map(|it| now_ms + it * 1000),
+                every_seconds: Some(schedule.every_seconds),
+                regions: &schedule.regions,
+            };
+            let cut = cuts::insert(tx, history).await?;
+            named.insert(tx, cut).await?;
+            (is_cut, history.review_due_ms) = (true, Some(0));
+        }
+    }
+    let next_ms = schedules.iter().map(|it| it.interval_ms(now_ms).1).min();
+    history.schedule_due_ms = next_ms.map(|it| it.min(now_ms + SCHEDULE_CHECK_MS));
+    let sql = concat!(
+        "SELECT 1 FROM histories WHERE bucket_id = $3 AND ",
+        is_window_due!()
+    );
+    if !is_cut
+        && tx
+            .fetch_one(sql, values![now_ms, WINDOW_STEP_MS, history.bucket.0])
+            .await?
+            .is_some()
+    {
+        cuts::insert(tx, history).await?;
+    }
+    Ok(())
+}
+
+/// Whether the schedule's newest snapshot is of its current interval.
+async fn is_taken(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    schedule: &Schedule,
+) -> Result<bool, MetadataError> {
+    let sql = "SELECT created_ms FROM snapshots WHERE bucket_id = $1 AND every_seconds = $2 ORDER BY cut DESC LIMIT 1";
+    let row = tx
+        .fetch_one(sql, values![bucket.0, schedule.every_seconds])
+        .await?;
+    let (start_ms, end_ms) = schedule.interval_ms(tx.now_ms());
+    Ok(row
+        .map(|row| row.number(0))
+        .transpose()?
+        .is_some_and(|it| (start_ms..end_ms).contains(&it)))
+}

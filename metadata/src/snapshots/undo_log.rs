@@ -1,0 +1,94 @@
+//! What object writes do in a bucket with history.
+
+use holdfast_types::mutant::{self, Mutant};
+use uuid::Uuid;
+
+use super::HistoryError;
+use crate::commands::write::{Existing, NewVersion, Writing};
+use crate::error::MetadataError;
+use crate::model::Bucket;
+use crate::sql::{Statement, Tx, values};
+
+/// The cut after which a write is.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AfterCut {
+    /// The newest when its statement runs.
+    Newest,
+    /// The one that [`read_newest`] returned, 0 for none.
+    Fixed(u64),
+}
+
+/// The newest cut, for a transaction that changes several keys and has locked them all. With a cut for each key, a
+/// cut that is committed meanwhile would have some of the changes.
+pub(crate) async fn read_newest(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+) -> Result<AfterCut, MetadataError> {
+    if !bucket.history.is_on || mutant::active(Mutant::CutForEachKey) {
+        return Ok(AfterCut::Newest);
+    }
+    let sql = "SELECT COALESCE(MAX(cut), 0) FROM cuts WHERE bucket_id = $1";
+    let row = tx.fetch_one(sql, values![bucket.id.0]).await?;
+    Ok(AfterCut::Fixed(row.map_or(Ok(0), |row| row.number(0))?))
+}
+
+/// Records the key's state, unless it has changed since the cut. The statement must run under the key's lock, and
+/// before those that change `current`. `None` if the bucket has no history.
+pub(crate) fn record<'w>(
+    writing: &Writing<'w>,
+    current: Option<&'w Existing>,
+    cut: AfterCut,
+) -> Option<Statement<'w>> {
+    let Writing { bucket, key, .. } = *writing;
+    if !bucket.history.is_on {
+        return None;
+    }
+    let visible: &[u8] = current
+        .filter(|it| !it.is_marker)
+        .map_or(&[], |it| it.uid.as_bytes());
+    let cut = match cut {
+        AfterCut::Newest => None,
+        AfterCut::Fixed(cut) => Some(cut),
+    };
+    Some(Statement::new(
+        "INSERT INTO history (bucket_id, key, cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, \
+         attributes) SELECT $1, $2, newest.cut, uid, sequence, version_id, size, etag, last_modified_ms, parts, attributes \
+         FROM (SELECT COALESCE($4, (SELECT MAX(cut) FROM cuts WHERE bucket_id = $1)) AS cut) AS newest \
+         LEFT JOIN versions ON versions.uid = $3 WHERE newest.cut > 0 AND COALESCE((SELECT known.cut FROM history AS known \
+         WHERE known.bucket_id = $1 AND known.key = $2 ORDER BY known.key DESC, known.cut DESC LIMIT 1), 0) < newest.cut",
+        values![bucket.id.0, key, visible, cut],
+    ))
+}
+
+/// Refuses a new version that the bucket's history has no room for. Deletes always pass.
+pub(crate) fn check_admitted(bucket: &Bucket, new: &NewVersion<'_>) -> Result<(), MetadataError> {
+    if bucket.history.is_deleting {
+        return Err(MetadataError::NoSuchBucket);
+    }
+    if bucket.history.is_full && new.size > 0 {
+        return Err(HistoryError::Full.into());
+    }
+    Ok(())
+}
+
+/// The columns of a row of `history` in the order of `versions::read`.
+macro_rules! history_columns {
+    () => {
+        "history.uid, history.bucket_id, history.key, history.sequence, history.version_id, CAST(1 AS BIGINT), \
+         CAST(0 AS BIGINT), history.size, history.etag, history.last_modified_ms, history.parts, history.attributes, \
+         CAST(NULL AS TEXT), CAST(NULL AS BIGINT), CAST(NULL AS BIGINT)"
+    };
+}
+pub(super) use history_columns;
+
+/// Reads a version that history refers to. Its rows differ in their tags only.
+pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
+    Statement::new(
+        concat!(
+            "SELECT ",
+            history_columns!(),
+            " FROM history WHERE uid = $1 LIMIT 1"
+        ),
+        values![uid],
+    )
+}

@@ -1,0 +1,578 @@
+//! Snapshots, windows, schedules, locks, restores, forks and change feeds.
+
+#[path = "snapshots/model.rs"]
+mod model;
+#[path = "snapshots/ordering.rs"]
+mod ordering;
+#[path = "snapshots/regions.rs"]
+mod regions;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_metadata::model::{Bucket, Detail, ListEntry, ListQuery, Origin, Quota, Versioning};
+use holdfast_metadata::snapshots::{
+    HistoryError, HistorySettings, Kept, NewSnapshot, Point, Restore, RestoreRequest, RestoreState,
+    Schedule, SnapshotName,
+};
+use holdfast_metadata::{Metadata, MetadataError};
+
+use super::hooks::Watch;
+use super::invariants;
+use super::object_lock::sql;
+use super::world::{HOUR_MS, START_MS, World, query};
+
+super::on_both! {
+    a_window_has_each_second_until_it_has_passed,
+    a_schedule_keeps_its_newest_snapshots_and_the_locked_ones,
+    a_full_history_refuses_new_objects_but_no_delete_and_no_restore,
+    a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone,
+    a_bucket_stays_while_its_history_or_a_fork_needs_it,
+    history_costs_a_write_no_round_trip_and_nothing_once_it_is_deleted,
+    a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys,
+    a_feed_has_the_changes_of_its_bucket_until_they_expire,
+}
+
+fn name(text: &str) -> SnapshotName {
+    SnapshotName::parse(text).unwrap()
+}
+
+fn point(text: &str) -> Point {
+    Point::Snapshot(name(text))
+}
+
+fn new_snapshot(buckets: &[&str], text: &str) -> NewSnapshot {
+    NewSnapshot {
+        buckets: buckets.iter().map(ToString::to_string).collect(),
+        name: name(text),
+        locked_until_ms: None,
+        regions: Vec::new(),
+    }
+}
+
+async fn take(metadata: &Metadata, bucket: &str, text: &str) {
+    metadata
+        .create_snapshot(new_snapshot(&[bucket], text))
+        .await
+        .unwrap();
+}
+
+/// Runs the workers until they are idle.
+async fn settle(world: &World) {
+    world.metadata.take_due_cuts().await.unwrap();
+    while world.metadata.maintain_history().await.unwrap() > 0 {}
+    while world.metadata.expire_uploads(100).await.unwrap() > 0 {}
+    invariants::check(world).await;
+}
+
+/// The ETags by key.
+async fn etags(
+    metadata: &Metadata,
+    bucket: &str,
+    point: Option<&Point>,
+) -> Result<BTreeMap<String, String>, MetadataError> {
+    let bucket = metadata.bucket(bucket).await?;
+    let page = metadata
+        .list_at(&bucket, point, &query(&bucket, 1000))
+        .await?;
+    let etag = |entry| match entry {
+        ListEntry::Version(it) => (String::from_utf8(it.key).unwrap(), it.etag),
+        ListEntry::CommonPrefix(_) => unreachable!(),
+    };
+    Ok(page.entries.into_iter().map(etag).collect())
+}
+
+/// Such as `a=1 b=2`.
+async fn shown(metadata: &Metadata, bucket: &str, point: Option<&Point>) -> String {
+    let etags = etags(metadata, bucket, point).await.unwrap();
+    Vec::from_iter(etags.iter().map(|(key, etag)| format!("{key}={etag}"))).join(" ")
+}
+
+fn refusal<T: std::fmt::Debug>(result: Result<T, MetadataError>) -> HistoryError {
+    match result {
+        Err(MetadataError::History(refusal)) => refusal,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
+    RestoreRequest {
+        bucket: bucket.to_owned(),
+        point,
+        prefix: String::new(),
+        keep_new: false,
+        origin: Origin::default(),
+    }
+}
+
+async fn restore(world: &World, bucket: &Bucket, request: RestoreRequest) -> Restore {
+    world.metadata.start_restore(request).await.unwrap();
+    settle(world).await;
+    world
+        .metadata
+        .newest_restore(bucket.id)
+        .await
+        .unwrap()
+        .unwrap()
+}
+
+async fn snapshot_names(world: &World, bucket: &Bucket) -> Vec<String> {
+    let snapshots = world
+        .metadata
+        .snapshots(bucket.id, None, 1000)
+        .await
+        .unwrap();
+    snapshots.iter().map(|it| it.name.to_string()).collect()
+}
+
+/// Time passes in steps that the clock guard trusts.
+async fn pass(world: &World, ms: u64) {
+    world.clock.advance_ms(ms);
+    settle(world).await;
+}
+
+async fn a_window_has_each_second_until_it_has_passed(world: World) {
+    let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
+    let at = |second: u64| Point::Moment(START_MS / 1000 + second);
+    world.put("b", "k", 10, "0").await;
+    let window = HistorySettings {
+        window_seconds: Some(60),
+        window_locked_until_ms: Some(START_MS + HOUR_MS),
+        ..HistorySettings::default()
+    };
+    metadata.set_history("b", window.clone()).await.unwrap();
+    for second in 1..=3 {
+        world.put("b", "k", 10, "within a second").await;
+        world.put("b", "k", 10, &second.to_string()).await;
+        pass(&world, 1000).await;
+    }
+    pass(&world, 1000).await;
+    assert_eq!(
+        metadata.take_due_cuts().await.unwrap(),
+        Some(0),
+        "no write, no cut"
+    );
+    assert!(
+        refusal(etags(metadata, "b", Some(&at(1))).await)
+            .to_string()
+            .contains("10 seconds")
+    );
+    pass(&world, 16_000).await;
+    for (second, expected) in [(0, "k=0"), (1, "k=1"), (2, "k=2"), (9, "k=3")] {
+        assert_eq!(shown(metadata, "b", Some(&at(second))).await, expected);
+    }
+    let before = Point::Moment(START_MS / 1000 - 1);
+    assert!(matches!(
+        refusal(etags(metadata, "b", Some(&before)).await),
+        HistoryError::OutsideWindow(_)
+    ));
+    assert_eq!(
+        metadata.history(&bucket).await.unwrap().kept,
+        Kept {
+            versions: 3,
+            bytes: 30
+        }
+    );
+
+    for weaker in [
+        HistorySettings::default(),
+        HistorySettings {
+            window_seconds: Some(59),
+            ..window.clone()
+        },
+        HistorySettings {
+            window_locked_until_ms: Some(START_MS + HOUR_MS - 1),
+            ..window.clone()
+        },
+    ] {
+        assert!(matches!(
+            refusal(metadata.set_history("b", weaker).await),
+            HistoryError::Locked { .. }
+        ));
+    }
+    pass(&world, 42_000).await;
+    assert_eq!(shown(metadata, "b", Some(&at(2))).await, "k=2");
+    assert_eq!(metadata.history(&bucket).await.unwrap().kept.versions, 1);
+    // A longer window does not bring back what was pruned.
+    metadata
+        .set_history(
+            "b",
+            HistorySettings {
+                window_seconds: Some(600),
+                ..window
+            },
+        )
+        .await
+        .unwrap();
+    assert!(matches!(
+        refusal(etags(metadata, "b", Some(&at(1))).await),
+        HistoryError::OutsideWindow(_)
+    ));
+    assert_eq!(
+        metadata.history(&bucket).await.unwrap().window_from_ms,
+        Some(START_MS + 2000)
+    );
+}
+
+async fn a_schedule_keeps_its_newest_snapshots_and_the_locked_ones(world: World) {
+    let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
+    let schedule = Schedule {
+        every_seconds: 60,
+        keep: 2,
+        lock_seconds: None,
+        regions: Vec::new(),
+    };
+    let settings = HistorySettings {
+        schedules: vec![schedule],
+        ..HistorySettings::default()
+    };
+    metadata.set_history("b", settings).await.unwrap();
+    settle(&world).await;
+    let first = name("1m-20270115t080000z");
+    let lock = |until_ms| metadata.protect_snapshot("b", first.clone(), Some(until_ms), Vec::new());
+    lock(START_MS + 200_000).await.unwrap();
+    assert!(matches!(
+        refusal(lock(START_MS + 199_000).await),
+        HistoryError::Locked { .. }
+    ));
+    take(metadata, "b", "by-hand").await;
+    let both = vec![name("by-hand"), first.clone()];
+    assert!(matches!(
+        refusal(metadata.delete_snapshots("b", both).await),
+        HistoryError::Locked { .. }
+    ));
+    for _ in 0..6 {
+        pass(&world, 30_000).await;
+    }
+    let mut expected = vec![
+        "1m-20270115t080300z",
+        "1m-20270115t080200z",
+        "by-hand",
+        first.as_str(),
+    ];
+    assert_eq!(snapshot_names(&world, &bucket).await, expected);
+    pass(&world, 30_000).await;
+    expected.pop();
+    assert_eq!(snapshot_names(&world, &bucket).await, expected);
+}
+
+async fn a_full_history_refuses_new_objects_but_no_delete_and_no_restore(world: World) {
+    let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
+    for key in ["a", "b", "c"] {
+        world.put("b", key, 100, "good").await;
+    }
+    let limit = |bytes| HistorySettings {
+        max_bytes: Some(bytes),
+        ..HistorySettings::default()
+    };
+    metadata.set_history("b", limit(200)).await.unwrap();
+    take(metadata, "b", "v1").await;
+    // Versions that no cut has don't count.
+    for _ in 0..5 {
+        world.put("b", "a", 100, "flood").await;
+    }
+    settle(&world).await;
+    world.put("b", "b", 100, "flood").await;
+    settle(&world).await;
+    assert_eq!(
+        refusal(
+            metadata
+                .put_object(world.put_of("b", "c", 1, "flood"))
+                .await
+        ),
+        HistoryError::Full
+    );
+    world.delete("b", "c").await;
+    assert_eq!(
+        restore(&world, &bucket, restore_of("b", point("v1")))
+            .await
+            .restored,
+        3
+    );
+    assert_eq!(shown(metadata, "b", None).await, "a=good b=good c=good");
+    metadata.set_history("b", limit(1000)).await.unwrap();
+    world.put("b", "c", 1, "new").await;
+}
+
+async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world: World) {
+    let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
+    for (key, len) in [
+        ("a/gone", 1),
+        ("a/large", 100),
+        ("a/raced", 1),
+        ("other", 1),
+    ] {
+        world.put("b", key, len, "old").await;
+    }
+    take(metadata, "b", "v1").await;
+    for key in ["a/gone", "a/large", "a/raced", "other"] {
+        world.delete("b", key).await;
+    }
+    world.put("b", "a/new", 1, "new").await;
+    metadata
+        .set_quota(
+            "b",
+            Quota {
+                bytes: Some(50),
+                objects: None,
+            },
+        )
+        .await
+        .unwrap();
+    let request = RestoreRequest {
+        prefix: "a/".to_owned(),
+        ..restore_of("b", point("v1"))
+    };
+    metadata.start_restore(request.clone()).await.unwrap();
+    assert!(matches!(
+        refusal(metadata.start_restore(request).await),
+        HistoryError::Conflict(_)
+    ));
+    world.put("b", "a/raced", 1, "client").await;
+    // The job holds its cuts.
+    metadata
+        .delete_snapshots("b", vec![name("v1")])
+        .await
+        .unwrap();
+    settle(&world).await;
+    let done = metadata.newest_restore(bucket.id).await.unwrap().unwrap();
+    assert_eq!(
+        (done.state, done.restored, done.deleted, done.skipped),
+        (RestoreState::Done, 1, 1, 2)
+    );
+    assert_eq!((done.changes_done, done.changes_total), (5, Some(5)));
+    assert_eq!(
+        Vec::from_iter(done.skipped_keys.iter().map(|it| &it.key)),
+        ["a/large", "a/raced"]
+    );
+    assert_eq!(
+        shown(metadata, "b", None).await,
+        "a/gone=old a/raced=client"
+    );
+
+    let undo = restore_of("b", Point::Snapshot(done.undo_snapshot));
+    metadata.start_restore(undo.clone()).await.unwrap();
+    assert_eq!(
+        metadata.cancel_restore("b").await.unwrap().state,
+        RestoreState::Cancelled
+    );
+    settle(&world).await;
+    assert_eq!(
+        shown(metadata, "b", None).await,
+        "a/gone=old a/raced=client"
+    );
+    restore(
+        &world,
+        &bucket,
+        RestoreRequest {
+            keep_new: true,
+            ..undo.clone()
+        },
+    )
+    .await;
+    assert_eq!(
+        shown(metadata, "b", None).await,
+        "a/gone=old a/new=new a/raced=client"
+    );
+    restore(&world, &bucket, undo).await;
+    assert_eq!(shown(metadata, "b", None).await, "a/new=new");
+}
+
+async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
+    let (_, metadata) = (world.bucket("b").await, &world.metadata);
+    let obstacle = async || refusal(metadata.delete_bucket("b").await).to_string();
+    world.put("b", "k", 10, "e").await;
+    take(metadata, "b", "v1").await;
+    world.delete("b", "k").await;
+    assert!(obstacle().await.contains("snapshots"));
+    metadata
+        .create_fork("fork", "b", point("v1"))
+        .await
+        .unwrap();
+    metadata
+        .delete_snapshots("b", vec![name("v1")])
+        .await
+        .unwrap();
+    settle(&world).await;
+    assert!(obstacle().await.contains("forks"));
+    assert!(
+        refusal(metadata.set_versioning("fork", Versioning::Enabled).await)
+            .to_string()
+            .contains("detach")
+    );
+    assert!(matches!(
+        metadata.delete_bucket("fork").await,
+        Err(MetadataError::BucketNotEmpty)
+    ));
+
+    let fork = metadata.bucket("fork").await.unwrap();
+    let found = metadata
+        .find_at(&fork, None, b"k", Some(9), Detail::Plain)
+        .await
+        .unwrap();
+    assert_eq!(found.first.unwrap().len, 10);
+    metadata.inherit(&fork, &[b"k".to_vec()]).await.unwrap();
+    assert_eq!(
+        world.current(&fork, "k").await.unwrap().last_modified_ms,
+        found.version.last_modified_ms
+    );
+    world.delete("fork", "k").await;
+    metadata.delete_bucket("fork").await.unwrap();
+    metadata.delete_bucket("b").await.unwrap();
+    settle(&world).await;
+    model::check_nothing_is_left(&world).await;
+}
+
+async fn history_costs_a_write_no_round_trip_and_nothing_once_it_is_deleted(world: World) {
+    let watch = Arc::new(Watch::default());
+    let world = world.reopened(watch.clone()).await;
+    world.bucket("b").await;
+    let overwrite = async || {
+        watch.reset();
+        world.put("b", "k", 0, "e").await;
+        watch.statements()
+    };
+    // A connection prepares its statements when it is first used.
+    let named = |statements: Vec<String>| {
+        Vec::from_iter(
+            statements
+                .into_iter()
+                .filter(|it| it.contains("INSERT INTO versions")),
+        )
+    };
+    overwrite().await;
+    let without = overwrite().await;
+    assert!(
+        !without
+            .iter()
+            .any(|it| it.contains("INTO history") || it.contains("kept_versions"))
+    );
+    take(&world.metadata, "b", "v1").await;
+    let with = overwrite().await;
+    assert!(with.len() <= without.len(), "{with:#?}");
+    world
+        .metadata
+        .delete_snapshots("b", vec![name("v1")])
+        .await
+        .unwrap();
+    settle(&world).await;
+    assert_eq!(named(overwrite().await), named(without));
+}
+
+async fn a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys(world: World) {
+    let bucket = world.bucket("b").await;
+    let keys = Vec::from_iter((0..20).map(|it| format!("{it:02}/old")));
+    for key in &keys {
+        world.put("b", key, 1, "e").await;
+    }
+    take(&world.metadata, "b", "v1").await;
+    // The rows of 20,000 keys that were created, and deleted again.
+    let key = if world.is_postgres() {
+        "convert_to(key, 'UTF8')"
+    } else {
+        "CAST(key AS BLOB)"
+    };
+    let fill = format!(
+        "INSERT INTO history (bucket_id, key, cut) WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 19999) \
+         SELECT {}, {key}, 1 FROM (SELECT substr(CAST(100 + i % 20 AS TEXT), 2) || '/new' || CAST(i AS TEXT) AS key FROM n) AS keys",
+        bucket.id.0
+    );
+    sql(&world, &fill).await;
+    let watch = Arc::new(Watch::default());
+    let world = world.reopened(watch.clone()).await;
+    let mut ranges_read = Vec::new();
+    for _ in 0..3 {
+        watch.reset();
+        let listed = etags(&world.metadata, "b", Some(&point("v1")))
+            .await
+            .unwrap();
+        assert_eq!(Vec::from_iter(listed.into_keys()), keys);
+        ranges_read.push(
+            watch
+                .statements()
+                .iter()
+                .filter(|it| it.contains("history.uid IS NOT NULL AND history.cut"))
+                .count(),
+        );
+    }
+    // The first and the last range are too short to be stored.
+    assert!(
+        ranges_read[0] >= 4 && ranges_read[2] <= 2,
+        "{ranges_read:?}"
+    );
+    let folders = ListQuery {
+        delimiter: Some("/".into()),
+        after: Some("04/".into()),
+        ..query(&bucket, 10)
+    };
+    let page = world
+        .metadata
+        .list_at(&bucket, Some(&point("v1")), &folders)
+        .await
+        .unwrap();
+    assert_eq!(
+        super::world::shown(&page),
+        (Vec::from_iter((5..15).map(|it| format!("{it:02}/*"))), true)
+    );
+    sql(&world, "DELETE FROM history").await;
+}
+
+async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
+    let (bucket, other, metadata) = (
+        world.bucket("b").await,
+        world.bucket("other").await,
+        &world.metadata,
+    );
+    assert!(matches!(
+        refusal(metadata.feed(&bucket, None, 10).await),
+        HistoryError::Conflict(_)
+    ));
+    for name in ["b", "other"] {
+        let settings = HistorySettings {
+            feed_seconds: Some(60),
+            ..HistorySettings::default()
+        };
+        metadata.set_history(name, settings).await.unwrap();
+    }
+    let start = metadata.feed(&bucket, None, 10).await.unwrap().next;
+    for (bucket, etag) in [("b", "1"), ("other", "x"), ("b", "2"), ("b", "3")] {
+        world.put(bucket, "k", 1, etag).await;
+    }
+    let (mut cursor, mut seen) = (start, Vec::new());
+    // A transaction of another test may hold the log back.
+    while seen.len() < 3 {
+        let page = metadata.feed(&bucket, Some(cursor), 2).await.unwrap();
+        seen.extend(page.changes.into_iter().map(|it| it.etag));
+        cursor = holdfast_metadata::snapshots::FeedCursor::parse(&page.next.to_string()).unwrap();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert_eq!(seen, ["1", "2", "3"]);
+    assert!(matches!(
+        refusal(metadata.feed(&other, Some(cursor), 10).await),
+        HistoryError::Invalid(_)
+    ));
+    pass(&world, 50_000).await;
+    assert_eq!(
+        metadata
+            .feed(&bucket, Some(start), 10)
+            .await
+            .unwrap()
+            .changes
+            .len(),
+        3
+    );
+    pass(&world, 20_000).await;
+    assert_eq!(
+        refusal(metadata.feed(&bucket, Some(start), 10).await),
+        HistoryError::CursorTooOld
+    );
+    assert_eq!(
+        metadata
+            .feed(&bucket, Some(cursor), 10)
+            .await
+            .unwrap()
+            .changes,
+        []
+    );
+}
