@@ -19,6 +19,7 @@ mod recover;
 mod regions;
 mod relocate;
 mod show;
+mod snapshots;
 mod status;
 mod upkeep;
 mod verify;
@@ -48,6 +49,7 @@ pub(crate) use self::nodes::NodeCommand;
 pub(crate) use self::policies::{BucketCommand, PolicyCommand};
 pub(crate) use self::rate_limit::KeyRateArgs;
 pub(crate) use self::regions::{RegionCommand, ReplicationCommand};
+pub(crate) use self::snapshots::{ForkCommand, HistoryCommand, SnapshotCommand};
 pub(crate) use self::status::StatusArgs;
 pub(crate) use self::upkeep::{DriveCommand, RepairCommand, WorkerCommand};
 pub(crate) use self::verify::AdminVerifyArgs;
@@ -106,6 +108,9 @@ async fn command(mut args: AdminArgs) -> anyhow::Result<()> {
         AdminCommand::Worker(command) => admin.worker(command).await,
         AdminCommand::Repair(command) => admin.repair(command).await,
         AdminCommand::Bucket(command) => admin.bucket(command).await,
+        AdminCommand::Snapshot(command) => admin.snapshot(command).await,
+        AdminCommand::History(command) => admin.history(command).await,
+        AdminCommand::Fork(command) => admin.fork(command).await,
         AdminCommand::Iam(args) => admin.iam(args).await,
         AdminCommand::Policy(command) => admin.policy(command).await,
         AdminCommand::MasterKey(MasterKeyCommand::List) => {
@@ -311,15 +316,19 @@ pub(crate) fn key_from_data(data: &Path) -> anyhow::Result<sign::Key> {
 
 /// Writes to standard output. Whoever reads it may have read enough: that is no failure.
 pub(crate) fn out(text: &str) -> anyhow::Result<()> {
+    out_while_read(text).map(drop)
+}
+
+/// Like [`out`], and returns false once the reader has closed the pipe.
+fn out_while_read(text: &str) -> anyhow::Result<bool> {
     let mut output = std::io::stdout().lock();
     match output
         .write_all(text.as_bytes())
         .and_then(|()| output.flush())
     {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(error).context("can't write to standard output")
-        }
-        _ => Ok(()),
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(error).context("can't write to standard output"),
     }
 }
 

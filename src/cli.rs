@@ -12,9 +12,10 @@ use clap::{Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcom
 use holdfast_types::{Layout, Region};
 
 use crate::admin::{
-    AdminVerifyArgs, ApplyArgs, BucketCommand, CertsArgs, ClockArgs, DriveCommand, IamArgs,
-    KeyRateArgs, MetadataCommand, NodeCommand, PolicyCommand, RegionCommand, RepairCommand,
-    ReplicationCommand, WebhookCommand, WorkerCommand,
+    AdminVerifyArgs, ApplyArgs, BucketCommand, CertsArgs, ClockArgs, DriveCommand, ForkCommand,
+    HistoryCommand, IamArgs, KeyRateArgs, MetadataCommand, NodeCommand, PolicyCommand,
+    RegionCommand, RepairCommand, ReplicationCommand, SnapshotCommand, WebhookCommand,
+    WorkerCommand,
 };
 use crate::bench::BenchArgs;
 use crate::check_config::CheckConfigArgs;
@@ -329,6 +330,15 @@ pub(crate) enum AdminCommand {
     /// Manage buckets and their policies, quotas and limits.
     #[command(subcommand)]
     Bucket(BucketCommand),
+    /// Take, compare, restore and schedule snapshots of buckets.
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Manage a bucket's history window, size limit and change feed.
+    #[command(subcommand)]
+    History(HistoryCommand),
+    /// Manage forks: writable buckets that start as a past state of another bucket.
+    #[command(subcommand)]
+    Fork(ForkCommand),
     /// Manage storage policies: the layout of objects and their copies in other regions.
     #[command(subcommand)]
     Policy(PolicyCommand),

@@ -6,6 +6,7 @@
 
 mod database;
 mod facts;
+mod history;
 mod maintenance;
 mod processes;
 mod redundancy;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::facts::Sources;
 pub(crate) use self::facts::{Facts, Observer, QUERY_LIMIT};
+pub(crate) use self::history::HistoryFacts;
 pub use self::regions::RegionState;
 
 /// The state of the store in one word: that of its worst finding.
@@ -76,6 +78,9 @@ pub enum Code {
     VersionsLost,
     ReplicationBehind,
     ReplicationBackfill,
+    HistoryFull,
+    HistoryLate,
+    SnapshotCopyBehind,
     NoGateway,
     NoWorker,
     ProcessOffline,
@@ -214,6 +219,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     findings.extend(redundancy::findings(facts, has_database));
     if has_database {
         findings.extend(processes::findings(facts));
+        findings.extend(history::findings(facts));
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(maintenance::findings(facts));

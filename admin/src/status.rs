@@ -84,6 +84,9 @@ pub struct StatusView {
     pub debts: u64,
     /// Blobs that were removed and whose bytes are still on the drives.
     pub garbage: CountView,
+    /// The versions that only snapshots, history windows and forks hold; `null` if no bucket has history.
+    #[serde(default)]
+    pub history: Option<CountView>,
     /// The metadata's journal on the drives; `null` with PostgreSQL.
     #[serde(default)]
     pub journal: Option<JournalView>,
@@ -316,6 +319,11 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: totals.garbage.into(),
+        history: facts
+            .background
+            .as_ref()
+            .and_then(|it| it.history.kept())
+            .map(Into::into),
         journal: admin.metadata.journal_status().map(JournalView::from),
         reconcile_pending_since_ms,
         database_warnings: admin.metadata.database_warnings(),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
+use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
 use http::header::IF_MATCH;
 use http::{HeaderValue, Method, StatusCode};
@@ -116,6 +117,14 @@ impl Console {
         if !folder.prefix.is_empty() && !folder.prefix.ends_with('/') {
             return Err(ConsoleError::invalid(
                 "The name of a folder ends with a slash.",
+            ));
+        }
+        if BucketName::parse_addressed(&folder.bucket)?
+            .point()
+            .is_some()
+        {
+            return Err(ConsoleError::invalid(
+                "A past state of a bucket is read-only, so its folders can't be deleted.",
             ));
         }
         self.list(user, &folder, "", 1).await?;

@@ -7,6 +7,10 @@ import { currentRoute, href } from "./lib/router.js";
 import { button, empty, errorNotice } from "./lib/ui.js";
 import { accessPage, holderPage } from "./access/users.js";
 import { explainPage } from "./access/explain.js";
+import { diffPage } from "./history/diff.js";
+import { historyPage } from "./history/page.js";
+import { pastFolderPage, pastObjectPage } from "./history/past.js";
+import { splitAlias } from "./history/points.js";
 import { browsePage } from "./objects/browse.js";
 import { bucketsPage } from "./objects/buckets.js";
 import { objectPage } from "./objects/object.js";
@@ -19,13 +23,25 @@ import { workPage } from "./operations/work.js";
 import { settingsPage } from "./settings/page.js";
 import { signIn } from "./sign_in.js";
 
+/** An address with `at`, or with an alias as its bucket, gets the read-only page. */
+function byTime(present, past) {
+  return (params) => splitAlias(params).at ? past(splitAlias(params)) : present(params);
+}
+
 /** The first of a section's pages is its link. A section needs one of its admin actions, if it has any. */
 const SECTIONS = [
   { title: "Overview", symbol: "overview", needs: ["GetStatus"], pages: { overview: overviewPage } },
   {
     title: "Buckets",
     symbol: "bucket",
-    pages: { buckets: bucketsPage, browse: browsePage, object: objectPage, settings: settingsPage },
+    pages: {
+      buckets: bucketsPage,
+      browse: byTime(browsePage, pastFolderPage),
+      object: byTime(objectPage, pastObjectPage),
+      settings: settingsPage,
+      history: historyPage,
+      diff: diffPage,
+    },
   },
   { title: "Share links", symbol: "link", pages: { shares: sharesPage } },
   { title: "Topology", symbol: "topology", needs: ["GetTopology"], pages: { topology: topologyPage } },

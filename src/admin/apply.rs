@@ -26,9 +26,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use self::file::ClusterFile;
+use self::plan::history::BucketHistory;
 use self::plan::regions::remote_region;
 use self::plan::{Allowed, Change, Cluster, Plan, Stage, notes, plan};
 use self::report::{Outcome, Report};
+use super::snapshots::settings;
 use super::{Admin, Answer};
 
 #[derive(Debug, Args)]
@@ -39,7 +41,8 @@ pub(crate) struct ApplyArgs {
     /// Show what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Also override changes that were made by hand since the last run.
+    /// Also override changes that were made by hand since the last run, and make changes that
+    /// delete history, such as a shorter window.
     #[arg(long)]
     yes: bool,
     /// Drain and remove nodes and drives that are not in the file, and delete such policies and
@@ -219,6 +222,7 @@ impl Run<'_> {
             ..Cluster::default()
         };
         self.read_optional(&mut cluster).await?;
+        self.read_histories(&mut cluster).await?;
         self.read_access(&mut cluster).await?;
         Ok(cluster)
     }
@@ -247,6 +251,31 @@ impl Run<'_> {
                     .read_modes
                     .insert(bucket.name.clone(), view.await?.mode);
             }
+        }
+        Ok(())
+    }
+
+    async fn read_histories(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let exists = |name: &str| cluster.buckets.iter().any(|it| it.name == name);
+        let entries = self
+            .file
+            .bucket
+            .iter()
+            .filter(|it| it.has_history() && exists(it.name()));
+        for entry in entries.cloned().collect::<Vec<_>>() {
+            let name = entry.name();
+            let now = self.get(api::GetHistory::new(name).request()).await?;
+            let mut wanted = entry.snapshot_schedules.iter().flatten();
+            let adds_schedule =
+                wanted.any(|it| settings::find(&now.settings, it.every_seconds).is_none());
+            let history = BucketHistory {
+                snapshots: match adds_schedule && now.snapshots > 0 {
+                    true => self.admin.all_snapshots(name).await?,
+                    false => Vec::new(),
+                },
+                settings: now.settings,
+            };
+            cluster.histories.insert(name.to_owned(), history);
         }
         Ok(())
     }

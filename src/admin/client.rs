@@ -189,6 +189,10 @@ impl<V> Answer<V> {
         self.status == StatusCode::FORBIDDEN
     }
 
+    pub(super) fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
     /// Whether it failed, and may be tried again.
     pub(super) fn is_unavailable(&self) -> bool {
         matches!(

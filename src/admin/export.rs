@@ -16,6 +16,7 @@ use holdfast_admin::nodes::NodeView;
 use holdfast_admin::policies::{PolicyView, RuleView};
 use holdfast_admin::regions::RegionsView;
 use holdfast_admin::regions::demand::DemandRuleView;
+use holdfast_admin::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_identity::FIRST_NAME;
 use holdfast_metadata::ReadMode;
 use holdfast_metadata::bandwidth::DailyWindow;
@@ -25,6 +26,7 @@ use toml::Value;
 
 use self::document::{Document, Entry, duration, list, quota, rate_limit, size, table};
 use super::policies::copies::region_copy_text;
+use super::snapshots::settings::exact;
 use super::{Admin, apply, out};
 use crate::progress::{Position, Progress};
 
@@ -93,6 +95,8 @@ impl Admin {
 
     async fn export_buckets(&self, file: &mut Document) -> anyhow::Result<()> {
         let buckets = self.all_buckets().await?.buckets;
+        let histories = self.all_histories().await?.into_iter();
+        let mut histories: BTreeMap<_, _> = histories.map(|it| (it.bucket, it.settings)).collect();
         let progress = Progress::start(self.json, "exporting buckets");
         for (done, bucket) in buckets.iter().enumerate() {
             progress.set(Position::new(
@@ -101,7 +105,9 @@ impl Admin {
                 buckets.len() as u64,
             ));
             let entry = self.bucket_entry(bucket).await;
-            file.push(entry.with_context(|| format!("can't export bucket {}", bucket.name))?);
+            let entry = entry.with_context(|| format!("can't export bucket {}", bucket.name))?;
+            let history = histories.remove(&bucket.name).unwrap_or_default();
+            file.push(with_history(entry, &history));
         }
         Ok(())
     }
@@ -140,6 +146,26 @@ impl Admin {
             .with("access_policy", access.policy)
             .with_comment(access.blocked.then_some(blocked)))
     }
+}
+
+fn with_history(bucket: Entry, history: &HistorySettingsView) -> Entry {
+    bucket
+        .with("history_window", history.window_seconds.map(exact))
+        .with("history_max_size", history.max_bytes.map(size))
+        .with("change_feed", history.feed_seconds.map(exact))
+        .with(
+            "snapshot_schedules",
+            list(history.schedules.iter().map(schedule)),
+        )
+}
+
+fn schedule(schedule: &ScheduleView) -> Value {
+    table([
+        ("every", Some(exact(schedule.every_seconds).into())),
+        ("keep", Some(schedule.keep.into())),
+        ("lock", schedule.lock_seconds.map(|it| exact(it).into())),
+        ("regions", list(schedule.regions.iter().cloned())),
+    ])
 }
 
 fn node(node: &NodeView, all: &RegionsView) -> anyhow::Result<Entry> {

@@ -86,6 +86,8 @@ struct PlanOfBucket {
     count: u64,
     /// How many of them can't be read even now.
     already_lost: u64,
+    /// Those that only snapshots, history windows or forks hold.
+    in_history: u64,
     bytes: u64,
     /// With `--list`.
     versions: Vec<AloneVersionView>,
@@ -134,23 +136,25 @@ pub(crate) struct PendingArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(group(clap::ArgGroup::new("where").required(true).args(["region", "anywhere"])))]
+#[command(group(clap::ArgGroup::new("where").required(true).args(["regions", "anywhere"])))]
 pub(crate) struct BucketConfineArgs {
     /// The bucket.
     #[arg(value_name = "NAME")]
     name: String,
     /// A region that may store the bucket's data. Repeat it for several.
-    #[arg(long, value_name = "REGION")]
-    region: Vec<String>,
+    #[arg(long = "region", value_name = "REGION")]
+    regions: Vec<String>,
     /// Remove the restriction.
     #[arg(long)]
     anywhere: bool,
+    #[command(flatten)]
+    _signing: super::snapshots::SigningRegion,
 }
 
 impl Admin {
     pub(super) async fn confine(&self, args: BucketConfineArgs) -> anyhow::Result<()> {
         let regions = BucketRegions {
-            regions: args.region,
+            regions: args.regions,
         };
         self.show(api::SetBucketRegions::new(args.name).with(&regions), done)
             .await
@@ -184,7 +188,10 @@ impl Admin {
             bail!("there is no region {name}: see `holdfast admin region list`");
         }
         let buckets = self.all_buckets().await?.buckets;
-        let all = buckets.iter().map(|bucket| bucket.objects.count).sum();
+        // Only the progress bar needs these, so a caller without the right to list them gets a plan too.
+        let histories = self.all_histories().await.unwrap_or_default();
+        let counts = buckets.iter().map(|bucket| bucket.objects.count);
+        let all = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
         let progress = Progress::start(self.json, "checking objects");
         let mut plan = Plan {
             outage: self.outage(&name).await.ok(),
@@ -198,6 +205,7 @@ impl Admin {
                 bucket: bucket.name,
                 count: 0,
                 already_lost: 0,
+                in_history: 0,
                 bytes: 0,
                 versions: Vec::new(),
             };
@@ -209,6 +217,11 @@ impl Admin {
                 plan.offline_drives = plan.offline_drives.max(page.offline_drives);
                 lost.count += page.versions.len() as u64;
                 lost.already_lost += page.versions.iter().filter(|it| it.is_lost).count() as u64;
+                let in_history = page
+                    .versions
+                    .iter()
+                    .filter(|it| it.version_id == IN_HISTORY);
+                lost.in_history += in_history.count() as u64;
                 lost.bytes += page.versions.iter().map(|it| it.size).sum::<u64>();
                 if list {
                     lost.versions.extend(page.versions);
@@ -311,8 +324,10 @@ impl Admin {
             let what_now = match lost {
                 0 => "no object was lost",
                 _ => {
-                    "`holdfast admin replication lost` lists the objects. Restore their previous \
-                     versions with `holdfast admin replication restore`, or upload them again"
+                    "`holdfast admin replication lost` lists the objects, except those that only history \
+                     or a fork holds. Restore their previous versions with `holdfast admin replication \
+                     restore` or `holdfast admin snapshot restore BUCKET --newest-in REGION`, or upload \
+                     them again"
                 }
             };
             format!(
@@ -383,6 +398,9 @@ fn regions(view: &RegionsView) -> String {
     format!("{table}\n")
 }
 
+/// The version id under which the admin API lists a version that only history holds.
+const IN_HISTORY: &str = "in-history";
+
 fn planned(plan: &Plan) -> String {
     if plan.buckets.is_empty() {
         return format!(
@@ -412,6 +430,13 @@ fn planned(plan: &Plan) -> String {
     let already_lost: u64 = plan.buckets.iter().map(|it| it.already_lost).sum();
     if already_lost > 0 {
         let _infallible = writeln!(listed, "{already_lost} of them can't be read even now");
+    }
+    let in_history: u64 = plan.buckets.iter().map(|it| it.in_history).sum();
+    if in_history > 0 {
+        let _infallible = writeln!(
+            listed,
+            "{in_history} of them exist only in snapshots, history windows or forks"
+        );
     }
     format!(
         "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",

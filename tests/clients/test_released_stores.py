@@ -56,6 +56,9 @@ def compare(store, expected):
         assert now == listed, bucket
     if "access" in expected:
         check_access(store, **expected["access"])
+    for bucket, objects in expected.get("history", {}).items():
+        keys = [one["Key"] for one in store.s3.list_objects_v2(Bucket=bucket)["Contents"]]
+        assert {key: store.send("GET", f"/{bucket}/{key}").decode() for key in keys} == objects
 
 
 def check_access(store, user, account, policy):

@@ -62,6 +62,27 @@ def fill(store, tab):
         time.sleep(1)
 
 
+def shoot_history(store, tab):
+    store.admin("history set films --window 7d --max-size 2GiB --feed 1d")
+    store.admin("snapshot create films first-cut --lock 30d --region west")
+    store.admin("snapshot schedule films --every 1h --keep 48")
+    store.admin("fork create films first-cut films-experiment")
+    store.s3.delete_object(Bucket="films", Key="episode-1.mp4")
+    for key in ["episode-2.mp4", "episode-6.mp4"]:
+        store.s3.put_object(Bucket="films", Key=key, Body=random.randbytes(1 << 20))
+    past = {"bucket": "films", "at": "first-cut"}
+    shoot_pages(tab, "past", {"diff": {"bucket": "films", "from": "first-cut"},
+                              "object": past | {"key": "trailer.webm"}, "browse": past})
+    tab.click("Restore")
+    tab.fill({"Go back to": ":time"})
+    shoot(tab, "past-restore")
+    tab.confirm({"Go back to": "first-cut"})
+    shoot(tab, "past-dry-run")
+    tab.confirm()
+    expect(tab.region("Latest restore")).to_contain_text("Done")
+    shoot(tab, "used-history")
+
+
 def main():
     with Cluster() as store, sync_playwright() as playwright:
         tab = Tab(launch(playwright), store)
@@ -70,7 +91,7 @@ def main():
         shoot(tab, "sign-in")
         shoot_pages(tab.sign_in(), "empty", PAGES)
         store.admin("bucket create scratch")
-        shoot_pages(tab, "empty", {"browse": {"bucket": "scratch"}})
+        shoot_pages(tab, "empty", {page: {"bucket": "scratch"} for page in ["browse", "history", "diff"]})
         fill(store, tab)
         shoot_pages(tab, "used", PAGES | {
             "explain": {"principal": "ann", "action": "GetObject", "bucket": "backups", "key": "nightly-1.dump"},
@@ -86,6 +107,7 @@ def main():
         tab.click("Cancel")
         tab.click("Skip")
         tab.click("Dismiss uploads")
+        shoot_history(store, tab)
 
         doomed, _ = store.doomed_drive()
         doomed.rename(doomed.with_name("dead"))

@@ -5,7 +5,7 @@ import random
 import re
 
 import pytest
-from lab import fetch, wait
+from lab import ROOT, fetch, wait
 from playwright.sync_api import expect
 
 on_cluster = pytest.mark.parametrize("store", ["cluster"], indirect=True)
@@ -158,6 +158,40 @@ def test_the_backlog_and_the_cost_of_each_loss_are_shown(store, tab, bucket):
 
 
 @on_cluster
+def test_a_topology_larger_than_a_page_loads_only_the_drives_of_the_selected_node(new_tab):
+    # With pages of 2 instead of 100, the shared cluster is a large one. scale.py runs 1,000 drives.
+    script = (ROOT / "console/web/operations/topology.js").read_text()
+    assert "const PAGE = 100;" in script
+    tab = new_tab()
+    tab.page.route("**/operations/topology.js", lambda route: route.fulfill(
+        body=script.replace("const PAGE = 100;", "const PAGE = 2;"), content_type="text/javascript"))
+    tab.sign_in()
+    nodes, drives = tab.main.locator(".node > .unit-title > .name"), tab.main.locator(".drive")
+    with tab.page.expect_response(re.compile(r"/topology\?")) as response:
+        tab.open("topology")
+    assert response.value.json()["drives"] == []
+    expect(tab.main).to_contain_text("4 nodes")
+    expect(tab.main.locator(".zone")).to_have_count(4)
+    expect(nodes).to_have_text(["n1", "n2"])
+    expect(tab.page.get_by_role("button", name="Node n1:")).to_contain_text("2 drives")
+    tab.click("Add drive")
+    assert tab.dialog.get_by_label("Node").first.evaluate("it => it.tagName") == "INPUT"
+    tab.click("Cancel")
+
+    tab.page.get_by_role("button", name="Node n1:").click()
+    expect(drives).to_have_count(2)
+    drives.first.click()
+    expect(tab.page.get_by_label("Selection")).to_contain_text("n1/disk1")
+    expect(tab.region("If it is lost")).to_contain_text("No object would be lost")
+    tab.page.get_by_role("button", name="Zone c:").click()
+    expect(tab.page.get_by_label("Selection")).to_contain_text("Drives2")
+    expect(drives).to_have_count(0)
+    tab.main.get_by_role("link", name="Next page").click()
+    expect(nodes).to_have_text(["n3", "n4"])
+    assert tab.main.get_by_role("link", name="Next page").count() == 0
+
+
+@on_cluster
 def test_the_charts_add_up_both_gateways(store, tab, bucket):
     def refusals():
         traffic = json.loads(tab.api("GET", "admin/v1/traffic?minutes=20")[1])
@@ -181,7 +215,8 @@ def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_t
     addresses = []
     tab.page.on("request", lambda request: addresses.append(request.url))
     tab.sign_in()
-    for page in ["overview", "buckets", "browse", "settings", "shares", "topology", "replication", "work", "access", "explain"]:
+    for page in ["overview", "buckets", "browse", "settings", "history", "diff", "shares", "topology", "replication", "work",
+                 "access", "explain"]:
         tab.open(page, bucket=bucket)
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, page
         assert tab.main.locator("h1").count() == 1, page

@@ -135,6 +135,25 @@ def fill_access(store: Served) -> dict[str, Any]:
     return {"user": user, "account": account, "policy": policy}
 
 
+def fill_history(store: Served) -> dict[str, dict[str, str]]:
+    """Stores a snapshot whose objects have changed since, and a fork of it. Returns the objects of each state."""
+    s3 = store.s3
+    s3.create_bucket(Bucket="past")
+    for key in ["same", "changed", "deleted"]:
+        s3.put_object(Bucket="past", Key=key, Body=b"old")
+    store.admin("snapshot", "create", "past", "v1")
+    store.admin("history", "set", "past", "--window", "7d", "--feed", "1d")
+    for key in ["changed", "added"]:
+        s3.put_object(Bucket="past", Key=key, Body=b"new")
+    s3.delete_object(Bucket="past", Key="deleted")
+    store.admin("fork", "create", "past", "v1", "fork")
+    s3.delete_object(Bucket="fork", Key="same")
+    s3.put_object(Bucket="fork", Key="changed", Body=b"own")
+    return {"past": {"same": "old", "changed": "new", "added": "new"},
+            "past--v1-s3alias": {"same": "old", "changed": "old", "deleted": "old"},
+            "fork": {"changed": "own", "deleted": "old"}}
+
+
 def fill(store):
     """Stores one of everything; what is expected of it."""
     s3, objects = store.s3, []
@@ -228,7 +247,7 @@ def fill(store):
     buckets = ["plain", "versions", "locked", "copies", "sealed"]
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
-            "glacier_drive_class": "hdd", "access": fill_access(store),
+            "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 

@@ -15,6 +15,7 @@ use holdfast_remote::RemoteStore;
 use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
 
+use super::history::{HistoryFacts, HistorySource};
 use super::repair_timer::RepairTimer;
 use crate::master_keys::{MasterKeys, secrets};
 use crate::sampled::Sampled;
@@ -90,6 +91,7 @@ pub(crate) struct Background {
     pub(crate) wrong_parity: u64,
     pub(crate) damaged_writes: u64,
     pub(crate) lags: Lags,
+    pub(crate) history: HistoryFacts,
     pub(crate) secret_warnings: Vec<String>,
     pub(crate) workers: Vec<WorkerView>,
 }
@@ -100,6 +102,7 @@ pub struct Sources {
     drive_gone_seconds: u64,
     zone_gone_seconds: u64,
     secret_warnings: Sampled<Vec<String>>,
+    history: HistorySource,
 }
 
 impl Sources {
@@ -111,6 +114,7 @@ impl Sources {
             drive_gone_seconds: config.drive_gone_seconds,
             zone_gone_seconds: config.zone_gone_seconds,
             secret_warnings: Sampled::default(),
+            history: HistorySource::default(),
         }
     }
 }
@@ -238,7 +242,8 @@ impl Admin {
             let report = metadata.secrets_report().await;
             report.map(|report| secrets::warnings(&report))
         });
-        let (secret_warnings, lags) = tokio::join!(secret_warnings, self.lags());
+        let history = sources.history.read(&self.metadata);
+        let (secret_warnings, lags, history) = tokio::join!(secret_warnings, self.lags(), history);
         let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
         let drives = self.drives.drives();
         Background {
@@ -251,6 +256,7 @@ impl Admin {
             wrong_parity: self.metrics.parity.borrow().wrong,
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
+            history,
             secret_warnings,
             workers: self.upkeep.workers(),
         }

@@ -21,7 +21,7 @@ const BUCKETS: [Row<Usage>; 2] = [
 
 /// Names of buckets are what users make: only the first are shown, so that no one's buckets fill the
 /// memory of whoever collects metrics. These are the rows of one query.
-const MAX_BUCKETS: usize = 1000;
+pub(super) const MAX_BUCKETS: usize = 1000;
 
 pub(super) async fn show(admin: &Admin, page: &mut Page) {
     let used = tokio::time::timeout(QUERY_LIMIT, admin.metadata.usage_by_bucket(MAX_BUCKETS)).await;

@@ -51,6 +51,7 @@ export function inform(title, ...content) {
 
 /**
  * Asks before an action. `text`, `command` and `run` get the values of the `fields`; `text` may also be fixed.
+ * A field is an element, or the options of `field`.
  * After `run`, a message that it returns is shown, and `then` is called with its result.
  */
 export function ask({ title, text, fields = [], extra, submit, danger, command: commandOf, run, then = reload }) {
@@ -61,7 +62,7 @@ export function ask({ title, text, fields = [], extra, submit, danger, command: 
     "form.stack",
     { oninput: update, onsubmit },
     explanation,
-    fields.filter(Boolean).map(field),
+    fields.filter(Boolean).map((it) => it instanceof Node ? it : field(it)),
     extra,
     preview,
     problem,

@@ -31,12 +31,34 @@ export function duration(seconds) {
   return seconds < 63e6 ? count(Math.round(seconds / 86400), "day") : count(Math.round(seconds / 31.5e6), "year");
 }
 
+const SPAN_UNITS = { d: 86400, h: 3600, m: 60, s: 1 };
+
+/** An exact number of seconds as the command line takes it, such as `90m`; empty for none. */
+export function span(seconds) {
+  if (!seconds) return "";
+  const [unit, length] = Object.entries(SPAN_UNITS).find(([, length]) => seconds % length === 0);
+  return `${seconds / length}${unit}`;
+}
+
+/** Reads `30d`, `12 hours` or `15 min`. `1M` is refused, because it could mean a month. */
+export function parseSpan(text) {
+  const match = /^([1-9]\d*)\s*(d|days?|h|hours?|m|min|minutes?|s|seconds?)$/.exec(text.trim());
+  if (!match) throw new Error(`“${text}” is not a duration. Write it like 30s, 15m, 12h or 7d.`);
+  return match[1] * SPAN_UNITS[match[2][0]];
+}
+
+const EXACT_DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
 /** Takes milliseconds since 1970 or a date as text. */
 export function date(when) {
   return DATE.format(new Date(when));
+}
+
+/** With seconds and the time zone. */
+export function exactDate(when) {
+  return EXACT_DATE.format(new Date(when));
 }
 
 export function clock(when) {

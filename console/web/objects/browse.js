@@ -1,6 +1,8 @@
 // The folders and objects of a bucket.
 
-import { s3Url } from "../lib/api.js";
+import { timeControl } from "../history/past.js";
+import { alias } from "../history/points.js";
+import { may, s3Url } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { reporting } from "../lib/dialog.js";
 import { h, icon, name } from "../lib/dom.js";
@@ -18,10 +20,10 @@ export function folderOf(prefix) {
   return prefix.slice(0, prefix.lastIndexOf("/") + 1);
 }
 
-/** Links to the list of buckets, the bucket, and each folder down to `folder`. */
-export function breadcrumbs(bucket, folder) {
+/** Links to the list of buckets, the bucket, and each folder down to `folder`, optionally at a past point. */
+export function breadcrumbs(bucket, folder, at) {
   const segments = folder.split("/").slice(0, -1);
-  const link = (text, prefix) => h("a", { href: href("browse", { bucket, prefix }) }, name(text || "(no name)"));
+  const link = (text, prefix) => h("a", { href: href("browse", { bucket, prefix, at }) }, name(text || "(no name)"));
   return h(
     "nav.breadcrumbs",
     { "aria-label": "Path" },
@@ -54,6 +56,7 @@ export async function browsePage(params) {
     header(
       name(folder.split("/").at(-2) || bucket),
       null,
+      may("GetHistory") && h("a.button", { href: href("history", { bucket }) }, "History"),
       h("a.button", { href: href("settings", { bucket }) }, icon("settings"), "Settings"),
       button("New folder", () => createFolder(bucket, folder), { symbol: "plus" }),
       button("Upload folder", () => chooseFiles({ webkitdirectory: true }, send), { symbol: "folder" }),
@@ -66,6 +69,7 @@ export async function browsePage(params) {
         prefix.slice(folder.length),
         (text) => go("browse", { bucket, prefix: folder + text, deleted }),
       ),
+      timeControl("browse", { bucket, prefix }),
       h("label.inline", toggle, "Show deleted"),
       button("Download as ZIP", reporting(() => downloadFolder(bucket, folder)), { look: "quiet", symbol: "download" }),
     ),
@@ -95,7 +99,8 @@ function nothing({ prefix = "", after, deleted }, folder, action) {
   );
 }
 
-function entries({ bucket, deleted }, folder, page) {
+/** The table of a page of a listing; `null` if it is empty. With `at` its actions only read that state. */
+export function entries({ bucket, deleted, at }, folder, page) {
   const objects = page.objects.filter((it) => it.isLatest && (it.key !== folder || it.size > 0));
   const rows = [...page.folders.map((key) => ({ key, isFolder: true })), ...objects];
   if (!rows.length) return null;
@@ -105,8 +110,8 @@ function entries({ bucket, deleted }, folder, page) {
       "a.entry",
       {
         href: it.isFolder
-          ? href("browse", { bucket, prefix: it.key, deleted })
-          : href("object", { bucket, key: it.key }),
+          ? href("browse", { bucket, prefix: it.key, deleted, at })
+          : href("object", { bucket, key: it.key, at }),
       },
       icon(it.isFolder ? "folder" : "file"),
       name(label(it)),
@@ -117,18 +122,19 @@ function entries({ bucket, deleted }, folder, page) {
     ["Name", link, "main"],
     ["Size", (it) => !it.isFolder && !it.isMarker && bytes(it.size), "number"],
     ["Modified", (it) => it.modified && date(it.modified), "wide"],
-    ["", (it) => h("div.actions", rowActions(bucket, it, label(it))), "end"],
+    ["", (it) => h("div.actions", rowActions({ bucket, at }, it, label(it))), "end"],
   ], rows);
 }
 
-function rowActions(bucket, { key, isFolder, isMarker }, label) {
+function rowActions({ bucket: base, at }, { key, isFolder, isMarker }, label) {
+  const bucket = at ? alias(base, at) : base;
   const action = (verb, symbol, run) =>
     button("", reporting(run), { look: "quiet", symbol, label: `${verb} ${label}` });
   if (isMarker) return button("Undelete", reporting(() => undelete(bucket, key)), { label: `Undelete ${label}` });
   if (isFolder) {
     return [
       action("Download", "download", () => downloadFolder(bucket, key)),
-      action("Delete", "trash", () => deleteFolder(bucket, key)),
+      !at && action("Delete", "trash", () => deleteFolder(bucket, key)),
     ];
   }
   return [
@@ -139,7 +145,7 @@ function rowActions(bucket, { key, isFolder, isMarker }, label) {
       "aria-label": `Download ${label}`,
       title: "Download",
     }, icon("download")),
-    action("Delete", "trash", () => deleteObject(bucket, key)),
+    !at && action("Delete", "trash", () => deleteObject(bucket, key)),
   ];
 }
 

@@ -1,5 +1,6 @@
 // One object: its preview, details, tags and versions.
 
+import { timeControl } from "../history/past.js";
 import { nullOn, s3, s3Url, s3Xml } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask, reporting } from "../lib/dialog.js";
@@ -28,7 +29,7 @@ export async function objectPage({ bucket, key, version, after }) {
     const isGone = [404, 405].includes(error.status);
     return [
       path,
-      header(title),
+      header(title, null, timeControl("object", { bucket, key })),
       isGone ? notice("info", "This object was deleted, or never existed") : errorNotice(error),
       versions,
     ];
@@ -39,19 +40,29 @@ export async function objectPage({ bucket, key, version, after }) {
     header(
       title,
       version && "You are looking at one version.",
+      !version && timeControl("object", { bucket, key }),
       !version && button("Delete", reporting(() => deleteObject(bucket, key, toFolder)), { symbol: "trash" }),
       !version && button("Rename", reporting(() => rename(bucket, key))),
-      h("a.button", { href: s3Url(target), download: true }, icon("download"), "Download"),
+      downloadLink(target),
       button("Share", () => share(bucket, key, version), { look: "primary", symbol: "link" }),
     ),
-    h(
-      "div.split",
-      card("Preview", null, preview(target, headers)),
-      h("div.stack", details(key, headers), tags(target)),
-    ),
+    contents(target, headers),
     versions,
     commands({ "Download": aws("s3api", "get-object", { bucket, key, "version-id": version }, `./${baseName(key)}`) }),
   ];
+}
+
+export function downloadLink(target) {
+  return h("a.button", { href: s3Url(target), download: true }, icon("download"), "Download");
+}
+
+/** The preview, the details and the tags. */
+export function contents(target, headers, { isReadOnly = false } = {}) {
+  return h(
+    "div.split",
+    card("Preview", null, preview(target, headers)),
+    h("div.stack", details(target.key, headers), tags(target, { isReadOnly })),
+  );
 }
 
 function details(key, headers) {
@@ -76,7 +87,7 @@ function details(key, headers) {
   );
 }
 
-function tags(target) {
+function tags(target, { isReadOnly }) {
   const load = async () => {
     const root = await s3Xml("GET", { ...target, tagging: "" }).catch(nullOn(403));
     return root && all(root, "Tag").map((it) => ({ Key: text(it, "Key"), Value: text(it, "Value") }));
@@ -110,7 +121,7 @@ function tags(target) {
     const columns = [
       ["Name", (it) => name(it.Key)],
       ["Value", (it) => name(it.Value)],
-      [
+      !isReadOnly && [
         "",
         (it) => button("", () => remove(it), { look: "quiet", symbol: "trash", label: `Remove tag ${it.Key}` }),
         "end",
@@ -118,8 +129,8 @@ function tags(target) {
     ];
     return card(
       "Tags",
-      button("Add tag", add, { look: "quiet", symbol: "plus" }),
-      shown.length ? table(columns, shown) : h("p.muted", "No tags."),
+      !isReadOnly && button("Add tag", add, { look: "quiet", symbol: "plus" }),
+      shown.length ? table(columns.filter(Boolean), shown) : h("p.muted", "No tags."),
     );
   });
 }

@@ -1,5 +1,6 @@
 // Share links: creating one, and the list of those that are valid.
 
+import { describePoint, splitAlias } from "../history/points.js";
 import { api, now, session } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask, inform } from "../lib/dialog.js";
@@ -11,17 +12,19 @@ import { button, copyable, empty, header, notice, objectLink, pager, table } fro
 const LIFETIMES = [["3600", "1 hour"], ["86400", "1 day"], ["604800", "7 days"]];
 
 export function share(bucket, key, version_id) {
+  const { at } = splitAlias({ bucket });
   let wantedMs;
   ask({
     title: "Share an object",
     text: [
       "Anyone with the link can download ",
       h("strong", name(key)),
-      version_id ? " in this version" : ", including what replaces it later,",
+      at ? ` as of ${describePoint(at)}` : version_id ? " in this version" : ", including what replaces it later,",
       " until the link expires or you revoke it.",
+      at && " The link also ends when that state is no longer in the history.",
     ],
     fields: [{ name: "seconds", label: "Valid for", options: LIFETIMES, value: "86400" }],
-    extra: h("small.muted", "The command makes a link to the current version that can't be revoked."),
+    extra: h("small.muted", `The command makes a link ${at ? "" : "to the current version "}that can't be revoked.`),
     submit: "Create link",
     command: ({ seconds }) => aws("s3", "presign", `s3://${bucket}/${key}`, { "expires-in": seconds }),
     run({ seconds }) {

@@ -11,7 +11,7 @@ const CLASS = { name: "class", label: "Drive class", hint: "Optional, such as nv
 
 /** `undefined` if the view has only some of the nodes: the name is then typed. */
 function nodesHere(view) {
-  if (view.nodes.length < view.node_count) return undefined;
+  if (view.units.filter((it) => it.node).length < view.node_count) return undefined;
   return view.nodes.filter((it) => (it.region ?? view.here) === view.here).map((it) => it.name);
 }
 

@@ -111,7 +111,8 @@ export async function replicationPage(params) {
 }
 
 function warnings(view) {
-  const buckets = (names, total) => names.slice(0, 10).join(", ") + (total > 10 ? ` and ${number(total - 10)} more` : "");
+  const buckets = (names, total) =>
+    names.slice(0, 10).join(", ") + (total > 10 ? ` and ${number(total - 10)} more` : "");
   return h(
     "div.stack",
     !view.owed.length && !view.unsearched.length &&
@@ -132,7 +133,9 @@ function warnings(view) {
       notice(
         "info",
         "The backlog may be larger than shown",
-        `Still being checked: ${buckets([...new Set(view.unsearched.map((it) => it.bucket))], view.totals.unsearched_buckets)}.`,
+        `Still being checked: ${
+          buckets([...new Set(view.unsearched.map((it) => it.bucket))], view.totals.unsearched_buckets)
+        }.`,
       ),
     Object.entries(view.going_on_without).map(([region, names]) =>
       notice("warning", `Writes continue without ${region}`, buckets(names, view.totals.going_on_without[region]))
@@ -164,7 +167,8 @@ function backlog(view) {
       ["Size", (it) => about(it) + bytes(it.bytes), "number"],
       ["Lag", lag, "number"],
     ], view.owed),
-    view.totals.owed > PAGE && h("small.muted", `The ${PAGE} with the largest lag, of ${number(view.totals.owed)}.`),
+    view.totals.owed > PAGE &&
+    h("small.muted", `The first ${PAGE} of ${number(view.totals.owed)}: missed objectives, then the largest lags.`),
   ];
 }
 

@@ -50,17 +50,18 @@ export function topologyPage(params) {
     if (unit.node && !latest.drives.some((it) => isIn(it, unit))) picture.refresh();
     panel.focus();
   };
-  const loadTopology = async () => {
+  const loadAll = async () => {
     const node = selected?.node;
-    const topology = await admin("GET", "topology", { query: { limit: PAGE, after: params.after, node } });
-    return node === selected?.node ? { ...topology, ...current(topology.page) } : loadTopology();
-  };
-  const load = () =>
-    Promise.all([
-      loadTopology(),
+    const [topology, ...others] = await Promise.all([
+      admin("GET", "topology", { query: { limit: PAGE, after: params.after, node } }),
       may("GetStatus") && briefStatus(),
       may("GetRepair") && admin("GET", "repair"),
-    ]).catch((error) => {
+    ]);
+    // If another node was selected meanwhile, its drives may be missing.
+    return node === selected?.node ? [{ ...topology, ...current(topology.page) }, ...others] : loadAll();
+  };
+  const load = () =>
+    loadAll().catch((error) => {
       fill(health);
       fill(cost);
       basis = null;

@@ -215,6 +215,11 @@ groups:
         for: 5m
         labels: {severity: look}
         annotations: {summary: "Lifecycle rules are {{ humanizeDuration $value }} behind"}
+      - alert: HistoryNearlyFull
+        expr: max by (bucket) (holdfast_history_bytes / holdfast_history_limit_bytes) >= 0.8
+        for: 5m
+        labels: {severity: look}
+        annotations: {summary: "The history of bucket {{ $labels.bucket }} is at {{ humanizePercentage $value }} of its size limit"}
       - alert: ReencodeFailures
         expr: sum(increase(holdfast_reencode_failures_total[1h])) > 0
         labels: {severity: look}

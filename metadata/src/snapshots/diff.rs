@@ -31,7 +31,7 @@ pub(super) async fn written(
     // A key is reported at its first row, which stays as long as the earlier cut does.
     let sql = concat!(
         "SELECT key, cut, (SELECT first.cut FROM history AS first WHERE first.bucket_id = $2 AND first.key = page.key \
-         AND first.cut >= $1 ORDER BY first.key, first.cut LIMIT 1) FROM ",
+         AND first.cut >= $1 ORDER BY first.key, first.cut LIMIT 1) AS first_cut FROM ",
         rows_after!(),
         " AS page ORDER BY cut, key"
     );

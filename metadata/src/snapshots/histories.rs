@@ -244,7 +244,11 @@ pub(crate) async fn end_with_bucket(
     tx: &mut Tx<'_>,
     bucket: BucketId,
 ) -> Result<(), MetadataError> {
-    let Some(mut row) = HistoryRow::lock(tx, bucket).await? else {
+    let row = HistoryRow::lock(tx, bucket).await?;
+    // The report of the last restore outlives the history.
+    let sql = "DELETE FROM restores WHERE bucket_id = $1";
+    tx.execute(sql, values![bucket.0]).await?;
+    let Some(mut row) = row else {
         return Ok(());
     };
     let obstacle = if named::count(tx, bucket).await? > 0 {
@@ -254,11 +258,6 @@ pub(crate) async fn end_with_bucket(
     } else if forks::any_based_on(tx, bucket).await? {
         "has forks, which inherit its objects: see `holdfast admin fork list`"
     } else {
-        tx.execute(
-            "DELETE FROM restores WHERE bucket_id = $1",
-            values![bucket.0],
-        )
-        .await?;
         (row.settings, row.schedule_due_ms) = (HistorySettings::default(), None);
         feed::follow_settings(tx, &row).await?;
         return row.save_for_review(tx).await;

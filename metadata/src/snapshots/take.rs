@@ -97,7 +97,7 @@ macro_rules! is_window_due {
 pub(crate) async fn due(tx: &mut Tx<'_>) -> Result<(Vec<BucketId>, bool), MetadataError> {
     let sql = concat!(
         "SELECT * FROM (SELECT bucket_id FROM histories WHERE confirmed_cut < last_cut \
-         OR schedule_due_ms NOT BETWEEN $1 AND $1 + $3 OR ",
+         OR schedule_due_ms NOT BETWEEN $1 + 1 AND $1 + $3 OR ",
         is_window_due!(),
         " ORDER BY confirmed_ms LIMIT 50) AS due UNION ALL SELECT * FROM (SELECT CAST(NULL AS BIGINT) FROM histories \
          WHERE window_cut IS NOT NULL OR schedule_due_ms IS NOT NULL LIMIT 1) AS timed"

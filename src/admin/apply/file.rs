@@ -1,5 +1,6 @@
 //! The file that describes a cluster: what may stand in it, and what is wrong with it, with the line.
 
+mod history;
 mod iam;
 mod regions;
 mod values;
@@ -11,6 +12,7 @@ use holdfast_admin::policies::{PolicyChange, PolicyRegionView, RuleView};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
 use holdfast_admin::regions::demand::DemandRuleView;
+use holdfast_admin::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::ReadMode;
 use holdfast_metadata::destinations::ObjectFilter;
@@ -25,6 +27,7 @@ pub(super) use self::iam::{AccountEntry, HolderEntry};
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 use crate::admin::iam::document::decode;
+use crate::admin::snapshots::OrOff;
 use crate::config::{Invalid, position};
 
 /// The whole file. What a section does not say stays as it is.
@@ -128,6 +131,14 @@ pub(super) struct BucketEntry {
     pub(super) public: Option<BTreeSet<String>>,
     /// Its bucket policy, apart from the published prefixes; empty: none.
     pub(super) access_policy: Option<String>,
+    #[serde(default, deserialize_with = "history::period")]
+    pub(super) history_window: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::max_size")]
+    pub(super) history_max_size: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::period")]
+    pub(super) change_feed: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::schedules")]
+    pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
 }
 
 impl NodeEntry {
@@ -236,6 +247,8 @@ impl ClusterFile {
                 );
                 return Err(at(text, &bucket.name, reason));
             }
+            let history = bucket.history(&HistorySettingsView::default()).validate();
+            history.map_err(|reason| at(text, &bucket.name, reason))?;
             if bucket.account.as_deref() == Some("") {
                 let reason = "`account` is empty; leave it out for the first account".to_owned();
                 return Err(at(text, &bucket.name, reason));
@@ -427,6 +440,14 @@ mod tests {
             (
                 "[[bucket]]\nname = \"b\"\nquota = { byte = 1 }",
                 "line 3, column 11: unknown field `byte`",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nhistory_window = \"7\"",
+                "line 3, column 18: give a unit",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nsnapshot_schedules = [{ every = \"1h\", keep = 0 }]",
+                "line 2, column 8: a schedule keeps 1 to",
             ),
             (
                 "[[user]]\nname = \"a\"\n[[user]]\nname = \"A\"",

@@ -11,6 +11,7 @@ mod account_limits;
 mod bandwidth;
 mod bucket_access;
 mod buckets;
+pub(super) mod history;
 pub(super) mod iam;
 mod nodes;
 mod policies;
@@ -51,6 +52,8 @@ pub(super) struct Cluster {
     pub(super) workers: Option<WorkersView>,
     /// The read modes of the buckets for which the file has one, by name.
     pub(super) read_modes: BTreeMap<String, String>,
+    /// The histories of the buckets for which the file has history settings, by name.
+    pub(super) histories: BTreeMap<String, history::BucketHistory>,
     /// All accounts, if the file names the owner of a bucket.
     pub(super) accounts: Vec<EntityView>,
     /// The access settings of the buckets for which the file has some, by name.
@@ -68,7 +71,7 @@ pub(super) struct Cluster {
 /// What may be done beyond what the file says in itself.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Allowed {
-    /// Undo what was done by hand.
+    /// Override changes by hand, and make changes that destroy history.
     pub(super) by_hand: bool,
     /// Part with what the file does not name.
     pub(super) prune: bool,
@@ -130,6 +133,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
     policies::plan(file, cluster, allowed, &mut plan);
     buckets::plan(file, cluster, allowed, &mut plan);
     bucket_access::plan(file, cluster, allowed, &mut plan);
+    history::plan(file, cluster, allowed, &mut plan);
     iam::plan(file, cluster, allowed, &mut plan);
     account_limits::plan(file, cluster, allowed, &mut plan);
     bandwidth::plan(file, cluster, allowed, &mut plan);
@@ -148,6 +152,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     policies::note(file, cluster, &mut is_so);
     buckets::note(file, cluster, &mut is_so);
     bucket_access::note(file, cluster, &mut is_so);
+    history::note(file, cluster, &mut is_so);
     iam::note(file, cluster, &mut is_so);
     account_limits::note(file, cluster, &mut is_so);
     let is_gone = |name: &&String| !named(file, name) && !cluster.has(name);

@@ -81,7 +81,8 @@ impl Admin {
     }
 }
 
-fn expiry(text: &str) -> Result<u64, String> {
+/// Parses a duration from now or a date into milliseconds since 1970.
+pub(in crate::admin) fn expiry(text: &str) -> Result<u64, String> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

@@ -2,7 +2,7 @@
 
 pub(super) mod document;
 mod explain;
-mod keys;
+pub(super) mod keys;
 pub(super) mod publish;
 mod show;
 

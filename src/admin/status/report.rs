@@ -147,6 +147,13 @@ fn summary(view: &StatusView) -> String {
             qualified(view, "replication_backlog", &blobs_and_bytes(backlog)),
         );
     }
+    if let Some(kept) = view.history {
+        let (size, versions) = (bytes(kept.bytes), count(kept.count, "version"));
+        row(
+            "history",
+            format!("{size} in {versions} that were deleted or overwritten"),
+        );
+    }
     row(
         "to delete",
         qualified(view, "garbage", &blobs_and_bytes(view.garbage)),

@@ -34,6 +34,7 @@ mod rows;
 mod samples;
 mod settings;
 mod sigv2;
+mod snapshots;
 mod upkeep;
 mod verify;
 mod webhooks;

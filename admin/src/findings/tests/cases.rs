@@ -3,9 +3,11 @@
 use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
+use holdfast_metadata::snapshots::History;
 use holdfast_types::{Drive, DriveState};
 
 use super::{NOW_MS, check, cluster, leader, refused, region, serve, standby};
+use crate::findings::history::PendingCopy;
 
 #[test]
 #[rustfmt::skip]
@@ -100,6 +102,11 @@ fn regions_and_replication() {
         ("late", |it| { it.add_west(0); it.add_lag(1200, 0); }, &["warning replication-behind"], &["20 min", "films"]),
         ("objective missed", |it| { it.add_west(0); it.add_lag(30, 0); it.work().lags.owed[0].overdue_since_ms = Some(1); },
          &["warning replication-behind"], &[]),
+        ("snapshot copies", |it| {
+            it.add_west(0);
+            let copy = |bucket: &str, waited_ms| PendingCopy { bucket: bucket.to_owned(), region: region("west"), waited_ms };
+            it.work().history.pending_copies = vec![copy("films", 7_200_000), copy("notes", 60_000)];
+        }, &["warning snapshot-copy-behind"], &["bucket films have waited at least 2 h", "!notes"]),
         ("backfill", |it| { it.add_west(0); it.add_lag(1, 4); }, &["info replication-backfill"], &["4 blobs"]),
     ]);
 }
@@ -171,6 +178,11 @@ fn one_machine() {
         ("expired backup", |it| it.add_backup(NOW_MS), &["warning backup-expired"], &["8 d 0 h old"]),
         ("clock", |it| (it.clock.doubt, it.clock.expected_ms) = (Some(ClockDoubt::Jumped), NOW_MS - 7_200_000),
          &["warning clock-untrusted"], &["2 h 0 min ahead"]),
+        ("full history", |it| {
+            it.work().history.histories = vec![History { bucket: "films".to_owned(), is_full: true, ..History::default() }].into();
+        }, &["warning history-full"], &["history set films --max-size"]),
+        ("late cuts", |it| it.work().history.due_cuts = vec![("films".to_owned(), 120_000), ("notes".to_owned(), 900)],
+         &["warning history-late"], &["2 min late for bucket films", "!notes"]),
         ("secrets", |it| it.work().secret_warnings.push("x".to_owned()), &["warning secrets"], &[]),
         ("workers", |it| {
             it.add_worker("scrub", "failing", Some("disk"));

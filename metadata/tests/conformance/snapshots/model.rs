@@ -90,12 +90,12 @@ async fn every_snapshot_and_fork_stays_as_its_copy_in_the_model(world: World) {
 
 /// Every byte is released, and no row of history is left.
 pub(super) async fn check_nothing_is_left(world: &World) {
-    const LEFT: &[(&str, &str)] = &[(
-        "slices or rows of history",
-        "SELECT (SELECT COUNT(*) FROM slices) + (SELECT COUNT(*) FROM history) + (SELECT COUNT(*) FROM histories) \
-         + (SELECT COUNT(*) FROM kept_versions) + (SELECT COUNT(*) FROM cuts) + (SELECT COUNT(*) FROM dropped_cuts) \
-         + (SELECT COUNT(*) FROM forks) + (SELECT COUNT(*) FROM fork_keys) + (SELECT COUNT(*) FROM restores)",
-    )];
+    macro_rules! rows_of {
+        ($($table:literal)*) => { &[$(($table, concat!("SELECT COUNT(*) FROM ", $table))),*] };
+    }
+    const LEFT: &[(&str, &str)] = rows_of!(
+        "slices" "history" "histories" "kept_versions" "cuts" "dropped_cuts" "forks" "fork_keys" "restores"
+    );
     invariants::check_none(world, LEFT).await;
 }
 

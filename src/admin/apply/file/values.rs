@@ -56,9 +56,9 @@ fn plain(folder: PathBuf) -> String {
 }
 
 /// Reads a number, or a text with a unit.
-struct Quantity {
-    expected: &'static str,
-    parse: fn(&str) -> Result<u64, String>,
+pub(super) struct Quantity {
+    pub(super) expected: &'static str,
+    pub(super) parse: fn(&str) -> Result<u64, String>,
 }
 
 impl Visitor<'_> for Quantity {

@@ -5,7 +5,7 @@
 mod bodies;
 mod limits;
 mod requests;
-mod routes;
+pub(super) mod routes;
 mod secrets;
 mod signatures;
 

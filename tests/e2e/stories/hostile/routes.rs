@@ -21,7 +21,7 @@ pub(super) fn cases(client: &Client) -> Vec<Case> {
             continue;
         }
         for payload in payloads(entry.verb) {
-            let call = call(entry).payload(payload.clone());
+            let call = request_of(entry, BUCKET, SENTINEL).payload(payload.clone());
             cases.extend(refused(client, entry, &call));
         }
     }
@@ -99,7 +99,7 @@ fn payloads(verb: Verb) -> Vec<Payload> {
 }
 
 /// A request of this kind, which would do something if it were signed.
-fn call(entry: &Entry) -> Call {
+pub(crate) fn request_of(entry: &Entry, bucket: &str, key: &str) -> Call {
     let method = match entry.verb {
         Verb::Get => "GET",
         Verb::Head => "HEAD",
@@ -109,8 +109,8 @@ fn call(entry: &Entry) -> Call {
     };
     let path = match entry.level {
         Level::Service => "/".to_owned(),
-        Level::Bucket => format!("/{BUCKET}"),
-        Level::Object => format!("/{BUCKET}/{SENTINEL}"),
+        Level::Bucket => format!("/{bucket}"),
+        Level::Object => format!("/{bucket}/{key}"),
     };
     let mut call = Call::new(method, &path);
     for word in entry.words {
@@ -122,7 +122,7 @@ fn call(entry: &Entry) -> Call {
         };
     }
     if entry.copies {
-        call = call.header("x-amz-copy-source", &format!("/{BUCKET}/{SENTINEL}"));
+        call = call.header("x-amz-copy-source", &format!("/{bucket}/{key}"));
     }
     match entry.verb {
         Verb::Put | Verb::Post => call.body(BODY),

@@ -88,6 +88,10 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("CommitGroup", OF_GROUPS),
     ("CreateGroup", OF_GROUPS),
     ("GetGroup", OF_GROUPS),
+    ("CreateSnapshot", OF_HISTORY),
+    ("DeleteSnapshot", OF_HISTORY),
+    ("ListChanges", OF_HISTORY),
+    ("ListSnapshots", OF_HISTORY),
     ("DeleteBucketReplication", IN_REGIONS),
     ("PutBucketReplication", IN_REGIONS),
     (
@@ -97,6 +101,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
 ];
 const OF_GROUPS: &str =
     "the metadata's conformance suite compares groups with the same writes made singly";
+const OF_HISTORY: &str = "history has a model of its own: see `stories::snapshots`";
 const IN_REGIONS: &str = "it needs several regions: see `stories::cluster::regions`";
 
 /// AWS's name of what a request asks for.

@@ -64,7 +64,7 @@ impl Stage {
         let server = Server::start("rights");
         let (root, guest) = (server.client(), server.create_account("guest"));
         let guest_admin = guest.create_user("admin");
-        guest.put_user_policy("admin", &[allow("s3:*", "*")]);
+        guest.put_user_policy("admin", &allow_both_services());
         Self {
             ann: root.create_user("ann"),
             bob: root.create_user("bob"),
@@ -103,6 +103,10 @@ impl Stage {
 
 fn allow(action: &str, resource: &str) -> Value {
     json!({"Effect": "Allow", "Action": action, "Resource": resource})
+}
+
+fn allow_both_services() -> Vec<Value> {
+    vec![allow("s3:*", "*"), allow("holdfast:*", "*")]
 }
 
 fn deny(action: &str, resource: &str) -> Value {

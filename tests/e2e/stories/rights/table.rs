@@ -1,8 +1,8 @@
 //! Requests and the actions that they need.
 //!
 //! Source: "Required permissions for Amazon S3 API operations" in the S3 User Guide, and the
-//! "Permissions" section of each operation in the API Reference. Groups, GetObjects and RenameObject
-//! follow Holdfast's own documentation. Do not copy a row from the gateway's code.
+//! "Permissions" section of each operation in the API Reference. Groups, GetObjects, RenameObject and
+//! snapshots follow Holdfast's own documentation. Do not copy a row from the gateway's code.
 
 /// What exists before a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub(super) enum Given {
     Upload,
     /// An open group with one write. Defines `{group}`.
     Group,
+    /// The object `old` in the snapshot `{snapshot}`. No snapshot has the name `{unused}`.
+    Snapshot,
 }
 
 /// A request. `{bucket}`, `{guest}` and the names that [`Given`] defines are replaced in all its texts.
@@ -32,7 +34,7 @@ pub(super) struct Row {
     pub(super) body: &'static str,
     /// The status if it is allowed.
     pub(super) status: u16,
-    /// Actions without `s3:`. `Action@key` is needed on that key, the others on the bucket.
+    /// Actions, without the prefix if it is `s3:`. `Action@key` is needed on that key, the others on the bucket.
     pub(super) needs: &'static str,
 }
 
@@ -72,7 +74,15 @@ fn given(given: Given) -> impl Fn(&'static str, &'static str, u16, &'static str)
 }
 
 pub(super) fn rows() -> Vec<Row> {
-    [buckets(), settings(), objects(), writes(), lists_of_keys()].concat()
+    [
+        buckets(),
+        settings(),
+        objects(),
+        writes(),
+        lists_of_keys(),
+        history(),
+    ]
+    .concat()
 }
 
 const SOURCE: &str = "x-amz-copy-source";
@@ -297,5 +307,23 @@ fn lists_of_keys() -> Vec<Row> {
         row("DeleteObjects", "POST ?delete", 200, "DeleteObjectVersion@old").body(VERSION),
         retained("DeleteObjects", "POST ?delete", 200, "DeleteObjectVersion@old BypassGovernanceRetention@old")
             .headers(BYPASS).body(VERSION),
+    ]
+}
+
+#[rustfmt::skip]
+fn history() -> Vec<Row> {
+    const AS_OF: &[(&str, &str)] = &[("x-holdfast-as-of", "{snapshot}")];
+    let row = given(Given::Snapshot);
+    vec![
+        row("CreateSnapshot", "POST ?x-holdfast-snapshot={unused}", 200, "holdfast:CreateSnapshot"),
+        row("ListSnapshots", "GET ?x-holdfast-snapshots", 200, "holdfast:ListSnapshots"),
+        row("DeleteSnapshot", "POST ?x-holdfast-snapshot-delete={snapshot}", 204, "holdfast:DeleteSnapshot"),
+        // The bucket has no feed, which only an allowed request learns.
+        row("ListChanges", "GET ?x-holdfast-changes", 409, "holdfast:ReadChanges"),
+
+        row("GetObject", "GET /old", 200, "GetObject@old holdfast:ReadHistory@old").headers(AS_OF),
+        row("ListObjectsV2", "GET ?list-type=2", 200, "ListBucket holdfast:ReadHistory").headers(AS_OF),
+        row("CopyObject", "PUT /new", 200, "PutObject@new GetObject@old holdfast:ReadHistory@old")
+            .header(SOURCE, "/{bucket}--{snapshot}-s3alias/old"),
     ]
 }

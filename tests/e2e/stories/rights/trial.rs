@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::table::{Given, Row};
-use super::{Stage, allow, deny, with};
+use super::{Stage, allow, allow_both_services, deny, with};
 use crate::stories::model::operations::name_of;
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_base64;
@@ -29,18 +29,20 @@ struct Trial<'a> {
     bucket_policy: Vec<Value>,
     /// Whether a request may have changed what the row needs to exist.
     is_stale: bool,
+    snapshots_taken: u32,
     failures: Vec<String>,
 }
 
 /// Tests a row in a bucket of its own, and describes each wrong decision.
 pub(super) fn run(stage: &Stage, row: &Row, bucket: String) -> Vec<String> {
+    let action = |name: &str| match name.contains(':') {
+        true => name.to_owned(),
+        false => format!("s3:{name}"),
+    };
     let need = |text: &str| match text.split_once('@') {
-        Some((action, key)) => (
-            format!("s3:{action}"),
-            format!("arn:aws:s3:::{bucket}/{key}"),
-        ),
-        None if text == "ListAllMyBuckets" => (format!("s3:{text}"), "*".to_owned()),
-        None => (format!("s3:{text}"), format!("arn:aws:s3:::{bucket}")),
+        Some((name, key)) => (action(name), format!("arn:aws:s3:::{bucket}/{key}")),
+        None if text == "ListAllMyBuckets" => (action(text), "*".to_owned()),
+        None => (action(text), format!("arn:aws:s3:::{bucket}")),
     };
     let mut trial = Trial {
         stage,
@@ -50,6 +52,7 @@ pub(super) fn run(stage: &Stage, row: &Row, bucket: String) -> Vec<String> {
         placeholders: Vec::new(),
         bucket_policy: Vec::new(),
         is_stale: true,
+        snapshots_taken: 0,
         failures: Vec::new(),
     };
     if row.given != Given::Nothing {
@@ -85,7 +88,7 @@ impl Trial<'_> {
                 json!({"Effect": "Allow", "Action": action, "NotResource": resource}),
             ];
             self.as_ann(Denied, &all_else, &format!("everything but {action}"));
-            let denied = [allow("s3:*", "*"), deny(&action, &resource)];
+            let denied = [allow_both_services(), vec![deny(&action, &resource)]].concat();
             self.as_ann(Denied, &denied, &format!("a Deny of {action}"));
         }
         for (decision, operator) in [(Allowed, "IpAddress"), (Denied, "NotIpAddress")] {
@@ -101,10 +104,11 @@ impl Trial<'_> {
     fn with_bucket_policies(&mut self) {
         let stage = self.stage;
         // Only the owner's account can manage the policy, and its root can't be locked out of that.
-        let is_about_policy = self.row.operation.ends_with("BucketPolicy");
-        let (outsider, denied_root) = match is_about_policy {
-            true => (Denied, Allowed),
-            false => (Allowed, Denied),
+        // No bucket policy can allow the deletion of a snapshot.
+        let (named_user, outsider, denied_root) = match self.row.operation {
+            name if name.ends_with("BucketPolicy") => (Allowed, Denied, Allowed),
+            "DeleteSnapshot" => (Denied, Denied, Denied),
+            _ => (Allowed, Allowed, Denied),
         };
         let named = json!({"AWS": [stage.ann.arn, stage.guest_admin.account_arn()]});
         self.set_bucket_policy(allow, &named);
@@ -112,7 +116,7 @@ impl Trial<'_> {
         self.expect(Denied, &stage.anonymous, "anonymous, not named");
         let idle = &stage.guest_idle.client;
         self.expect(Denied, idle, "a named account's user without a policy");
-        self.expect(Allowed, &stage.ann.client, "a named user");
+        self.expect(named_user, &stage.ann.client, "a named user");
         self.expect(outsider, &stage.guest, "a named account");
         let admin = &stage.guest_admin.client;
         self.expect(outsider, admin, "a named account's user with s3:*");
@@ -244,6 +248,10 @@ impl Trial<'_> {
                 self.begin_upload();
             }
             Given::Group => self.open_group(),
+            Given::Snapshot => {
+                self.put_object(&[]);
+                self.take_snapshot();
+            }
         }
     }
 
@@ -282,6 +290,16 @@ impl Trial<'_> {
         let etag = root.expect(200, &part.body(b"part")).etag();
         self.placeholders
             .extend([("{upload}", id.to_owned()), ("{etag}", etag)]);
+    }
+
+    fn take_snapshot(&mut self) {
+        self.snapshots_taken += 1;
+        let [name, unused] = ["taken", "unused"].map(|it| format!("{it}-{}", self.snapshots_taken));
+        let create = Call::new("POST", &format!("/{}", self.bucket));
+        let create = create.query("x-holdfast-snapshot", &name);
+        self.stage.root.expect(200, &create);
+        self.placeholders
+            .extend([("{snapshot}", name), ("{unused}", unused)]);
     }
 
     fn open_group(&mut self) {

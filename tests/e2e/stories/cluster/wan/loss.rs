@@ -1,5 +1,6 @@
 //! One of two regions dies at a random moment under load, with its database server. What Holdfast lists as lost must be
-//! exactly what can't be read, and include nothing that was written synchronously.
+//! exactly what can't be read, and include nothing that was written synchronously. The [`snapshots`] that
+//! are complete in the surviving region must stay readable, and restore their bucket.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::clients::{CONTENDED, Clients, Operation};
+use super::snapshots::{self, Replicated};
 use super::versions::{self, Version};
 use super::{ASYNC, MODES, SEMI_SYNC, SYNC, await_copies, create_buckets, items, retry};
 use crate::stories::cluster::seeds;
@@ -23,12 +25,17 @@ fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
     for seed in seeds() {
         let mut lab = Lab::start("wan-loss", TWO_REGIONS, seed);
         create_buckets(&lab);
+        let replicated = [(Site::East, Site::West), (Site::West, Site::East)]
+            .map(|(home, other)| Replicated::create(&mut lab, home, other));
         let (clients, mut random) = (Clients::new(&lab, seed), Random::new(seed));
         for round in 0.. {
             assert!(round < 10, "no kill has hit an asynchronous copy");
             let [victim, survivor] = [0, 1].map(|it| TWO_REGIONS[(seed as usize + round + it) % 2]);
             kill_under_load(&mut lab, &clients, victim, &mut random);
             clients.check(&[survivor]);
+            for bucket in &replicated {
+                bucket.compare_in(&lab, survivor);
+            }
             let lost = plan_is_exact(&lab, victim, survivor);
             println!(
                 "seed {seed}: {victim:?} killed, {} versions are listed as lost and can't be read",
@@ -36,6 +43,8 @@ fn the_loss_list_of_a_killed_region_is_exactly_what_can_not_be_read() {
             );
             if round > 0 && !lost.is_empty() {
                 give_up(&lab, victim, survivor, &lost);
+                let hit = replicated.iter().find(|it| it.home == victim);
+                hit.unwrap().restore_in_the_other_region(&lab);
                 break;
             }
             bring_back(&mut lab, victim, survivor);
@@ -68,7 +77,7 @@ fn plan_is_exact(lab: &Lab, victim: Site, survivor: Site) -> BTreeSet<Version> {
     let client = lab.client(survivor);
     let plan = || {
         let plan = lab.admin_eventually(survivor, &["region", "plan", victim.name(), "--list"]);
-        let buckets = items(&plan["buckets"]);
+        let buckets = items(&plan["buckets"]).filter(is_of_the_load);
         let listed =
             buckets.flat_map(|of| items(&of["versions"]).map(|it| version(&of["bucket"], it)));
         listed.collect::<BTreeSet<_>>()
@@ -153,6 +162,7 @@ fn give_up(lab: &Lab, victim: Site, survivor: Site, planned: &BTreeSet<Version>)
     lab.admin_eventually(survivor, &["region", "forget", victim.name(), "--yes"]);
     let lost = lab.admin(survivor, &["replication", "lost"]);
     let lost: BTreeSet<Version> = items(&lost["versions"])
+        .filter(is_of_the_load)
         .map(|it| version(&it["bucket"], it))
         .collect();
     let client = lab.client(survivor);
@@ -164,6 +174,13 @@ fn give_up(lab: &Lab, victim: Site, survivor: Site, planned: &BTreeSet<Version>)
         lost.is_subset(planned),
         "{lost:?} is more than the plan's {planned:?}"
     );
+}
+
+fn is_of_the_load(entry: &&Value) -> bool {
+    !entry["bucket"]
+        .as_str()
+        .unwrap()
+        .starts_with(snapshots::PREFIX)
 }
 
 fn all_versions(client: &Client) -> Result<BTreeSet<Version>, String> {

@@ -10,6 +10,7 @@ mod confinement;
 mod figures;
 mod histories;
 mod loss;
+mod snapshots;
 mod traffic;
 mod versions;
 mod watermark;

@@ -1,0 +1,43 @@
+//! Snapshots, and the space that only history holds.
+
+use holdfast_metadata::snapshots::History;
+
+use super::buckets::MAX_BUCKETS;
+use super::{Page, Row, gauge, gauge_if_known, label};
+use crate::findings::HistoryFacts;
+
+pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
+    let buckets: [Row<&History>; 3] = [
+        gauge(
+            "holdfast_history_bytes",
+            "Size of the versions that only history holds, before redundancy; the first 1,000 buckets with history.",
+            |history| history.kept.bytes,
+        ),
+        gauge_if_known(
+            "holdfast_history_limit_bytes",
+            "The size limit of the bucket's history, if it has one.",
+            |history| history.settings.max_bytes.map(|bytes| bytes as f64),
+        ),
+        gauge(
+            "holdfast_snapshots",
+            "Snapshots of the bucket.",
+            |history| history.snapshots,
+        ),
+    ];
+    let histories = facts.histories.iter().take(MAX_BUCKETS);
+    page.show_each(
+        &buckets,
+        histories.map(|it| (label("bucket", &it.bucket), it)),
+    );
+    let copies = facts.pending_copies.iter().map(|copy| {
+        let labels = [label("region", &copy.region), label("bucket", &copy.bucket)];
+        (labels.join(","), copy.waited_ms)
+    });
+    page.show_each(&COPIES, copies);
+}
+
+const COPIES: [Row<u64>; 1] = [gauge(
+    "holdfast_snapshot_copy_wait_seconds",
+    "How long snapshots of the bucket have waited at least for their copy to the region.",
+    |waited_ms| waited_ms / 1000,
+)];

@@ -1,0 +1,219 @@
+#!/usr/bin/env python3
+"""What snapshots cost on `holdfast serve` and in a cluster: the figures of docs/performance.md, "Snapshots".
+
+Each row compares two cases that take turns on the same servers. Large buckets hold empty objects that are inserted by
+SQL. Needs PostgreSQL and boto3, as tests/run installs them:
+
+    cargo build --release && target/venv/bin/python tests/perf/snapshots.py [--keys N] [--repeat N]
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import os
+import pathlib
+import sqlite3
+import statistics
+import subprocess
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from figures import KEYS, ROOT, Server
+
+from cluster import Cluster, cpu_seconds
+
+PAGE = 1000
+PUTS = "put --size 4KiB --concurrency 16 --count 3000"
+PACED_PUTS = "put --size 4KiB --concurrency 16 --rate 200 --duration 8s"
+NAMES = (f"n{number}" for number in itertools.count())
+
+
+@dataclass
+class Store:
+    binary: str
+    s3: str
+    admin: str
+    pids: set[int]
+    sql: Callable[[str], None]
+    # The SQL that turns the text `{}` into bytes.
+    to_bytes: str
+
+    def send(self, method: str, path: str, document: dict[str, str] | None = None) -> bytes:
+        endpoint, service = (self.admin, "holdfast-admin") if path.startswith("/admin/") else (self.s3, "s3")
+        url = endpoint + path
+        body = json.dumps(document).encode() if document else b""
+        signed = AWSRequest(method, url, {"content-type": "application/json"}, body)
+        S3SigV4Auth(Credentials(*KEYS.values()), service, "us-east-1").add_auth(signed)
+        with urllib.request.urlopen(urllib.request.Request(url, body or None, dict(signed.headers), method=method)) as response:
+            return bytes(response.read())
+
+    def bucket(self) -> str:
+        name = f"bucket-{next(NAMES)}"
+        self.send("PUT", f"/{name}")
+        return name
+
+    def snapshot(self, bucket: str) -> str:
+        name = next(NAMES)
+        self.send("POST", f"/{bucket}?x-holdfast-snapshot={name}")
+        return name
+
+    def bench(self, bucket: str, line: str) -> tuple[int, float]:
+        """The number of PUTs, and their 99th percentile in ms."""
+        command = [self.binary, "bench", *line.split(), "--bucket", bucket, "--endpoint", self.s3, "--json"]
+        report = json.loads(subprocess.run(command, env=os.environ | KEYS, stdout=subprocess.PIPE, check=True).stdout)
+        return report["operations"], report["by_operation"]["put"]["latency_ms"]["p99"]
+
+    def insert(self, bucket: str, count: int, key: str) -> None:
+        """Inserts the rows that PUTs of new empty objects leave. `key` is an SQL expression of the number `i`."""
+        rows = (f"WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {count}) SELECT {{}} "
+                f"FROM n, buckets LEFT JOIN histories USING (bucket_id) WHERE name = '{bucket}'")
+        key, uid = self.to_bytes.format(key), self.to_bytes.format(f"'{next(NAMES):_<8}' || (10000000 + i)")
+        version = f"{uid}, bucket_id, {key}, 1, 'null', 1, 0, 0, 'd41d8cd98f00b204e9800998ecf8427e', created_ms, '{{}}'"
+        self.sql("INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, is_marker, size, etag, "
+                 f"last_modified_ms, attributes) {rows.format(version)}")
+        self.sql(f"INSERT INTO history (bucket_id, key, cut) {rows.format(f'bucket_id, {key}, last_cut')} AND last_cut > 0")
+
+
+@contextlib.contextmanager
+def serve(binary: str) -> Iterator[Store]:
+    server = Server(binary, None)
+
+    def sql(text: str) -> None:
+        with contextlib.closing(sqlite3.connect(f"{server.folder}/data/metadata/holdfast.db", 60)) as database, database:
+            database.execute(text)
+
+    try:
+        yield Store(binary, f"http://{server.host}", server.admin, {server.process.pid}, sql, "CAST({} AS BLOB)")
+    finally:
+        server.stop()
+
+
+@contextlib.contextmanager
+def cluster(binary: str) -> Iterator[Store]:
+    with tempfile.TemporaryDirectory(prefix="holdfast-perf-") as folder:
+        os.chmod(folder, 0o755)
+        servers = Cluster(binary, pathlib.Path(folder), 6)
+        database = servers.database
+
+        def sql(text: str) -> None:
+            database.run("psql", *database.leader(), "-v", "ON_ERROR_STOP=1", "-c", text, "-c", "VACUUM ANALYZE", "holdfast")
+
+        try:
+            yield Store(binary, f"http://{servers.host}", f"http://127.0.0.1:{servers.worker_port}",
+                        set().union(*servers.pids().values()), sql, "convert_to({}, 'UTF8')")
+        finally:
+            servers.stop()
+
+
+def compare(name: str, cases: list[Callable[[], float]], repeat: int) -> None:
+    runs = [[case() for case in cases] for _ in range(repeat)]
+    first, second = map(statistics.median, zip(*runs, strict=True))
+    print(f"| {name} | {first:.2f} | {second:.2f} | {second / first:.2f} |", flush=True)
+
+
+def timed(action: Callable[..., object], *arguments: object) -> Callable[[], float]:
+    def milliseconds() -> float:
+        began = time.perf_counter()
+        action(*arguments)
+        return (time.perf_counter() - began) * 1000
+    return milliseconds
+
+
+def writes(store: Store, repeat: int) -> None:
+    plain, kept = store.bucket(), store.bucket()
+
+    def cpu_ms(bucket: str, prefix: str) -> float:
+        if bucket == kept:
+            store.snapshot(bucket)
+        before = cpu_seconds(store.pids)
+        puts, _ = store.bench(bucket, f"{PUTS} --prefix {prefix}")
+        # The worker's share counts too.
+        time.sleep(2)
+        return float(cpu_seconds(store.pids) - before) * 1000 / puts
+
+    for bucket in [plain, kept]:
+        store.bench(bucket, f"{PUTS} --prefix old")
+    compare("CPU-ms of a PUT of a new key, without and with history",
+            [lambda: cpu_ms(plain, next(NAMES)), lambda: cpu_ms(kept, next(NAMES))], repeat)
+    compare("the same for an overwrite", [lambda: cpu_ms(plain, "old"), lambda: cpu_ms(kept, "old")], repeat)
+
+    def p99_ms(each_second: Callable[[str], object]) -> float:
+        stop = threading.Event()
+
+        def tick() -> None:
+            while not stop.wait(1):
+                each_second(kept)
+
+        thread = threading.Thread(target=tick)
+        thread.start()
+        try:
+            return store.bench(kept, f"{PACED_PUTS} --prefix {next(NAMES)}")[1]
+        finally:
+            stop.set()
+            thread.join()
+
+    compare("p99 of PUTs in ms, without and with a snapshot each second",
+            [lambda: p99_ms(lambda _: None), lambda: p99_ms(store.snapshot)], repeat)
+
+
+def listings(store: Store) -> None:
+    def page(bucket: str, query: str) -> None:
+        found = store.send("GET", f"/{bucket}?list-type=2{query}")
+        if f"<KeyCount>{PAGE}<".encode() not in found:
+            raise SystemExit(f"the page of {bucket} is not full")
+
+    def row(name: str, bucket: str, snapshot: str, query: str = "", repeat: int = 30) -> None:
+        compare(name, [timed(page, bucket, query), timed(page, f"{bucket}--{snapshot}-s3alias", query)], repeat)
+
+    bucket = store.bucket()
+    store.insert(bucket, 2 * PAGE, "(100000 + i) || '/'")
+    snapshot = store.snapshot(bucket)
+    row("ms of a page of 1,000 keys, live and of a snapshot", bucket, snapshot)
+    store.insert(bucket, 200 * PAGE, "(100000 + i / 100) || '/' || i")
+    row("the same after the bucket has grown a hundredfold, first listing", bucket, snapshot, repeat=1)
+    row("later listings", bucket, snapshot)
+    row("a page of 1,000 folders of 100 keys", bucket, store.snapshot(bucket), "&delimiter=%2F", 10)
+    bucket = store.bucket()
+    store.bench(bucket, PUTS)
+    snapshot = store.snapshot(bucket)
+    store.bench(bucket, PUTS)
+    row("a page whose keys were all overwritten", bucket, snapshot)
+
+
+def sizes(store: Store, keys: int) -> None:
+    buckets = [store.bucket(), store.bucket()]
+    for bucket, count in zip(buckets, [1000, keys], strict=True):
+        store.insert(bucket, count, "'key/' || (100000000 + i)")
+    points = {bucket: store.snapshot(bucket) for bucket in buckets}
+
+    def fork(base: str) -> None:
+        store.send("POST", "/admin/v1/forks", {"name": f"fork-{next(NAMES)}", "base": base, "point": points[base]})
+
+    compare(f"ms of a snapshot, at 1,000 and {keys:,} keys", [timed(store.snapshot, it) for it in buckets], 50)
+    compare("the same for a fork", [timed(fork, it) for it in buckets], 50)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
+    parser.add_argument("--keys", type=int, default=1_000_000, help="keys of the large bucket (default: a million)")
+    parser.add_argument("--repeat", type=int, default=5, help="runs of each load of PUTs (default: 5)")
+    options = parser.parse_args()
+    for start in [serve, cluster]:
+        print(f"\n| {start.__name__} | first | second | ratio |\n|---|---|---|---|")
+        with start(options.binary) as store:
+            writes(store, options.repeat)
+            listings(store)
+            sizes(store, options.keys)
+
+
+if __name__ == "__main__":
+    main()
