@@ -2,7 +2,7 @@
 
 import { api, may, OWN_PAGE, session, startSession } from "./lib/api.js";
 import { fill, h, icon } from "./lib/dom.js";
-import { reporting } from "./lib/dialog.js";
+import { cancelQuestions, reporting } from "./lib/dialog.js";
 import { currentRoute, href } from "./lib/router.js";
 import { button, empty, errorNotice } from "./lib/ui.js";
 import { accessPage, holderPage } from "./access/users.js";
@@ -116,7 +116,11 @@ fill(document.body, frame());
 addEventListener("signed-out", () => location.reload());
 addEventListener("hashchange", (event) => {
   if (currentRoute().page === "sign-in") return location.reload();
-  if (event.isTrusted) scrollTo(0, 0);
+  if (event.isTrusted) {
+    // After the browser's Back button, a dialog would seem to act on the new page's bucket or past state.
+    cancelQuestions();
+    scrollTo(0, 0);
+  }
   show();
 });
 show();

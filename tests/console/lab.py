@@ -311,7 +311,7 @@ class Tab:
         form = self.dialog.locator("form").element_handle()
         command = "".join(self.dialog.locator(".command code").all_text_contents())
         self.dialog.locator("form > .actions > button").last.click()
-        self.page.wait_for_function("form => !form.isConnected || !form.querySelector(':disabled')", arg=form)
+        self.page.wait_for_function("form => !form.isConnected || !form.querySelector('button:disabled')", arg=form)
         assert not form.evaluate("it => it.isConnected"), form.inner_text()
         self.settle()
         return command

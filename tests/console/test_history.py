@@ -145,3 +145,59 @@ def test_history_is_configured_as_its_commands_do_and_a_moment_is_local_time(sto
     assert time.strftime("--%Y%m%dt%H%M%Sz-s3alias", time.gmtime(moment)) in command
     expect(tab.region("Past state")).to_contain_text(f"{local:%H:%M:%S}")
     expect(tab.main.locator("td.main")).to_have_text(["then"])
+
+
+def test_a_prefix_with_a_space_is_compared_and_restored(store, tab, bucket):
+    folder = "-<i>it's 1+1 🎬%/"
+    store.s3.put_object(Bucket=bucket, Key=f"{folder}a", Body=b"first")
+    store.admin(f"snapshot create {bucket} v1")
+    store.s3.put_object(Bucket=bucket, Key=f"{folder}a", Body=b"second")
+    tab.open("browse", bucket=bucket, prefix=folder, at="v1")
+    tab.main.get_by_role("link", name="Changes since").click()
+    expect(tab.main.locator("tbody tr")).to_have_text([f"{folder}aChanged5 B → 6 B"])
+    tab.click("Restore")
+    assert "overwrite 1" in store.shell(tab.confirm())
+    expect(tab.dialog).to_contain_text(f"Overwrites1 object (6 B){folder}a")
+    tab.confirm()
+    expect(tab.region("Latest restore")).to_contain_text("Done")
+    assert contents(store, bucket) == {f"{folder}a": b"first"}
+
+
+def test_a_delete_dialog_names_the_history_and_does_not_follow_into_the_past(store, tab, bucket):
+    store.s3.put_object(Bucket=bucket, Key="a", Body=b"a")
+    store.admin(f"snapshot create {bucket} v1")
+    tab.open("browse", bucket=bucket, at="v1")
+    tab.main.get_by_role("link", name="Back to the present").click()
+    tab.click("Delete a")
+    expect(tab.dialog).to_contain_text("in a snapshot or in the history window stay there")
+    tab.page.go_back()
+    expect(tab.region("Past state")).to_be_visible()
+    expect(tab.dialog).to_have_count(0)
+
+
+def test_a_moment_in_the_repeated_hour_of_autumn_is_not_moved(store, new_tab, bucket):
+    tab = new_tab(timezone_id="Europe/Berlin").sign_in()
+    store.admin(f"history set {bucket} --window 1d")
+    for moment in ["20251026t003000z", "20251026t013000z"]:
+        tab.open("browse", bucket=bucket, at=moment)
+        tab.click("Restore")
+        expect(tab.dialog.get_by_label("Local time")).to_have_value("2025-10-26T02:30")
+        expect(tab.dialog.locator(".command")).to_contain_text(moment)
+        tab.click("Cancel")
+
+
+def test_a_schedule_says_that_it_deletes_the_snapshots_of_a_removed_one(store, tab, bucket):
+    def snapshots():
+        return json.loads(tab.api("GET", f"admin/v1/buckets/{bucket}/history")[1])["snapshots"]
+
+    store.admin(f"snapshot schedule {bucket} --every 1s --keep 50")
+    wait("two snapshots", lambda: snapshots() >= 2)
+    store.admin(f"snapshot schedule {bucket} --every 1s --remove")
+    tab.open("history", bucket=bucket)
+    tab.click("Add schedule")
+    expect(tab.dialog).to_contain_text("keeps its newest 48 snapshots")
+    expect(tab.dialog).not_to_contain_text("removed schedule")
+    tab.fill({"Every": "1s", "Keep": "1"})
+    expect(tab.dialog).to_contain_text("any snapshots that a removed schedule took every 1s")
+    store.shell(tab.dialog.locator(".command code").inner_text())
+    store.admin(f"snapshot schedule {bucket} --every 1s --remove")

@@ -70,12 +70,17 @@ function differences(bucket, { from, to }, { entries, next }, after) {
     const text = `Compared ${describePoint(from)} with ${describePoint(to)}.`;
     return empty("good", after ? "No more differences" : "No differences", text);
   }
-  const side = (which, at) => (it) =>
-    it[which] && h("a", { href: href("object", { bucket, key: it.key, at }) }, bytes(it[which].size));
-  return table([
+  const side = (it, which, at) =>
+    it[which] && h(
+      "a",
+      { href: href("object", { bucket, key: it.key, at }), title: `Open it as of ${describePoint(at)}` },
+      bytes(it[which].size),
+    );
+  const rows = table([
     ["Key", (it) => name(it.key), "main"],
     ["Change", (it) => badge(...CHANGES[it.change])],
-    ["From", side("from", from), "number"],
-    ["To", side("to", to), "number"],
+    ["Size", (it) => [side(it, "from", from), it.from && it.to && " → ", side(it, "to", to)], "number"],
   ], entries);
+  rows.classList.add("stacked");
+  return rows;
 }

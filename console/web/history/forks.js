@@ -6,7 +6,7 @@ import { ask, inform } from "../lib/dialog.js";
 import { h, icon, name } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { go, href } from "../lib/router.js";
-import { badge, button, card, facts, live, table } from "../lib/ui.js";
+import { badge, button, card, facts, live, prose, table } from "../lib/ui.js";
 import { describePoint, pointField, pointsOf } from "./points.js";
 
 export async function fork(base, point) {
@@ -54,7 +54,8 @@ function deleteFork({ name: bucket, base }) {
     text: [
       "This deletes the bucket ",
       h("strong", name(bucket)),
-      ` and every object that was written to it. It can't be undone. ${base} is not changed.`,
+      ` and every object that was written to it. It can't be undone. ${base} is not changed. `,
+      "It is refused while the fork has snapshots, a history window or forks of its own.",
     ],
     fields: [{ name: "check", label: "Type the name of the fork", required: true }],
     submit: "Delete",
@@ -70,8 +71,8 @@ function deleteFork({ name: bucket, base }) {
 
 function state(it) {
   return it.state === "attached"
-    ? badge("attached")
-    : badge(`${it.state}: ${count(it.objects_done, "object")}`, "info");
+    ? badge("Attached")
+    : badge(`${prose(it.state)[0]}: ${count(it.objects_done, "object")}`, "info");
 }
 
 function actions(it) {

@@ -47,6 +47,12 @@ export function bucketPath(bucket, ...rest) {
   return ["buckets", bucket, ...rest].map(encodeURIComponent).join("/");
 }
 
+/** Whether the bucket has a snapshot or a window; `false` if that can't be read. */
+export async function hasHistory(bucket) {
+  const history = may("GetHistory") && await admin("GET", bucketPath(bucket, "history")).catch(() => null);
+  return Boolean(history?.snapshots || history?.window_from_ms);
+}
+
 /** A user without admin rights may still list snapshots through S3. `null` if neither is allowed. */
 async function newestSnapshots(bucket) {
   if (may("ListSnapshots")) {
@@ -80,12 +86,13 @@ export function pointField({ snapshots, hasMore, windowFromMs }, { name, label, 
     hasMore && [BY_NAME, "A snapshot by name…"],
   ];
   const choice = field({ label, options: options.filter(Boolean), value: isMoment ? BY_TIME : value });
+  const initialMs = isMoment ? timeOf(value) : now() - SETTLE_MS;
   const time = field({
     label: "Local time",
     type: "datetime-local",
     step: 1,
     required: true,
-    value: localTime(isMoment ? timeOf(value) : now() - SETTLE_MS),
+    value: localTime(initialMs),
     hint: `${windowFromMs ? `From ${exactDate(windowFromMs + 999)} until` : "At least"} 10 seconds ago.`,
   });
   const typed = field({ label: "Snapshot name", required: true });
@@ -94,7 +101,9 @@ export function pointField({ snapshots, hasMore, windowFromMs }, { name, label, 
   function update() {
     const chosen = control(choice).value;
     for (const [box, own] of [[time, BY_TIME], [typed, BY_NAME]]) box.hidden = control(box).disabled = chosen !== own;
-    const ms = Date.parse(control(time).value);
+    const typedMs = Date.parse(control(time).value);
+    // When daylight saving time ends, a local time stands for two moments, and parsing gives the first.
+    const ms = typedMs === Date.parse(localTime(initialMs)) ? initialMs : typedMs;
     if (chosen === BY_TIME) result.value = Number.isNaN(ms) ? "" : momentAt(ms);
     else result.value = chosen === BY_NAME ? control(typed).value.trim() : chosen;
   }

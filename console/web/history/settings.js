@@ -6,7 +6,7 @@ import { ask, reporting } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, date, exactDate, number, parseBytes, parseSpan, span } from "../lib/format.js";
 import { badge, bar, button, card, facts, live, notice, table } from "../lib/ui.js";
-import { bucketPath } from "./points.js";
+import { bucketPath, PAGE } from "./points.js";
 import { chosenRegions, destinations, lockEnd, optionalSpan, regionFields, regionOptions } from "./snapshots.js";
 
 export function historySettings(bucket) {
@@ -76,7 +76,8 @@ function change(history) {
           window_seconds ? `older than ${span(window_seconds)}` : "of the window"
         }, except for snapshots. `,
         feed_seconds < settings.feed_seconds && "Readers of the feed that are further behind must start over. ",
-        max_bytes && max_bytes <= kept.bytes && `History holds ${bytes(kept.bytes)}, so new objects will be refused.`,
+        max_bytes > 0 && max_bytes <= kept.bytes &&
+        `History holds ${bytes(kept.bytes)}, so new objects will be refused.`,
       ];
     } catch {
       return [];
@@ -172,8 +173,26 @@ function otherSchedules(history, every_seconds) {
   return history.settings.schedules.filter((it) => it.every_seconds !== every_seconds);
 }
 
+/** A new schedule adopts the snapshots of a removed one with its interval. Returns a test for such an interval. */
+async function mayAdopt({ bucket, snapshots: total }) {
+  const { snapshots = [] } = may("ListSnapshots") &&
+    await admin("GET", bucketPath(bucket, "snapshots"), { query: { limit: PAGE } });
+  return (seconds) => snapshots.length < total || snapshots.some((it) => it.every_seconds === seconds);
+}
+
 async function editSchedule(history, old) {
   const regions = [...new Set([...await destinations(), ...old?.regions ?? []])];
+  const adopts = !old && await mayAdopt(history);
+  function loss(values) {
+    try {
+      const { every_seconds, keep } = wanted(values);
+      if (old) return keep < old.keep && `Saving deletes all but the newest ${count(keep, "snapshot")} at once. `;
+      return adopts(every_seconds) &&
+        `That includes any snapshots that a removed schedule took every ${span(every_seconds)}. `;
+    } catch {
+      return false;
+    }
+  }
   const wanted = (values) => ({
     every_seconds: parseSpan(values.every),
     keep: Number(values.keep),
@@ -182,9 +201,11 @@ async function editSchedule(history, old) {
   });
   ask({
     title: old ? "Change a schedule" : "Add a schedule",
-    text: ({ keep, lock }) => [
-      `The newest ${keep} snapshots of this schedule are kept. Older ones are deleted, unless they are locked. `,
-      lock.trim() && h("strong", "Nobody can delete a locked snapshot, not even root."),
+    text: (values) => [
+      `The schedule keeps its newest ${count(Number(values.keep), "snapshot")}. `,
+      "Older ones are deleted, unless they are locked. ",
+      h("strong.critical", loss(values)),
+      values.lock.trim() && h("strong", "Nobody can delete a locked snapshot, not even root."),
     ],
     fields: [
       {
@@ -207,7 +228,7 @@ async function editSchedule(history, old) {
         keep,
         lock: span(lock_seconds) || (old?.lock_seconds && "off"),
         "no-regions": old?.regions.length > 0 && !regions.length,
-        yes: keep < old?.keep,
+        yes: Boolean(loss(values)),
       };
       return holdfast("snapshot", "schedule", history.bucket, options, ...regionOptions(regions));
     },

@@ -9,6 +9,9 @@ import { go, href } from "../lib/router.js";
 import { badge, button, card, live, pager, table } from "../lib/ui.js";
 import { bucketPath, PAGE } from "./points.js";
 
+/** The name of the snapshot that a restore takes first. */
+const UNDO_SNAPSHOT = /^undo-\d{8}t\d{6}z/;
+
 /** The regions to which snapshots can be copied; none if the store has only one. */
 export async function destinations() {
   const names = may("ListRegions") ? (await admin("GET", "regions")).regions.map((it) => it.name) : [];
@@ -114,6 +117,7 @@ async function deleteSnapshot({ bucket, name: snapshot, taken_ms }) {
       "This deletes ",
       h("strong", snapshot),
       ` of ${date(taken_ms)}. It can't be undone. `,
+      UNDO_SNAPSHOT.test(snapshot) && "The restore that took it can then no longer be undone. ",
       !freed && "Object versions that only this snapshot holds are destroyed.",
       freed?.count === 0 && "It frees no space now: no object version is held by this snapshot alone.",
       freed?.count > 0 && [
@@ -153,8 +157,10 @@ function actions(snapshot, regions) {
     "div.actions",
     may("CopySnapshot") && others.length > 0 && action("Copy", "replication", () => copySnapshot(snapshot, others)),
     may("LockSnapshot") && action("Lock", "lock", () => lockSnapshot(snapshot)),
-    may("DeleteSnapshots") && !snapshot.locked_until_ms &&
-      action("Delete", "trash", reporting(() => deleteSnapshot(snapshot))),
+    may("DeleteSnapshots") &&
+      (snapshot.locked_until_ms
+        ? h("span.button.quiet.gap", icon("trash"))
+        : action("Delete", "trash", reporting(() => deleteSnapshot(snapshot)))),
   );
 }
 

@@ -50,10 +50,10 @@ export function errorOf(status, body, requestId) {
 /** Headers that tell the server that this page sent the request, and for whom. */
 export const OWN_PAGE = { "x-holdfast-console": "1" };
 
-/** Parameters that are `undefined` or `null` are left out. */
+/** Parameters that are `undefined` or `null` are left out. A space is `%20`: the admin API reads `+` as a plus sign. */
 export function withQuery(path, query = {}) {
   const pairs = Object.entries(query).filter(([, value]) => value !== undefined && value !== null);
-  return pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
+  return pairs.length ? `${path}?${String(new URLSearchParams(pairs)).replaceAll("+", "%20")}` : path;
 }
 
 /** A read that a rate limit refuses is repeated up to `retries` times. */

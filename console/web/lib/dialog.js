@@ -104,6 +104,11 @@ export function ask({ title, text, fields = [], extra, submit, danger, command: 
   return form;
 }
 
+/** Cancels the dialogs of `ask`. Those of `inform` stay, because they may show a secret for the only time. */
+export function cancelQuestions() {
+  for (const node of document.querySelectorAll("dialog:has(> form)")) node.close();
+}
+
 /** For a click handler that loads something before it opens a dialog. */
 export function reporting(action) {
   return () => action().catch((error) => inform("That did not work", errorNotice(error)));

@@ -1,5 +1,6 @@
 // The dialogs that change objects and folders.
 
+import { hasHistory } from "../history/points.js";
 import { api, encodeKey, now, s3, s3Xml, withQuery } from "../lib/api.js";
 import { aws } from "../lib/commands.js";
 import { ask } from "../lib/dialog.js";
@@ -20,10 +21,18 @@ const AFTER_DELETE = {
   Unknown: "Unless the bucket keeps old versions, this can't be undone.",
 };
 
+const IN_HISTORY = "Objects that are in a snapshot or in the history window stay there, and can be restored.";
+
+async function afterDelete(bucket) {
+  const [versioning, isKept] = await Promise.all([versioningOf(bucket), hasHistory(bucket)]);
+  if (!isKept || versioning === "Enabled") return AFTER_DELETE[versioning];
+  return versioning === "Suspended" ? `${NULL_VERSION} ${IN_HISTORY}` : `${IN_HISTORY} Others are destroyed.`;
+}
+
 export async function deleteObject(bucket, key, then) {
   ask({
     title: "Delete an object",
-    text: ["This deletes ", h("strong", name(key)), ". ", AFTER_DELETE[await versioningOf(bucket)]],
+    text: ["This deletes ", h("strong", name(key)), ". ", await afterDelete(bucket)],
     submit: "Delete",
     danger: true,
     command: () => aws("s3api", "delete-object", { bucket, key }),
@@ -32,11 +41,16 @@ export async function deleteObject(bucket, key, then) {
   });
 }
 
-export function deleteVersion(bucket, { key, version, size, modified, isMarker }, after) {
+export async function deleteVersion(bucket, { key, version, size, modified, isMarker }, after) {
   const what = isMarker ? "the delete marker" : `the version with ${bytes(size)}`;
   ask({
     title: "Delete a version",
-    text: [`This destroys ${what} from ${date(modified)} of `, h("strong", name(key)), ". It can't be undone."],
+    text: [
+      `This destroys ${what} from ${date(modified)} of `,
+      h("strong", name(key)),
+      ". It can't be undone. ",
+      !isMarker && await hasHistory(bucket) && IN_HISTORY,
+    ],
     submit: "Delete for good",
     danger: true,
     command: () => aws("s3api", "delete-object", { bucket, key, "version-id": version }),
@@ -157,7 +171,7 @@ export async function downloadFolder(bucket, prefix) {
 }
 
 export async function deleteFolder(bucket, prefix) {
-  const [page, versioning] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), versioningOf(bucket)]);
+  const [page, outcome] = await Promise.all([listObjects({ bucket, prefix, limit: 1000 }), afterDelete(bucket)]);
   const as_of_ms = Math.max(now(), ...page.objects.map((it) => Date.parse(it.modified)));
   const size = bytes(page.objects.reduce((sum, it) => sum + it.size, 0));
   const amount = `${page.next ? "more than " : ""}${count(page.objects.length, "object")} (${
@@ -171,7 +185,7 @@ export async function deleteFolder(bucket, prefix) {
       " in ",
       h("strong", name(`${bucket}/${prefix}`)),
       ". ",
-      AFTER_DELETE[versioning],
+      outcome,
       " The server does the work, so you can close this page.",
     ],
     fields: [!prefix && { name: "check", label: "Type the name of the bucket", required: true }],

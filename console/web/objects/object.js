@@ -156,7 +156,7 @@ function versionsCard(params, page) {
       "div.actions",
       it.isMarker && it.isLatest && button("Undelete", reporting(() => undelete(bucket, key))),
       !it.isMarker && !it.isLatest && button("Restore", reporting(() => restoreVersion(bucket, it))),
-      button("", () => deleteVersion(bucket, it, params.after), {
+      button("", reporting(() => deleteVersion(bucket, it, params.after)), {
         look: "quiet",
         symbol: "trash",
         label: `Delete version ${it.version}`,

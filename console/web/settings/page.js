@@ -60,7 +60,7 @@ function versioning(bucket) {
         "p",
         isOn
           ? "On: replaced and deleted objects can be brought back."
-          : `${text(root, "Status") ?? "Off"}: a delete can't be undone.`,
+          : `${text(root, "Status") ?? "Off"}: only a snapshot or a history window can undo a delete.`,
       ),
     ];
   });
@@ -180,7 +180,7 @@ function deleteBucket(bucket) {
     text: [
       "This deletes ",
       h("strong", name(bucket)),
-      " and all its settings for good. It is refused unless the bucket is empty.",
+      " and all its settings for good. It is refused unless the bucket is empty and has no snapshots, history window or forks.",
     ],
     submit: "Delete",
     danger: true,
