@@ -163,6 +163,19 @@ def test_a_prefix_with_a_space_is_compared_and_restored(store, tab, bucket):
     assert contents(store, bucket) == {f"{folder}a": b"first"}
 
 
+def test_long_names_leave_the_counts_of_a_restore_visible_on_a_phone(store, new_tab, bucket):
+    tab = new_tab(viewport={"width": 390, "height": 800}).sign_in()
+    store.admin(f"snapshot create {bucket} {'v' * 48}")
+    for letter in "abcd":
+        store.s3.put_object(Bucket=bucket, Key=letter * 1000, Body=b"")
+    tab.open("diff", bucket=bucket)
+    assert tab.main.locator(".table").evaluate("it => it.scrollWidth <= it.clientWidth")
+    tab.click("Restore")
+    tab.confirm()
+    expect(tab.dialog.get_by_text("4 objects")).to_be_in_viewport()
+    assert tab.dialog.evaluate("it => it.scrollWidth <= it.clientWidth")
+
+
 def test_a_delete_dialog_names_the_history_and_does_not_follow_into_the_past(store, tab, bucket):
     store.s3.put_object(Bucket=bucket, Key="a", Body=b"a")
     store.admin(f"snapshot create {bucket} v1")

@@ -68,7 +68,11 @@ function confirmRestore(bucket, { request, changed, added, removed, isComplete }
   const amount = ({ objects, size, keys }) => [
     h("strong", `${isComplete ? "" : "at least "}${count(objects, "object")}`),
     objects > 0 && ` (${bytes(size)})`,
-    h("div.lines", keys.map((key) => h("small.muted", name(key))), objects > keys.length && h("small.muted", "…")),
+    h(
+      "div.lines",
+      keys.map((key) => h("small.muted.clipped", { title: key }, name(key))),
+      objects > keys.length && h("small.muted", "…"),
+    ),
   ];
   ask({
     title: "Confirm the restore",

@@ -170,7 +170,11 @@ function regions(view, { select, selected }) {
     });
   };
   const isDense = view.units.some((it) => it.node && !view.drives.some((drive) => drive.node === it.node));
-  return h(isDense ? "div.stack.dense" : "div.stack", level(LEVELS, {}));
+  return h(
+    isDense ? "div.stack.dense" : "div.stack",
+    isDense && h("small.muted", "Select a node to see its drives."),
+    level(LEVELS, {}),
+  );
 }
 
 function describe(unit, view) {
