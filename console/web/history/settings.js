@@ -43,7 +43,7 @@ function retention(history) {
       ["Readable from", window_from_ms && exactDate(window_from_ms + 999)],
       ["Locked until", isLocked && date(settings.window_locked_until_ms)],
       ["Held by history", [
-        `${bytes(kept.bytes)} in ${count(kept.count, "version")}`,
+        `${bytes(kept.bytes)} in ${count(kept.count, "version")} `,
         history.is_pruning && badge("Being pruned"),
       ]],
       [
