@@ -1,12 +1,12 @@
 //! The settings and the state of a bucket's history: window, schedules, size limit and change feed.
 
-use holdfast_metadata::snapshots::{History, HistorySettings, Kept, Schedule};
+use holdfast_metadata::snapshots::{History, HistoryError, HistorySettings, Kept, Schedule};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_PAGE, after_name, destinations, end_page, find_bucket};
+use super::{MAX_PAGE, after_name, check_drives, destinations, end_page, find_bucket};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, page_limit};
@@ -22,7 +22,8 @@ endpoints! {
     GetHistory(bucket): GET "/admin/v1/buckets/{bucket}/history",
         () => HistoryView, show;
     /// Replaces the settings of a bucket's history. A shorter window or a lower `keep` destroys history.
-    SetHistory(bucket): PUT "/admin/v1/buckets/{bucket}/history",
+    /// With `if_settings`, a JSON document of the settings that were read, it fails if they have changed since.
+    SetHistory(bucket; if_settings): PUT "/admin/v1/buckets/{bucket}/history",
         HistorySettingsView => HistoryView, set, slow();
 }
 
@@ -190,7 +191,33 @@ async fn set(catalog: &Catalog, call: &Call<api::SetHistory>) -> Reply<HistoryVi
         schedule.regions = destinations(catalog, &given.regions).await?;
     }
     settings.schedules.sort_by_key(|it| it.every_seconds);
-    catalog.metadata.set_history(&bucket.name, settings).await?;
+    let current = catalog.metadata.history(&bucket).await?.settings;
+    // A region that has lost drives since it was added must not block other changes.
+    let mut added = regions(&settings);
+    added.retain(|it| !regions(&current).contains(it));
+    let expected = match &call.params.if_settings {
+        Some(read) => Some(require_unchanged(current, read)?),
+        None => None,
+    };
+    check_drives(catalog, &bucket, &added).await?;
+    catalog
+        .metadata
+        .set_history(&bucket.name, settings, expected)
+        .await?;
     tracing::info!(bucket = bucket.name, settings = ?wanted, "set a bucket's history");
     Ok(catalog.metadata.history(&bucket).await?.into())
+}
+
+fn regions(settings: &HistorySettings) -> Vec<Region> {
+    let schedules = settings.schedules.iter();
+    schedules.flat_map(|it| it.regions.clone()).collect()
+}
+
+fn require_unchanged(current: HistorySettings, read: &str) -> Reply<HistorySettings> {
+    let read: HistorySettingsView = serde_json::from_str(read)
+        .map_err(|error| AdminError::invalid(format!("`if_settings` is not valid: {error}")))?;
+    match read == current.clone().into() {
+        true => Ok(current),
+        false => Err(HistoryError::settings_changed().into()),
+    }
 }

@@ -9,12 +9,15 @@ pub mod history;
 pub mod named;
 pub mod restores;
 
+use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
-use holdfast_types::Region;
+use holdfast_types::{Drive, Region};
 
 use crate::Catalog;
 use crate::error::AdminError;
+use crate::placement::shortfall;
 use crate::route::Reply;
 
 /// The most snapshots, histories or forks on a page.
@@ -50,6 +53,27 @@ async fn destinations(catalog: &Catalog, names: &[String]) -> Reply<Vec<Region>>
     regions.sort();
     regions.dedup();
     Ok(regions)
+}
+
+/// Refuses a region whose drives can't hold the bucket's layouts: a copy to it would never be complete.
+async fn check_drives(catalog: &Catalog, bucket: &Bucket, regions: &[Region]) -> Reply<()> {
+    if regions.is_empty() {
+        return Ok(());
+    }
+    let policy = catalog.policy(&bucket.policy).await?;
+    let mut records = catalog.metadata.drive_records().await?;
+    records.retain(|record| record.duty == DriveDuty::InUse);
+    let drives = records.iter().filter_map(|record| record.drive.as_ref());
+    let drives: Vec<Drive> = drives.map(as_if_well).collect();
+    for region in regions {
+        if let Some(why) = shortfall(&policy, region, &drives, Writes::Whole) {
+            return Err(AdminError::invalid(format!(
+                "region {region} can't hold the objects of bucket {}: {why}; add drives there first",
+                bucket.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The parameter `after` of a list that is ordered by bucket name.

@@ -6,7 +6,7 @@ use holdfast_types::Region;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_PAGE, destinations, end_page, find_bucket};
+use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, Reply, page_limit};
@@ -180,8 +180,12 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<Sn
     for bucket in request.buckets.iter().take(NewSnapshot::MAX_BUCKETS) {
         buckets.push(find_bucket(catalog, bucket).await?);
     }
+    let regions = destinations(catalog, &request.regions).await?;
+    for bucket in &buckets {
+        check_drives(catalog, bucket, &regions).await?;
+    }
     let new = NewSnapshot {
-        regions: destinations(catalog, &request.regions).await?,
+        regions,
         locked_until_ms: request.lock.map(|it| it.end_ms(catalog.clock.now_ms())),
         buckets: request.buckets.clone(),
         name: name.clone(),
@@ -261,6 +265,7 @@ async fn copy(catalog: &Catalog, call: &Call<api::CopySnapshot>) -> Reply<Snapsh
     if regions.is_empty() {
         return Err(AdminError::invalid("`regions` must name a region"));
     }
+    check_drives(catalog, &bucket, &regions).await?;
     let metadata = &catalog.metadata;
     let requested = metadata.protect_snapshot(&bucket.name, name.clone(), None, regions.clone());
     requested.await?;

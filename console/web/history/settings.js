@@ -21,12 +21,9 @@ export function historySettings(bucket) {
 }
 
 /** The route replaces all settings, so it must not overwrite a change that the dialog did not show. */
-async function save({ bucket, settings: shown }, changes) {
-  const { settings } = await admin("GET", bucketPath(bucket, "history"));
-  if (JSON.stringify(settings) !== JSON.stringify(shown)) {
-    throw new Error("These settings were changed meanwhile. Reload the page to see them.");
-  }
-  return admin("PUT", bucketPath(bucket, "history"), { body: { ...settings, ...changes } });
+function save({ bucket, settings }, changes) {
+  const query = { if_settings: JSON.stringify(settings) };
+  return admin("PUT", bucketPath(bucket, "history"), { query, body: { ...settings, ...changes } });
 }
 
 function retention(history) {

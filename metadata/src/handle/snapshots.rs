@@ -200,11 +200,16 @@ impl Metadata {
     }
 
     /// Replaces the settings of a bucket's history. The regions of schedules must exist. A schedule that is removed
-    /// leaves its snapshots.
+    /// leaves its snapshots. With `expected`, it refuses to replace any other settings than those.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`, `OlderProcess`.
-    pub async fn set_history(&self, bucket: &str, settings: HistorySettings) -> Result<()> {
+    pub async fn set_history(
+        &self,
+        bucket: &str,
+        settings: HistorySettings,
+        expected: Option<HistorySettings>,
+    ) -> Result<()> {
         if settings == HistorySettings::default() && !self.bucket(bucket).await?.history.is_on {
             return Ok(());
         }
@@ -212,6 +217,7 @@ impl Metadata {
             .run(SetHistory {
                 bucket: bucket.to_owned(),
                 settings,
+                expected,
             })
             .await?;
         self.confirm_cuts(Vec::from_iter(first)).await

@@ -11,6 +11,7 @@ use crate::model::{Attributes, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
 use crate::schema::OLDEST_WITH_IDENTITY;
+use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Tx, values};
 use crate::tables::versions::set_attributes;
 
@@ -24,7 +25,7 @@ impl Apply for SetObjectAcl {
             VersionSelector::Exact(_) => MetadataError::NoSuchVersion,
         };
         let bucket = buckets::lock_by_id(tx, self.bucket).await?;
-        bucket.ok_or(MetadataError::NoSuchBucket)?;
+        let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
         bucket_access::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
         let lock = "SELECT 1 FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE";
@@ -45,7 +46,10 @@ impl Apply for SetObjectAcl {
             ..version.attributes.clone()
         };
         let attributes = row_check::sealed(&Columns::from(&version), &attributes)?;
-        tx.execute_all(&[set_attributes(&version.uid, &attributes)])
-            .await
+        let uid = &version.uid;
+        let recorded = undo_log::record_version(&bucket, &self.key, Some(uid), AfterCut::Newest);
+        let mut writes = Vec::from_iter(recorded.filter(|_| version.is_current));
+        writes.push(set_attributes(uid, &attributes));
+        tx.execute_all(&writes).await
     }
 }

@@ -12,6 +12,7 @@ use crate::error::MetadataError;
 use crate::model::{BucketId, DebtKind, VersionId};
 use crate::queries::row_check::Columns;
 use crate::queries::versions::versions_after;
+use crate::snapshots::forks::is_inherited;
 use crate::snapshots::kept::in_history;
 use crate::sql::{Row, Tx, values};
 use crate::tables::debts::{self, kind};
@@ -191,7 +192,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         bad_slices: row.number(20)?,
         object_parts: span(row, 21)?,
         lock: object_lock::read(row, 24),
-        is_logged: row.truth(27)? || may_be_trimmed,
+        is_logged: row.truth(27)? || may_be_trimmed || is_inherited(&row.uuid(0)?),
     };
     let columns = Columns {
         uid: &audit.uid,

@@ -1,4 +1,4 @@
-//! The versions, parts and staged writes that refer to a blob, with what decides the layout of each.
+//! The versions (also those in history), parts and staged writes that refer to a blob, with what decides the layout of each.
 
 use holdfast_types::BlobId;
 
@@ -22,14 +22,15 @@ pub(crate) async fn of_blobs(
 /// Fallbacks and references that wait for their release give a row without a bucket.
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
-        "SELECT buckets.policy, COALESCE(versions.key, staged.key, uploads.key), \
-         COALESCE(versions.attributes, uploads.attributes), staged.detail \
+        "SELECT buckets.policy, COALESCE(versions.key, kept.key, staged.key, uploads.key), \
+         COALESCE(versions.attributes, kept.attributes, uploads.attributes), staged.detail \
          FROM (SELECT DISTINCT owner FROM slices WHERE blob_id = $1 LIMIT $2) AS refs \
          LEFT JOIN versions ON versions.uid = refs.owner \
+         LEFT JOIN kept_versions AS kept ON kept.uid = refs.owner \
          LEFT JOIN parts ON parts.uid = refs.owner \
          LEFT JOIN uploads ON uploads.upload_id = parts.upload_id AND uploads.state = 'open' \
          LEFT JOIN group_writes AS staged ON staged.uid = refs.owner AND staged.group_id = uploads.upload_id \
-         LEFT JOIN buckets ON buckets.bucket_id = COALESCE(versions.bucket_id, uploads.bucket_id) \
+         LEFT JOIN buckets ON buckets.bucket_id = COALESCE(versions.bucket_id, kept.bucket_id, uploads.bucket_id) \
          ORDER BY refs.owner",
         values![blob, BlobOwners::LIMIT + 1],
     )

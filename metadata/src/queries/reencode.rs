@@ -1,5 +1,8 @@
 //! The blobs of a bucket, each through an object or part that refers to it; and the jobs.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use holdfast_types::Region;
 
 use super::scan::successor;
@@ -131,6 +134,58 @@ pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).unwrap_or_else(|| vec![0xFF; 1100])
 }
 
+/// The statements that walk a table of versions.
+struct Walk {
+    later_slices: &'static str,
+    older_versions: &'static str,
+    first_keys: &'static str,
+    later_keys: &'static str,
+}
+
+macro_rules! walk {
+    ($table:literal) => {
+        Walk {
+            later_slices: walk!(
+                $table,
+                "WHERE versions.bucket_id = $2 AND versions.key = $3 AND versions.sequence = $4 \
+                 AND slices.start > $5 ORDER BY slices.start LIMIT $6"
+            ),
+            older_versions: walk!(
+                concat!(
+                    "(SELECT uid, key, sequence, attributes FROM ",
+                    $table,
+                    " AS versions WHERE bucket_id = $2 AND key = $3 AND sequence < $4 \
+                     AND (SELECT 1 FROM slices WHERE owner = versions.uid LIMIT 1) IS NOT NULL \
+                     ORDER BY sequence DESC LIMIT $5)"
+                ),
+                "ORDER BY versions.sequence DESC, slices.start LIMIT $5"
+            ),
+            first_keys: walk!(
+                $table,
+                "WHERE versions.bucket_id = $2 AND versions.key >= $3 AND versions.key < $4 \
+                 ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
+            ),
+            later_keys: walk!(
+                $table,
+                "WHERE versions.bucket_id = $2 AND versions.key > $3 AND versions.key < $4 \
+                 ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
+            ),
+        }
+    };
+    ($from:expr, $rest:literal) => {
+        concat!(
+            "SELECT versions.key, versions.sequence, ",
+            met_columns!("versions"),
+            "FROM ",
+            $from,
+            " AS versions JOIN slices ON slices.owner = versions.uid ",
+            placed!(),
+            $rest
+        )
+    };
+}
+
+/// A version that history takes over between the two walks is found by both.
 async fn versions(
     tx: &mut Tx<'_>,
     region: &Region,
@@ -139,118 +194,58 @@ async fn versions(
     after: Option<&Cursor>,
     limit: usize,
 ) -> Result<Vec<PackedMet>, MetadataError> {
-    let mut found = Vec::new();
-    let (key, is_first) = match after {
-        Some(Cursor::Version {
+    let mut found = BTreeMap::new();
+    for walk in [walk!("versions"), walk!("kept_versions")] {
+        for row in walk.page(tx, region, bucket, prefix, after, limit).await? {
+            let place = (row.bytes(0)?, Reverse(row.number(1)?), row.number(2)?);
+            found.entry(place).or_insert(row);
+        }
+    }
+    let mut page = Vec::new();
+    for ((key, Reverse(sequence), start), row) in found.into_iter().take(limit) {
+        let cursor = Cursor::Version {
+            key: key.clone(),
+            sequence,
+            start,
+        };
+        page.push(met(&row, 2, region, key, cursor)?);
+    }
+    Ok(page)
+}
+
+impl Walk {
+    async fn page(
+        &self,
+        tx: &mut Tx<'_>,
+        region: &Region,
+        bucket: BucketId,
+        prefix: &[u8],
+        after: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<Vec<Row>, MetadataError> {
+        let (region, bucket, end) = (region.as_str(), bucket.0, end_of(prefix));
+        let Some(Cursor::Version {
             key,
             sequence,
             start,
-        }) => {
-            let rows = tx
-                .fetch(
-                    concat!(
-                        "SELECT versions.key, versions.sequence, ",
-                        met_columns!("versions"),
-                        "FROM versions JOIN slices ON slices.owner = versions.uid ",
-                        placed!(),
-                        "WHERE versions.bucket_id = $2 AND versions.key = $3 \
-                         AND versions.sequence = $4 AND slices.start > $5 \
-                         ORDER BY slices.start LIMIT $6"
-                    ),
-                    values![
-                        region.as_str(),
-                        bucket.0,
-                        key.as_slice(),
-                        *sequence,
-                        *start,
-                        limit
-                    ],
-                )
-                .await?;
-            read_versions(&rows, region, &mut found)?;
-            if found.len() < limit {
-                let rows = tx
-                    .fetch(
-                        concat!(
-                            "SELECT versions.key, versions.sequence, ",
-                            met_columns!("versions"),
-                            "FROM (SELECT uid, key, sequence, attributes FROM versions \
-                             WHERE bucket_id = $2 AND key = $3 AND sequence < $4 \
-                             AND (SELECT 1 FROM slices WHERE owner = versions.uid LIMIT 1) IS NOT NULL \
-                             ORDER BY sequence DESC LIMIT $5) AS versions \
-                             JOIN slices ON slices.owner = versions.uid ",
-                            placed!(),
-                            "ORDER BY versions.sequence DESC, slices.start LIMIT $5"
-                        ),
-                        values![
-                            region.as_str(),
-                            bucket.0,
-                            key.as_slice(),
-                            *sequence,
-                            limit - found.len()
-                        ],
-                    )
-                    .await?;
-                read_versions(&rows, region, &mut found)?;
-            }
-            (key.as_slice(), false)
-        }
-        _ => (prefix, true),
-    };
-    if found.len() >= limit {
-        return Ok(found);
-    }
-    let end = end_of(prefix);
-    let sql = if is_first {
-        concat!(
-            "SELECT versions.key, versions.sequence, ",
-            met_columns!("versions"),
-            "FROM versions JOIN slices ON slices.owner = versions.uid ",
-            placed!(),
-            "WHERE versions.bucket_id = $2 AND versions.key >= $3 AND versions.key < $4 \
-             ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
-        )
-    } else {
-        concat!(
-            "SELECT versions.key, versions.sequence, ",
-            met_columns!("versions"),
-            "FROM versions JOIN slices ON slices.owner = versions.uid ",
-            placed!(),
-            "WHERE versions.bucket_id = $2 AND versions.key > $3 AND versions.key < $4 \
-             ORDER BY versions.key, versions.sequence DESC, slices.start LIMIT $5"
-        )
-    };
-    let rows = tx
-        .fetch(
-            sql,
-            values![
-                region.as_str(),
-                bucket.0,
-                key,
-                end.as_slice(),
-                limit - found.len()
-            ],
-        )
-        .await?;
-    read_versions(&rows, region, &mut found)?;
-    Ok(found)
-}
-
-fn read_versions(
-    rows: &[Row],
-    region: &Region,
-    found: &mut Vec<PackedMet>,
-) -> Result<(), MetadataError> {
-    for row in rows {
-        let key = row.bytes(0)?;
-        let cursor = Cursor::Version {
-            key: key.clone(),
-            sequence: row.number(1)?,
-            start: row.number(2)?,
+        }) = after
+        else {
+            let values = values![region, bucket, prefix, end.as_slice(), limit];
+            return tx.fetch(self.first_keys, values).await;
         };
-        found.push(met(row, 2, region, key, cursor)?);
+        let key = key.as_slice();
+        let values = values![region, bucket, key, *sequence, *start, limit];
+        let mut rows = tx.fetch(self.later_slices, values).await?;
+        if rows.len() < limit {
+            let values = values![region, bucket, key, *sequence, limit - rows.len()];
+            rows.extend(tx.fetch(self.older_versions, values).await?);
+        }
+        if rows.len() < limit {
+            let values = values![region, bucket, key, end.as_slice(), limit - rows.len()];
+            rows.extend(tx.fetch(self.later_keys, values).await?);
+        }
+        Ok(rows)
     }
-    Ok(())
 }
 
 /// A met blob from a row whose column `at` is the slice's start.

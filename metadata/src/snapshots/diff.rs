@@ -88,10 +88,9 @@ pub(super) async fn differing(
     Ok(differing)
 }
 
-/// The ACL and the storage class change in place, and are not part of a cut.
+/// A transition changes the storage class in place, so that is not part of a cut.
 fn are_alike(a: &Version, b: &Version) -> bool {
     let compared = |it: &Version| Attributes {
-        access: None,
         storage_class: None,
         ..it.attributes.clone()
     };

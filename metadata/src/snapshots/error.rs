@@ -51,3 +51,14 @@ pub enum HistoryError {
     )]
     Full,
 }
+
+impl HistoryError {
+    /// The refusal of a change that is based on outdated settings.
+    #[must_use]
+    pub fn settings_changed() -> Self {
+        Self::Conflict(
+            "another request has changed the history settings meanwhile: check them and try again"
+                .to_owned(),
+        )
+    }
+}

@@ -12,7 +12,6 @@ use super::view::{MAX_LAYERS, PRESENT, View};
 use super::{Fork, ForkState, HistoryError, HistoryFlags, Point, cuts, listing, take};
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
-use crate::commands::lifecycle::Dating;
 use crate::commands::quota::{self, Growth};
 use crate::commands::write::{self, NewVersion, Writing};
 use crate::commands::{Apply, locks};
@@ -196,7 +195,7 @@ impl Apply for Inherit {
             .map(|it| locks::share_blobs_of(&it.uid))
             .collect();
         tx.fetch_in_turn(&blobs).await?;
-        let (policies, dating) = (Policies::fetch(tx).await?, Dating::of(tx, &fork).await?);
+        let policies = Policies::fetch(tx).await?;
         for object in &self.objects {
             let mut head = write::lock_key(tx, fork.id, &object.key).await?;
             let sql = "INSERT INTO fork_keys (bucket_id, key) VALUES ($1, $2) ON CONFLICT (bucket_id, key) DO NOTHING";
@@ -207,11 +206,21 @@ impl Apply for Inherit {
                     key: &object.key,
                     head,
                 };
-                copy_in(tx, writing, object, &policies, &dating).await?;
+                copy_in(tx, writing, object, &policies).await?;
             }
         }
         Ok(())
     }
+}
+
+/// A time-ordered uid whose UUID version marks a version that the change log has no row for.
+fn inherited_uid() -> Uuid {
+    let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
+    ordered.with_version(uuid::Version::Custom).into_uuid()
+}
+
+pub(crate) fn is_inherited(uid: &Uuid) -> bool {
+    uid.get_version() == Some(uuid::Version::Custom)
 }
 
 async fn copy_in(
@@ -219,10 +228,9 @@ async fn copy_in(
     writing: Writing<'_>,
     object: &Version,
     policies: &Policies,
-    dating: &Dating,
 ) -> Result<(), MetadataError> {
     let new = NewVersion {
-        uid: Uuid::now_v7(),
+        uid: inherited_uid(),
         version_id: VersionId::null(),
         is_marker: false,
         size: object.size,
@@ -238,7 +246,6 @@ async fn copy_in(
         },
     };
     let attributes = new.sealed_attributes(&writing)?;
-    let due_ms = dating.of_new(writing.key, &new, object.last_modified_ms, true);
     let candidate = Candidate::new(writing.key, &object.attributes, object.size);
     let owed = policies.owed(
         writing.bucket,
@@ -247,7 +254,7 @@ async fn copy_in(
     let bytes = BytesOf::Version(object.uid);
     let mut writes = Vec::from(slices::copy(&object.uid, &new.uid));
     writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
-    writes.push(versions::insert(&new, &writing, &attributes, due_ms));
+    writes.push(versions::insert(&new, &writing, &attributes, None));
     writes.extend(quota::write(
         writing.bucket,
         Growth {

@@ -180,6 +180,7 @@ impl Apply for SwitchOn {
 pub(crate) struct SetHistory {
     pub(crate) bucket: String,
     pub(crate) settings: HistorySettings,
+    pub(crate) expected: Option<HistorySettings>,
 }
 
 #[async_trait]
@@ -188,6 +189,9 @@ impl Apply for SetHistory {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>, MetadataError> {
         let (bucket, mut row) = switch_on(tx, &self.bucket).await?;
+        if self.expected.as_ref().is_some_and(|it| *it != row.settings) {
+            return Err(HistoryError::settings_changed().into());
+        }
         self.check_lock(tx, &row.settings)?;
         self.settings.validate()?;
         for schedule in &self.settings.schedules {

@@ -134,15 +134,25 @@ impl Apply for DeleteSnapshots {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let (bucket, history) = lock_bucket(tx, &self.bucket).await?;
         for name in &self.names {
-            match find(tx, &bucket, name).await? {
-                (_, Some(until_ms)) => return Err(locked(name, until_ms)),
-                (cut, None) => delete(tx, cut, name.as_str()).await?,
-            }
+            let cut = find_unlocked(tx, &bucket, name).await?;
+            delete(tx, cut, name.as_str()).await?;
         }
         match history {
             Some(mut history) => history.save_for_review(tx).await,
             None => Ok(()),
         }
+    }
+}
+
+/// The cut of a snapshot that may be deleted.
+pub(super) async fn find_unlocked(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    name: &SnapshotName,
+) -> Result<Cut, MetadataError> {
+    match find(tx, bucket, name).await? {
+        (_, Some(until_ms)) => Err(locked(name, until_ms)),
+        (cut, None) => Ok(cut),
     }
 }
 

@@ -41,6 +41,14 @@ impl SnapshotName {
         Self(format!("{prefix}-{}", compact_time(ms)))
     }
 
+    /// Whether a schedule could give this name.
+    pub(super) fn is_of_schedule(&self) -> bool {
+        self.0.split_once('-').is_some_and(|(interval, time)| {
+            let number = interval.strip_suffix(['s', 'm', 'h', 'd']);
+            number.is_some_and(|it| it.parse::<u64>().is_ok()) && looks_like_time(time)
+        })
+    }
+
     /// The name.
     #[must_use]
     pub fn as_str(&self) -> &str {

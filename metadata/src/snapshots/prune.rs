@@ -5,9 +5,9 @@
 
 use async_trait::async_trait;
 
-use super::cuts::{self, is_used_by_job, next_cut};
+use super::cuts::{is_used_by_job, next_cut};
 use super::histories::HistoryRow;
-use super::{DiffCursor, Kept, Point, SnapshotName, kept};
+use super::{DiffCursor, Kept, SnapshotName, kept, named};
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
@@ -150,7 +150,7 @@ pub(crate) async fn cuts_of(
         ),
     );
     for name in names {
-        cuts::resolve(tx, bucket, &Point::Snapshot(name.clone())).await?;
+        named::find_unlocked(tx, bucket, name).await?;
     }
     let Some(history) = HistoryRow::read(tx, bucket.id).await? else {
         return Ok(Vec::new());

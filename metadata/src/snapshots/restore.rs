@@ -2,6 +2,8 @@
 //!
 //! It begins with a snapshot, and walks the diff between the two cuts, which never changes. Each step writes some keys
 //! and its position in one transaction. A key that was written after the snapshot is left as it is.
+//!
+//! The first walk deletes and the second copies, so that a quota has room for objects that were moved to other keys.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -37,8 +39,9 @@ struct Progress {
     #[serde(flatten)]
     restore: Restore,
     principal: Option<String>,
-    /// The position of the count, and then of the writes.
+    /// The position of the count, and then of each walk.
     after: DiffCursor,
+    is_deleting: bool,
     counted: u64,
 }
 
@@ -142,6 +145,7 @@ impl Apply for RestoreRequest {
             restore: restore.clone(),
             principal,
             after,
+            is_deleting: !self.keep_new,
             counted: 0,
         };
         Job {
@@ -234,12 +238,22 @@ pub(crate) async fn plan(
             ROWS_AT_ONCE,
         )
         .await?;
-        entries = diff::differing(tx, written.entries).await?;
-        entries.retain(|it| it.from.is_some() || !restore.keep_new);
+        let is_added = |it: &DiffEntry| it.from.is_none() && it.to.is_some();
+        let (added, others): (Vec<_>, Vec<_>) = written.entries.into_iter().partition(is_added);
+        let deletes = if restore.keep_new { 0 } else { added.len() } as u64;
+        let (rows, writes) = match before.progress.is_deleting {
+            true => (deletes, added),
+            false => (written.rows - deletes, diff::differing(tx, others).await?),
+        };
+        entries = writes;
         entries.sort_by(|a, b| a.key.cmp(&b.key));
-        job.progress.restore.changes_done += written.rows;
+        job.progress.restore.changes_done += rows;
         match written.next {
             Some(next) => job.progress.after = next,
+            None if before.progress.is_deleting => {
+                job.progress.is_deleting = false;
+                job.progress.after = DiffCursor::before(job.cut);
+            }
             None => job.end(RestoreState::Done, tx.now_ms()),
         }
     }

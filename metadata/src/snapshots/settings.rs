@@ -96,7 +96,7 @@ pub(super) fn check_lock_end(until_ms: u64, now_ms: u64) -> Result<(), HistoryEr
         return Ok(());
     }
     Err(HistoryError::Invalid(
-        "a lock must end within the next 100 years".to_owned(),
+        "a lock must end in the future, and within 100 years".to_owned(),
     ))
 }
 

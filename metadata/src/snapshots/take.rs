@@ -26,6 +26,11 @@ impl Apply for NewSnapshot {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<Cut>, MetadataError> {
+        // A schedule can't take its snapshot if the name exists.
+        if self.name.is_of_schedule() {
+            let message = format!("names such as {} are reserved for schedules", self.name);
+            return Err(HistoryError::Invalid(message).into());
+        }
         if let Some(until_ms) = self.locked_until_ms {
             check_lock_end(until_ms, tx.now_ms())?;
         }

@@ -39,13 +39,21 @@ pub(crate) fn record<'w>(
     current: Option<&'w Existing>,
     cut: AfterCut,
 ) -> Option<Statement<'w>> {
-    let Writing { bucket, key, .. } = *writing;
+    let visible = current.filter(|it| !it.is_marker).map(|it| &it.uid);
+    record_version(writing.bucket, writing.key, visible, cut)
+}
+
+/// The same by the uid of the key's visible version.
+pub(crate) fn record_version<'w>(
+    bucket: &Bucket,
+    key: &'w [u8],
+    visible: Option<&'w Uuid>,
+    cut: AfterCut,
+) -> Option<Statement<'w>> {
     if !bucket.history.is_on {
         return None;
     }
-    let visible: &[u8] = current
-        .filter(|it| !it.is_marker)
-        .map_or(&[], |it| it.uid.as_bytes());
+    let visible: &[u8] = visible.map_or(&[], |uid| uid.as_bytes());
     let cut = match cut {
         AfterCut::Newest => None,
         AfterCut::Fixed(cut) => Some(cut),
@@ -81,7 +89,7 @@ macro_rules! history_columns {
 }
 pub(super) use history_columns;
 
-/// Reads a version that history refers to. Its rows differ in their tags only.
+/// Reads a version that history refers to. Its rows differ only in their tags, ACL and storage class.
 pub(crate) fn by_uid(uid: &Uuid) -> Statement<'_> {
     Statement::new(
         concat!(

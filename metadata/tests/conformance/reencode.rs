@@ -21,6 +21,7 @@ use super::world::{World, complete_of, region};
 
 super::on_both! {
     the_walk_meets_every_blob_whatever_the_page,
+    versions_that_only_history_holds_are_walked_and_own_their_blobs,
     a_new_generation_takes_the_old_ones_place,
     what_changed_meanwhile_is_not_switched,
     no_attempt_gets_a_generation_twice,
@@ -62,6 +63,24 @@ fn shown(met: &[MetBlob]) -> Vec<String> {
             format!("{key}{open}:{}", met.blob.len)
         })
         .collect()
+}
+
+async fn versions_that_only_history_holds_are_walked_and_own_their_blobs(world: World) {
+    let bucket = world.bucket("b").await;
+    for (key, len) in [("a", 1), ("b", 2), ("c", 3)] {
+        world.put("b", key, len, "old").await;
+    }
+    super::snapshots::take(&world.metadata, "b", "v1").await;
+    world.put("b", "a", 4, "new").await;
+    world.delete("b", "c").await;
+    for limit in [1, 2, 100] {
+        let met = walk(&world, &bucket, b"", limit).await;
+        assert_eq!(shown(&met), ["a:4", "a:1", "b:2", "c:3"]);
+    }
+    // Otherwise a copy into a class with less parity would weaken the snapshot.
+    let deleted = [walk(&world, &bucket, b"c", 1).await[0].blob.blob];
+    let owners = world.metadata.blob_owners(&deleted).await.unwrap();
+    assert_eq!(owners[0].known[0].key, b"c");
 }
 
 async fn the_walk_meets_every_blob_whatever_the_page(world: World) {

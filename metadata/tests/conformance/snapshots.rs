@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_metadata::lifecycle::{LifecycleChange, LifecycleRules};
 use holdfast_metadata::model::{Bucket, Detail, ListEntry, ListQuery, Origin, Quota, Versioning};
 use holdfast_metadata::snapshots::{
     HistoryError, HistorySettings, Kept, NewSnapshot, Point, Restore, RestoreRequest, RestoreState,
@@ -28,6 +29,7 @@ super::on_both! {
     a_schedule_keeps_its_newest_snapshots_and_the_locked_ones,
     a_full_history_refuses_new_objects_but_no_delete_and_no_restore,
     a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone,
+    a_restore_deletes_first_to_make_room_in_the_quota,
     a_bucket_stays_while_its_history_or_a_fork_needs_it,
     history_costs_a_write_no_round_trip_and_nothing_once_it_is_deleted,
     a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys,
@@ -51,7 +53,7 @@ fn new_snapshot(buckets: &[&str], text: &str) -> NewSnapshot {
     }
 }
 
-async fn take(metadata: &Metadata, bucket: &str, text: &str) {
+pub(crate) async fn take(metadata: &Metadata, bucket: &str, text: &str) {
     metadata
         .create_snapshot(new_snapshot(&[bucket], text))
         .await
@@ -141,7 +143,10 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
         window_locked_until_ms: Some(START_MS + HOUR_MS),
         ..HistorySettings::default()
     };
-    metadata.set_history("b", window.clone()).await.unwrap();
+    metadata
+        .set_history("b", window.clone(), None)
+        .await
+        .unwrap();
     for second in 1..=3 {
         world.put("b", "k", 10, "within a second").await;
         world.put("b", "k", 10, &second.to_string()).await;
@@ -187,7 +192,7 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
         },
     ] {
         assert!(matches!(
-            refusal(metadata.set_history("b", weaker).await),
+            refusal(metadata.set_history("b", weaker, None).await),
             HistoryError::Locked { .. }
         ));
     }
@@ -202,6 +207,7 @@ async fn a_window_has_each_second_until_it_has_passed(world: World) {
                 window_seconds: Some(600),
                 ..window
             },
+            None,
         )
         .await
         .unwrap();
@@ -227,7 +233,7 @@ async fn a_schedule_keeps_its_newest_snapshots_and_the_locked_ones(world: World)
         schedules: vec![schedule],
         ..HistorySettings::default()
     };
-    metadata.set_history("b", settings).await.unwrap();
+    metadata.set_history("b", settings, None).await.unwrap();
     settle(&world).await;
     let first = name("1m-20270115t080000z");
     let lock = |until_ms| metadata.protect_snapshot("b", first.clone(), Some(until_ms), Vec::new());
@@ -237,6 +243,11 @@ async fn a_schedule_keeps_its_newest_snapshots_and_the_locked_ones(world: World)
         HistoryError::Locked { .. }
     ));
     take(metadata, "b", "by-hand").await;
+    let next = new_snapshot(&["b"], "1m-20270115t080300z");
+    assert!(matches!(
+        refusal(metadata.create_snapshot(next).await),
+        HistoryError::Invalid(_)
+    ));
     let both = vec![name("by-hand"), first.clone()];
     assert!(matches!(
         refusal(metadata.delete_snapshots("b", both).await),
@@ -266,7 +277,7 @@ async fn a_full_history_refuses_new_objects_but_no_delete_and_no_restore(world: 
         max_bytes: Some(bytes),
         ..HistorySettings::default()
     };
-    metadata.set_history("b", limit(200)).await.unwrap();
+    metadata.set_history("b", limit(200), None).await.unwrap();
     take(metadata, "b", "v1").await;
     // Versions that no cut has don't count.
     for _ in 0..5 {
@@ -291,7 +302,7 @@ async fn a_full_history_refuses_new_objects_but_no_delete_and_no_restore(world: 
         3
     );
     assert_eq!(shown(metadata, "b", None).await, "a=good b=good c=good");
-    metadata.set_history("b", limit(1000)).await.unwrap();
+    metadata.set_history("b", limit(1000), None).await.unwrap();
     world.put("b", "c", 1, "new").await;
 }
 
@@ -379,6 +390,22 @@ async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world
     assert_eq!(shown(metadata, "b", None).await, "a/new=new");
 }
 
+async fn a_restore_deletes_first_to_make_room_in_the_quota(world: World) {
+    let (bucket, metadata) = (world.bucket("b").await, &world.metadata);
+    let quota = Quota {
+        bytes: Some(100),
+        objects: None,
+    };
+    metadata.set_quota("b", quota).await.unwrap();
+    world.put("b", "doc", 100, "old").await;
+    take(metadata, "b", "v1").await;
+    world.delete("b", "doc").await;
+    world.put("b", "moved/doc", 100, "new").await;
+    let done = restore(&world, &bucket, restore_of("b", point("v1"))).await;
+    assert_eq!((done.changes_done, done.changes_total), (2, Some(2)));
+    assert_eq!(shown(metadata, "b", None).await, "doc=old");
+}
+
 async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
     let (_, metadata) = (world.bucket("b").await, &world.metadata);
     let obstacle = async || refusal(metadata.delete_bucket("b").await).to_string();
@@ -396,6 +423,12 @@ async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
         .unwrap();
     settle(&world).await;
     assert!(obstacle().await.contains("forks"));
+    let rules = LifecycleChange {
+        rules: LifecycleRules(Vec::new()),
+        document: String::new(),
+    };
+    let refused = refusal(metadata.set_lifecycle("fork", Some(rules)).await);
+    assert!(refused.to_string().contains("detach"));
     assert!(
         refusal(metadata.set_versioning("fork", Versioning::Enabled).await)
             .to_string()
@@ -533,7 +566,7 @@ async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
             feed_seconds: Some(60),
             ..HistorySettings::default()
         };
-        metadata.set_history(name, settings).await.unwrap();
+        metadata.set_history(name, settings, None).await.unwrap();
     }
     let start = metadata.feed(&bucket, None, 10).await.unwrap().next;
     for (bucket, etag) in [("b", "1"), ("other", "x"), ("b", "2"), ("b", "3")] {

@@ -134,7 +134,12 @@ fn live(blob: &BlobAudit, held: &[Held], found: &mut Vec<Judgement>) {
     if blob.len > 0
         && let Some((placement, layout)) = current(blob)
     {
-        redundancy(blob, placement, layout, held, found);
+        // A backup still lists the deleted data that was due for the sweeper when it was taken.
+        let good = held.iter().filter(|it| it.seen == Seen::Good).count();
+        let is_swept = !blob.is_referenced && blob.is_garbage && good < usize::from(layout.k());
+        if !is_swept {
+            redundancy(blob, placement, layout, held, found);
+        }
     }
 }
 

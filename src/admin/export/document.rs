@@ -9,7 +9,8 @@ use toml::Value;
 
 const HEADER: &str = "\
 # Written by `holdfast admin export`. Apply it with `holdfast admin apply FILE`.
-# Not included: access keys, webhooks, and bucket settings of the S3 API such as versioning and lifecycle rules.
+# Not included: access keys, webhooks, snapshots, locks of history windows, the base of a fork,
+# and bucket settings of the S3 API such as versioning and lifecycle rules.
 ";
 
 /// The entries in the order in which they are printed.

@@ -135,7 +135,7 @@ impl Admin {
                 );
             }
         }
-        self.show(api::SetHistory::new(bucket).with(&new), describe)
+        self.show(settings::replace(bucket, &old, &new), describe)
             .await
     }
 }

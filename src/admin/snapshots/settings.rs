@@ -1,6 +1,8 @@
 //! The settings of a bucket's history in words, and the history that a change of them destroys.
 
-use holdfast_admin::snapshots::history::{HistorySettingsView, ScheduleView};
+use holdfast_admin::api;
+use holdfast_admin::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin::snapshots::history::{HistorySettingsView, HistoryView, ScheduleView};
 use holdfast_admin::snapshots::named::SnapshotView;
 use holdfast_admin::units::count;
 
@@ -20,6 +22,18 @@ pub(in crate::admin) fn schedule(schedule: &ScheduleView) -> String {
         text += &format!(", copy to {}", schedule.regions.join(" and "));
     }
     text
+}
+
+/// The request that sets `new`, unless another client has changed the settings since `old` was read.
+pub(in crate::admin) fn replace(
+    bucket: &str,
+    old: &HistorySettingsView,
+    new: &HistorySettingsView,
+) -> ApiRequest<HistoryView> {
+    let old = serde_json::json!(old).to_string();
+    api::SetHistory::new(bucket)
+        .if_settings(Some(old))
+        .with(new)
 }
 
 /// The schedule with this interval.

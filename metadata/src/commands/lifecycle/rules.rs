@@ -11,6 +11,7 @@ use crate::commands::{buckets, oldest_binary};
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
 use crate::schema::OLDEST_WITH_TRANSITIONS;
+use crate::snapshots::forks;
 use crate::sql::{Tx, values};
 
 /// The setting that holds the rules as the edge wrote them.
@@ -28,7 +29,12 @@ impl Apply for SetLifecycle {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        let bucket = buckets::lock_alone(tx, &self.bucket).await?.id.0;
+        let bucket = buckets::lock_alone(tx, &self.bucket).await?;
+        if self.change.is_some() {
+            // They would miss the inherited objects, and expire each one as soon as a request copies it in.
+            forks::refuse_if_fork(&bucket, "lifecycle rules")?;
+        }
+        let bucket = bucket.id.0;
         let enabled = self
             .change
             .as_ref()

@@ -94,6 +94,22 @@ fn fewer_than_k_whole_fragments_are_broken_and_fewer_than_n_are_thin() {
 }
 
 #[test]
+fn deleted_data_that_was_swept_after_a_backup_is_not_broken() {
+    let (mut blob, mut held) = (blob(), held());
+    for fragment in &mut held {
+        fragment.seen = Seen::Missing;
+    }
+    blob.is_garbage = true;
+    assert_eq!(
+        only(&blob, &held).1,
+        Severity::Broken,
+        "a copy refers to it"
+    );
+    blob.is_referenced = false;
+    assert_eq!(judge(&blob, &held), []);
+}
+
+#[test]
 fn a_debt_is_mentioned_and_an_unwritten_fragment_counts_as_missing() {
     let mut owed = blob();
     owed.placements[0].drives[5] = NamedDrive::None;

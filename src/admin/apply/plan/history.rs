@@ -3,14 +3,12 @@
 //! A setting that the file does not have stays as it is. A change that destroys history needs `--yes`, also if the
 //! setting came from the file: an old or mistyped file must not erase a bucket's past.
 
-use holdfast_admin::api;
-use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::snapshots::history::HistorySettingsView;
 use holdfast_admin::snapshots::named::SnapshotView;
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
 use crate::admin::apply::file::{BucketEntry, ClusterFile};
-use crate::admin::snapshots::settings::{exact, losses, schedule};
+use crate::admin::snapshots::settings::{exact, losses, replace, schedule};
 
 /// The history of a bucket for which the file has settings.
 #[derive(Debug, Clone, Default)]
@@ -123,7 +121,7 @@ fn update(
     }
     if !words.is_empty() {
         let words = format!("set {what}: {}", words.join(", "));
-        let request = api::SetHistory::new(entry.name()).with(&new);
+        let request = replace(entry.name(), &now.settings, &new);
         plan.changes
             .push(change(Stage::BucketSetting, words, request));
     }

@@ -185,6 +185,16 @@ fn the_feed_has_each_keys_changes_in_order(client: &Client, admin: &Admin) {
     assert_eq!(rest.child("Change"), None);
     assert_error(&client.send(&pull("nonsense")), 400, "InvalidArgument");
 
+    // The change log has no row for an inherited object, and the story's final verification must not expect one.
+    client.expect(200, &create_snapshot(BUCKET, "v1"));
+    admin.expect(
+        201,
+        "POST",
+        "forks",
+        &json!({"name": "fork", "base": BUCKET, "point": "v1"}),
+    );
+    client.expect(204, &Call::object("DELETE", "fork", "a").flag("tagging"));
+
     admin.set_history(BUCKET, &json!({"feed_seconds": 1}));
     assert_error(
         &await_status(client, &pull(start), 410),
@@ -208,7 +218,13 @@ fn a_schedule_deletes_its_oldest_snapshots(client: &Client, admin: &Admin) {
     let oldest = &taken[taken.len() - 2];
     assert_eq!(client.get(&alias(BUCKET, oldest), "key").body, b"first");
 
-    admin.set_history(BUCKET, &schedule(2));
+    let put = |read: Value| {
+        let call = Call::new("PUT", "/admin/v1/buckets/scheduled/history");
+        call.query("if_settings", &read.to_string())
+            .body(schedule(2).to_string().as_bytes())
+    };
+    admin.0.expect(409, &put(json!({})));
+    admin.0.expect(200, &put(schedule(1000)));
     wait_until("the oldest is deleted", || {
         !admin.snapshots(BUCKET).contains(oldest)
     });
@@ -236,12 +252,14 @@ fn root_can_not_shorten_a_lock(client: &Client, admin: &Admin) {
     let lock = "buckets/locks/snapshots/v1/lock";
     admin.expect(409, "POST", lock, &json!({"for_seconds": 60}));
     admin.expect(200, "POST", lock, &json!({"for_seconds": 86_400}));
-    admin.expect(
-        409,
-        "POST",
-        "buckets/locks/delete-snapshots",
-        &json!({"names": ["v1"]}),
-    );
+    for route in ["preview-snapshot-deletion", "delete-snapshots"] {
+        admin.expect(
+            409,
+            "POST",
+            &format!("buckets/locks/{route}"),
+            &json!({"names": ["v1"]}),
+        );
+    }
     assert_error(
         &client.send(&delete_snapshot(BUCKET, "v1")),
         403,

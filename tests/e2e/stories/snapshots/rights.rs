@@ -8,7 +8,7 @@ use holdfast_gateway::s3::route::{Level, OPERATIONS, Verb};
 use serde_json::{Value, json};
 
 use super::state::etags;
-use super::{alias, assert_error, create_snapshot, on_bucket, with_body};
+use super::{Admin, alias, assert_error, create_snapshot, on_bucket, with_body};
 use crate::stories::hostile::routes::request_of;
 use crate::support::client::{Call, Client};
 use crate::support::http::{self, Response};
@@ -31,17 +31,39 @@ fn history_needs_its_own_right_and_is_read_only() {
     let create = on_bucket("PUT", BUCKET).header("x-amz-object-ownership", "ObjectWriter");
     root.expect(200, &create);
     root.expect(204, &on_bucket("DELETE", BUCKET).flag("publicAccessBlock"));
-    let put = Call::object("PUT", BUCKET, "deleted").header("x-amz-acl", "public-read");
+    let put = Call::object("PUT", BUCKET, "public").header("x-amz-acl", "public-read");
     root.expect(200, &put.body(SECRET.as_bytes()));
+    root.put(BUCKET, "deleted", SECRET.as_bytes());
     root.put(BUCKET, "kept", b"old");
     root.expect(200, &create_snapshot(BUCKET, "v1"));
-    root.expect(204, &Call::object("DELETE", BUCKET, "deleted"));
+    for key in ["deleted", "public"] {
+        root.expect(204, &Call::object("DELETE", BUCKET, key));
+    }
     root.put(BUCKET, "kept", b"new");
 
     all_of_s3_does_not_include_history(&root);
     the_header_must_be_signed(&root);
     every_write_is_refused(&root);
+    a_restore_puts_acls_back(&root, &Admin::new(server.admin));
     a_deleted_public_object_is_not_public(&root);
+}
+
+fn a_restore_puts_acls_back(root: &Client, admin: &Admin) {
+    let put = |key| Call::object("PUT", BUCKET, key);
+    let keys = ["acl/changed", "acl/replaced"];
+    for key in keys {
+        root.put(BUCKET, key, b"private");
+    }
+    root.expect(200, &create_snapshot(BUCKET, "private"));
+    for call in [put(keys[0]).flag("acl"), put(keys[1]).body(b"private")] {
+        root.expect(200, &call.header("x-amz-acl", "public-read"));
+    }
+    let statuses = || keys.map(|key| root.anonymous().get(BUCKET, key).status);
+    assert_eq!(statuses(), [200, 200]);
+    let path = "buckets/site/restore";
+    admin.expect(202, "POST", path, &json!({"point": "private"}));
+    admin.await_document(path, |it| it["state"] == "done");
+    assert_eq!(statuses(), [403, 403]);
 }
 
 /// Requests that read the past.
@@ -85,6 +107,18 @@ fn reads(root: &Client) -> Vec<Call> {
     calls
 }
 
+/// GetObjects reports a refused key inside its archive.
+#[track_caller]
+fn assert_outcome(call: &Call, response: &Response, status: u16) {
+    let text = String::from_utf8_lossy(&response.body);
+    let outcome = match text.contains("HOLDFAST.error=AccessDenied") {
+        true => 403,
+        false => response.status,
+    };
+    assert_eq!(outcome, status, "{}: {}", call.shown(), response.shown());
+    assert!(status == 200 || !text.contains(SECRET), "{}", call.shown());
+}
+
 fn all_of_s3_does_not_include_history(root: &Client) {
     let ann = root.create_user("ann").client;
     let allow = |action: &str| json!({"Effect": "Allow", "Action": action, "Resource": "*"});
@@ -92,15 +126,8 @@ fn all_of_s3_does_not_include_history(root: &Client) {
     let expect_all = |statements: &[Value], status: u16| {
         root.put_user_policy("ann", statements);
         for call in &reads {
-            ann.expect(status, call);
-            let presigned = presigned(&ann, call);
-            assert_eq!(
-                presigned.status,
-                status,
-                "{}: {}",
-                call.shown(),
-                presigned.shown()
-            );
+            assert_outcome(call, &ann.send(call), status);
+            assert_outcome(call, &presigned(&ann, call), status);
         }
     };
     expect_all(&[allow("holdfast:ReadHistory")], 403);
@@ -195,11 +222,11 @@ fn a_deleted_public_object_is_not_public(root: &Client) {
     };
     let anonymous = root.anonymous();
     // The object's own ACL is public in the snapshot.
-    assert_error(&anonymous.get(PAST, "deleted"), 403, "AccessDenied");
+    assert_error(&anonymous.get(PAST, "public"), 403, "AccessDenied");
     set_policy(&["s3:*"]);
     assert_eq!(anonymous.get(BUCKET, "kept").body, b"new");
     for call in reads(root) {
-        anonymous.expect(403, &call);
+        assert_outcome(&call, &anonymous.send(&call), 403);
     }
     assert_eq!(
         visit(root, &format!("{PAST}.localhost"), "/deleted", "").status,
