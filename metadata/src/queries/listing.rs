@@ -11,17 +11,19 @@ use crate::tables::versions::is_visible;
 /// Current objects from a key on, on PostgreSQL. It looks nothing up by conditions that its index has for
 /// all its rows: with `key >=` alone it would read the index from the bucket's beginning. For the same reason
 /// the end of a range stands outside: it would read on to the bucket's end.
+///
+/// With `=` instead of `= ANY`, the planner would drop the two columns from the order. Another index could then provide
+/// it, with the start key as a mere filter, and a page of folders would read the bucket once for each folder.
 macro_rules! visible_from {
     ($from:expr $(, $more:expr)?) => {
         concat!(
             "SELECT ",
             version_columns!(),
             $($more,)?
-            " FROM versions WHERE bucket_id = $1 AND ",
-            $crate::tables::versions::is_visible!(),
-            " AND (is_current, is_marker, key) >= (1, 0, ",
+            " FROM versions WHERE bucket_id = $1 AND is_current = ANY('{1}') AND is_marker = ANY('{0}') \
+             AND (is_current, is_marker, key) >= (1, 0, ",
             $from,
-            ") ORDER BY key"
+            ") ORDER BY is_current, is_marker, key"
         )
     };
 }
@@ -55,7 +57,7 @@ impl Source for Objects {
                     concat!(
                         "SELECT * FROM (",
                         visible_from!("$2"),
-                        " LIMIT $3) AS page WHERE key < $4 ORDER BY key"
+                        " LIMIT $3) AS page WHERE key < $4 ORDER BY is_current, is_marker, key"
                     ),
                 );
                 tx.fetch(sql, values![self.0.0, from, limit, end]).await?

@@ -3,9 +3,14 @@
 //! A view is read in key ranges that are short enough for one statement. Where the bucket has grown since the cut, a
 //! range has few objects for its rows. The listing stores the keys of such a range in `cut_ranges`, and later
 //! listings read only those. A cut never changes, so they are never out of date.
+//!
+//! Among folders, `folders.rs` finds most entries without reading ranges.
+
+use std::collections::VecDeque;
 
 use async_trait::async_trait;
 
+use super::folders::{self, Candidate};
 use super::view::{Objects, PRESENT, View};
 use crate::commands::{Apply, json};
 use crate::error::MetadataError;
@@ -27,6 +32,9 @@ const MAX_RANGE_KEYS: usize = 1000;
 /// One transaction reads about so many rows. Each range counts as a hundred more.
 const ROWS_AT_ONCE: usize = 50_000;
 
+/// A listing with a delimiter first reads so many entries or rows, to see whether they are keys or folders.
+const FIRST_ROWS: usize = 16;
+
 /// A page that is being read, in one transaction or several.
 #[derive(Debug, Clone)]
 pub(crate) struct Listing {
@@ -37,7 +45,9 @@ pub(crate) struct Listing {
     pub(crate) rows_visited: u64,
     /// `None` once the page is complete.
     from: Option<Vec<u8>>,
+    /// The size of the next range.
     rows: usize,
+    is_among_folders: bool,
     cut: Option<u64>,
 }
 
@@ -67,10 +77,11 @@ impl Listing {
             rows_visited: 0,
             from: from.map(|(Position::From(key) | Position::Within(key, ()))| key),
             rows: if scan.delimiter.is_some() {
-                16
+                FIRST_ROWS
             } else {
                 scan.limit + 1
             },
+            is_among_folders: scan.delimiter.is_some(),
             cut: None,
         }
     }
@@ -90,12 +101,41 @@ impl Listing {
             return Err(MetadataError::SourceChanged);
         }
         let (scan, end, mut work) = (scan(query), end_of(&query.prefix), 0);
+        let mut ahead = VecDeque::new();
         while work < ROWS_AT_ONCE
-            && let Some(from) = self.from.take().filter(|from| *from < end)
+            && let Some(mut from) = self.from.take().filter(|from| *from < end)
         {
+            while ahead
+                .pop_front_if(|it: &mut Candidate| it.is_before(&from))
+                .is_some()
+            {}
+            if ahead.is_empty() && self.is_among_folders {
+                let limit = match self.entries.len() {
+                    0 => FIRST_ROWS.min(scan.limit + 1),
+                    listed => (scan.limit + 1 - listed).max(FIRST_ROWS.min(scan.limit)),
+                };
+                work += 4 * limit + 100;
+                match folders::candidates(tx, view, &scan, (&from, &end), limit).await? {
+                    Some(found) if found.is_empty() => break,
+                    found => ahead = found.unwrap_or_default(),
+                }
+                self.is_among_folders = ahead.iter().any(|it| it.is_folder);
+            }
+            if let Some(known) = ahead.pop_front_if(|it| !it.is_folder || it.object.is_some()) {
+                let objects = known.object.map(|it| (it.key.clone(), it));
+                self.add(
+                    &scan,
+                    Objects::from_iter(objects),
+                    [&known.name[..], &[0]].concat(),
+                );
+                continue;
+            }
+            if let Some(folder) = ahead.front() {
+                from = from.max(folder.name.clone());
+            }
             work += self.rows + 100;
             let (objects, until) = self.next_range(tx, view, from, &end).await?;
-            self.add(&scan, objects, until);
+            self.add_range(&scan, objects, until);
         }
         self.rows_visited += tx.rows_visited();
         Ok(self)
@@ -151,9 +191,24 @@ impl Listing {
         }
     }
 
-    /// Adds the objects of a range that ends before `until`, and chooses the next range.
+    /// Adds the objects of a range that ends before `until`, and chooses the size of the next.
+    fn add_range(&mut self, scan: &Scan<'_>, objects: Objects, until: Vec<u8>) {
+        let (found, before) = (objects.len(), self.entries.len());
+        self.add(scan, objects, until.clone());
+        let added = self.entries.len() - before;
+        let room = scan.limit + 1 - self.entries.len();
+        self.is_among_folders = self.from.as_ref().is_some_and(|from| *from > until);
+        self.rows = if self.is_among_folders {
+            (added * 2).clamp(2, room + 1)
+        } else {
+            // As many rows as the rest of the page takes at this density, but growing step by step.
+            (room * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
+        };
+    }
+
+    /// Adds entries, and continues at `until` or behind the last folder, unless the page is complete.
     fn add(&mut self, scan: &Scan<'_>, objects: Objects, until: Vec<u8>) {
-        let (found, before, mut skip_to) = (objects.len(), self.entries.len(), Vec::new());
+        let mut skip_to = Vec::new();
         for (key, version) in objects {
             if key < skip_to {
                 continue;
@@ -172,16 +227,6 @@ impl Listing {
             };
             skip_to = next;
         }
-        let (added, room) = (
-            self.entries.len() - before,
-            scan.limit + 1 - self.entries.len(),
-        );
-        self.rows = if skip_to > until {
-            (added * 2).clamp(2, room + 1)
-        } else {
-            // As many rows as the rest of the page takes at this density, but growing step by step.
-            (room * self.rows / found.max(1)).clamp(2, MAX_ROWS.min(self.rows * 4))
-        };
         self.from = Some(until.max(skip_to));
     }
 }

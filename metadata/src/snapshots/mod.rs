@@ -10,6 +10,7 @@ pub(crate) mod cuts;
 pub(crate) mod diff;
 mod error;
 pub(crate) mod feed;
+mod folders;
 pub(crate) mod forks;
 pub(crate) mod histories;
 pub(crate) mod kept;

@@ -122,6 +122,11 @@ impl View {
         self.0[0].cut
     }
 
+    /// The bucket and the cut of each layer.
+    pub(super) fn layers(&self) -> impl Iterator<Item = (BucketId, u64)> {
+        self.0.iter().map(|it| (it.bucket, it.cut))
+    }
+
     pub(super) fn depth(&self) -> usize {
         self.0.len()
     }

@@ -33,6 +33,7 @@ super::on_both! {
     a_bucket_stays_while_its_history_or_a_fork_needs_it,
     history_costs_a_write_no_round_trip_and_nothing_once_it_is_deleted,
     a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys,
+    the_folders_of_a_snapshot_take_no_statement_each,
     a_feed_has_the_changes_of_its_bucket_until_they_expire,
 }
 
@@ -549,6 +550,46 @@ async fn a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys(world:
         (Vec::from_iter((5..15).map(|it| format!("{it:02}/*"))), true)
     );
     sql(&world, "DELETE FROM history").await;
+}
+
+async fn the_folders_of_a_snapshot_take_no_statement_each(world: World) {
+    let bucket = world.bucket("b").await;
+    let mut expected = Vec::from_iter((0..60).map(|it| format!("p/{it:02}::*")));
+    for folder in 0..60 {
+        for key in ["b", "c", "d"] {
+            world
+                .put("b", &format!("p/{folder:02}::{key}"), 0, "e")
+                .await;
+        }
+    }
+    world.put("b", "p/é", 0, "e").await;
+    expected.push("p/é".to_owned());
+    take(&world.metadata, "b", "v1").await;
+    // A folder whose first key is newer, a newer folder, a newer key, and a deleted folder.
+    for key in ["p/20::a", "p/30x::a", "p/40"] {
+        world.put("b", key, 0, "e").await;
+    }
+    for key in ["b", "c", "d"] {
+        world.delete("b", &format!("p/50::{key}")).await;
+    }
+    let watch = Arc::new(Watch::default());
+    let world = world.reopened(watch.clone()).await;
+    for limit in [1, 21, 60, 1000] {
+        let folders = ListQuery {
+            prefix: "p/".into(),
+            delimiter: Some("::".into()),
+            ..query(&bucket, limit)
+        };
+        watch.reset();
+        let page = world
+            .metadata
+            .list_at(&bucket, Some(&point("v1")), &folders)
+            .await;
+        let (found, is_truncated) = super::world::shown(&page.unwrap());
+        assert_eq!(found, expected[..limit.min(61)]);
+        assert_eq!(is_truncated, limit < 61);
+        assert!(watch.statements().len() < 40, "{:#?}", watch.statements());
+    }
 }
 
 async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {

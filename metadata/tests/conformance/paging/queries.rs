@@ -68,6 +68,13 @@ pub(super) async fn listings(meter: &mut Meter, [wide, deep]: &[Bucket; 2]) {
         metadata.list_versions(&query).await.unwrap().entries
     };
     meter.pages("versions with a delimiter", 5, page).await;
+    // It descends the index for each entry, which `pages` would take for skipped entries.
+    let mut folders = query(wide, 1000);
+    folders.delimiter = Some(b"!".to_vec());
+    let list = async |metadata: &Metadata| metadata.list_objects(&folders).await.unwrap();
+    let (page, rows) = meter.measure(list).await;
+    assert_eq!(page.entries.len(), 1000);
+    assert!(rows < 2000, "objects with a delimiter: {rows} rows");
     let page = async |metadata: &Metadata, last: Option<&Part>| {
         let after = last.map_or(0, |it| it.part_number);
         metadata.parts(first_id(20), after, PAGE).await.unwrap()
