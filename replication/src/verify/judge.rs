@@ -135,8 +135,8 @@ fn live(blob: &BlobAudit, held: &[Held], found: &mut Vec<Judgement>) {
         && let Some((placement, layout)) = current(blob)
     {
         // A backup still lists the deleted data that was due for the sweeper when it was taken.
-        let good = held.iter().filter(|it| it.seen == Seen::Good).count();
-        let is_swept = !blob.is_referenced && blob.is_garbage && good < usize::from(layout.k());
+        let missing = held.iter().filter(|it| it.seen == Seen::Missing).count();
+        let is_swept = !blob.is_referenced && blob.is_garbage && missing > usize::from(layout.m());
         if !is_swept {
             redundancy(blob, placement, layout, held, found);
         }
