@@ -311,7 +311,9 @@ class Tab:
         form = self.dialog.locator("form").element_handle()
         command = "".join(self.dialog.locator(".command code").all_text_contents())
         self.dialog.locator("form > .actions > button").last.click()
-        self.page.wait_for_function("form => !form.isConnected || !form.querySelector('button:disabled')", arg=form)
+        # A closed dialog is removed a moment later, after its button is enabled again.
+        is_refused = "form.closest('dialog').open && !form.querySelector('button:disabled')"
+        self.page.wait_for_function(f"form => !form.isConnected || {is_refused}", arg=form)
         assert not form.evaluate("it => it.isConnected"), form.inner_text()
         self.settle()
         return command
