@@ -93,10 +93,25 @@ impl Admin {
         Ok(())
     }
 
+    /// By bucket. Keys and servers from before 0.9.0 have no such action, and their exports must still work.
+    async fn history_settings(&self) -> anyhow::Result<BTreeMap<String, HistorySettingsView>> {
+        let probe = api::ListHistories::new().limit(Some(1)).request();
+        let response = self.client.send(probe).await?;
+        if response.is_forbidden() {
+            eprintln!(
+                "warning: the export has no history settings, because this key lacks admin:ListHistories"
+            );
+        }
+        if response.is_forbidden() || response.is_not_found() {
+            return Ok(BTreeMap::new());
+        }
+        let histories = self.all_histories().await?.into_iter();
+        Ok(histories.map(|it| (it.bucket, it.settings)).collect())
+    }
+
     async fn export_buckets(&self, file: &mut Document) -> anyhow::Result<()> {
         let buckets = self.all_buckets().await?.buckets;
-        let histories = self.all_histories().await?.into_iter();
-        let mut histories: BTreeMap<_, _> = histories.map(|it| (it.bucket, it.settings)).collect();
+        let mut histories = self.history_settings().await?;
         let progress = Progress::start(self.json, "exporting buckets");
         for (done, bucket) in buckets.iter().enumerate() {
             progress.set(Position::new(
