@@ -129,7 +129,7 @@ function lockWindow(history) {
   ask({
     title: "Lock the window",
     text: ({ lock }) =>
-      `Nobody can shorten the window of ${span(history.settings.window_seconds)}, not even root, until ${
+      `No key can shorten the window of ${span(history.settings.window_seconds)}, not even the root key, until ${
         lockEnd(lock)
       }. ` +
       "A lock can be extended, but never shortened or removed.",
@@ -202,7 +202,7 @@ async function editSchedule(history, old) {
       `The schedule keeps its newest ${count(Number(values.keep), "snapshot")}. `,
       "Older ones are deleted, unless they are locked. ",
       h("strong.critical", loss(values)),
-      values.lock.trim() && h("strong", "Nobody can delete a locked snapshot, not even root."),
+      values.lock.trim() && h("strong", "No key can delete a locked snapshot, not even the root key."),
     ],
     fields: [
       {

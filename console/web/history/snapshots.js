@@ -55,7 +55,7 @@ export async function takeSnapshot(bucket) {
     title: "Take a snapshot",
     text: ({ lock }) => [
       "A snapshot keeps the present state of the bucket readable. It uses space only for objects that are later replaced or deleted. ",
-      lock.trim() && h("strong", `Nobody can delete it, not even root, until ${lockEnd(lock)}.`),
+      lock.trim() && h("strong", `No key can delete it, not even the root key, until ${lockEnd(lock)}.`),
     ],
     fields: [
       { name: "name", label: "Name", required: true, hint: "Up to 48 lower-case letters, digits and single hyphens." },
@@ -82,9 +82,9 @@ function lockSnapshot({ bucket, name: snapshot, locked_until_ms }) {
   ask({
     title: locked_until_ms ? "Extend a lock" : "Lock a snapshot",
     text: ({ lock }) => [
-      "Nobody can delete ",
+      "No key can delete ",
       h("strong", snapshot),
-      `, not even root, until ${lockEnd(lock)}. A lock can be extended, but never shortened or removed.`,
+      `, not even the root key, until ${lockEnd(lock)}. A lock can be extended, but never shortened or removed.`,
     ],
     fields: [{ name: "lock", label: "Lock for", required: true, hint: "From now, such as 12h or 30d." }],
     submit: "Lock",
