@@ -7,6 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::model::faults::data_files;
+use crate::support::client::Call;
+use crate::support::lab::eventually;
 use crate::support::server::Server;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -42,7 +44,16 @@ fn story(mut server: Server) {
         true => server.client_of("g1").persisting(),
         false => server.client().persisting(),
     };
-    client.put("tiers", "small", SMALL);
+    let put = Call::object("PUT", "tiers", "small").body(SMALL);
+    eventually("the gateway knows the classes", || {
+        match client.send(&put) {
+            response if response.status == 503 => Err(response.shown()),
+            response => {
+                assert_eq!(response.status, 200, "{}", response.shown());
+                Ok(())
+            }
+        }
+    });
     client.put("tiers", "large", &LARGE.repeat(20_000));
     assert_eq!(classes_with(&server, SMALL), ["nvme"; 3]);
     let of_large = classes_with(&server, LARGE);
