@@ -87,6 +87,8 @@ struct Inner {
     secrets: Arc<Secrets>,
     contexts: Arc<ContextCache>,
     replication_hint: ReplicationHint,
+    /// Held while a short page of a snapshot is completed in the background.
+    storing_ranges: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Metadata {
@@ -166,6 +168,7 @@ impl Metadata {
                 secrets: Arc::default(),
                 contexts: Arc::default(),
                 replication_hint: ReplicationHint::default(),
+                storing_ranges: Arc::default(),
             }),
             fence: None,
             pin: Pin::default(),

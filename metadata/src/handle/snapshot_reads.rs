@@ -1,5 +1,7 @@
 //! Reads of past states, of forks and of change feeds. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
 
+use std::sync::Arc;
+
 use super::{Metadata, Result};
 use crate::error::MetadataError;
 use crate::model::{
@@ -78,6 +80,7 @@ impl Metadata {
     }
 
     /// [`Self::list_objects`] at a point, or with `None` of the present objects, with those that a fork inherits.
+    /// A truncated page may have fewer entries than the limit, but has at least one.
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`; `SourceChanged` if the snapshot was replaced meanwhile.
@@ -88,11 +91,34 @@ impl Metadata {
         query: &ListQuery,
     ) -> Result<ListPage> {
         let mut page = Listing::new(query);
+        page.may_be_short = true;
+        let page = self.read_page(bucket, point, query, page).await?;
+        if page.ends_early() {
+            self.store_rest(bucket, point, query, &page);
+        }
+        Ok(ListPage {
+            truncated: page.is_truncated || page.ends_early(),
+            entries: page.entries,
+            rows_visited: page.rows_visited,
+        })
+    }
+
+    /// Continues a page until it is complete or ends early, and stores the sparse ranges that it has passed.
+    async fn read_page(
+        &self,
+        bucket: &Bucket,
+        point: Option<&Point>,
+        query: &ListQuery,
+        mut page: Listing,
+    ) -> Result<Listing> {
         loop {
             page = query!(
                 self.snapshot,
                 listing::advance(bucket, point, query, page.clone())
             )?;
+            if page.ends_early() {
+                return Ok(page);
+            }
             let sparse = std::mem::take(&mut page.sparse);
             // A read from a standby must not wait for the leader.
             if !sparse.is_empty()
@@ -102,13 +128,36 @@ impl Metadata {
                 tracing::debug!(%error, "can't store the keys of a snapshot's sparse range");
             }
             if page.is_complete() {
-                return Ok(ListPage {
-                    entries: page.entries,
-                    truncated: page.is_truncated,
-                    rows_visited: page.rows_visited,
-                });
+                return Ok(page);
             }
         }
+    }
+
+    /// Completes a short page in the background, so that later listings find its ranges stored. A process does this
+    /// for one page at a time, and skips the others.
+    fn store_rest(
+        &self,
+        bucket: &Bucket,
+        point: Option<&Point>,
+        query: &ListQuery,
+        page: &Listing,
+    ) {
+        let turn = Arc::clone(&self.inner.storing_ranges).try_lock_owned();
+        let (Ok(turn), None) = (turn, &self.replica) else {
+            return;
+        };
+        let (metadata, mut page) = (self.without_assumption(), page.clone());
+        let (bucket, point, query) = (bucket.clone(), point.cloned(), query.clone());
+        page.may_be_short = false;
+        tokio::spawn(async move {
+            let _turn = turn;
+            if let Err(error) = metadata
+                .read_page(&bucket, point.as_ref(), &query, page)
+                .await
+            {
+                tracing::debug!(%error, "can't read the rest of a snapshot's sparse range");
+            }
+        });
     }
 
     /// The keys below `prefix` that differ between two points, or between a point and the present. A page examines up

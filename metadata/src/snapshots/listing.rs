@@ -1,8 +1,8 @@
 //! A page of the objects of a [`View`].
 //!
 //! A view is read in key ranges that are short enough for one statement. Where the bucket has grown since the cut, a
-//! range has few objects for its rows. The listing stores the keys of such a range in `cut_ranges`, and later
-//! listings read only those. A cut never changes, so they are never out of date.
+//! range has few objects for its rows. A page ends early at such a range, and its keys are stored in `cut_ranges`, so that
+//! later listings read only those. A cut never changes, so they are never out of date.
 //!
 //! Among folders, `folders.rs` finds most entries without reading ranges.
 
@@ -49,6 +49,8 @@ pub(crate) struct Listing {
     rows: usize,
     is_among_folders: bool,
     cut: Option<u64>,
+    /// Whether the page may end early.
+    pub(crate) may_be_short: bool,
 }
 
 /// All keys that a cut has from `from` up to `until`.
@@ -83,11 +85,21 @@ impl Listing {
             },
             is_among_folders: scan.delimiter.is_some(),
             cut: None,
+            may_be_short: false,
         }
     }
 
     pub(crate) const fn is_complete(&self) -> bool {
         self.from.is_none()
+    }
+
+    /// Whether the page ends here, because the rest would cost far more than its entries. Such a page is never
+    /// empty: some clients take an empty page for the last.
+    pub(crate) const fn ends_early(&self) -> bool {
+        self.may_be_short
+            && !self.is_complete()
+            && !self.sparse.is_empty()
+            && !self.entries.is_empty()
     }
 
     /// Reads on until the page is complete or the transaction has done its share.
@@ -103,6 +115,7 @@ impl Listing {
         let (scan, end, mut work) = (scan(query), end_of(&query.prefix), 0);
         let mut ahead = VecDeque::new();
         while work < ROWS_AT_ONCE
+            && !self.ends_early()
             && let Some(mut from) = self.from.take().filter(|from| *from < end)
         {
             while ahead

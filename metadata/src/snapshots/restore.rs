@@ -41,7 +41,11 @@ struct Progress {
     principal: Option<String>,
     /// The position of the count, and then of each walk.
     after: DiffCursor,
+    /// Whether this is the first walk, which makes room in the quota.
     is_deleting: bool,
+    /// Whether that walk also restores the objects that get smaller. Not in a restore that 0.9.0 began.
+    #[serde(default)]
+    shrinks_first: bool,
     counted: u64,
 }
 
@@ -145,7 +149,8 @@ impl Apply for RestoreRequest {
             restore: restore.clone(),
             principal,
             after,
-            is_deleting: !self.keep_new,
+            is_deleting: true,
+            shrinks_first: true,
             counted: 0,
         };
         Job {
@@ -238,12 +243,19 @@ pub(crate) async fn plan(
             ROWS_AT_ONCE,
         )
         .await?;
-        let is_added = |it: &DiffEntry| it.from.is_none() && it.to.is_some();
-        let (added, others): (Vec<_>, Vec<_>) = written.entries.into_iter().partition(is_added);
-        let deletes = if restore.keep_new { 0 } else { added.len() } as u64;
+        let makes_room = |it: &DiffEntry| match (&it.from, &it.to) {
+            (Some(old), Some(new)) => before.progress.shrinks_first && old.size < new.size,
+            (_, new) => new.is_some(),
+        };
+        let (mut first, others): (Vec<_>, Vec<_>) =
+            written.entries.into_iter().partition(makes_room);
+        first.retain(|it| it.from.is_some() || !restore.keep_new);
         let (rows, writes) = match before.progress.is_deleting {
-            true => (deletes, added),
-            false => (written.rows - deletes, diff::differing(tx, others).await?),
+            true => (first.len() as u64, first),
+            false => (
+                written.rows - first.len() as u64,
+                diff::differing(tx, others).await?,
+            ),
         };
         entries = writes;
         entries.sort_by(|a, b| a.key.cmp(&b.key));

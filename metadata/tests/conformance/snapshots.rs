@@ -76,14 +76,21 @@ async fn etags(
     point: Option<&Point>,
 ) -> Result<BTreeMap<String, String>, MetadataError> {
     let bucket = metadata.bucket(bucket).await?;
-    let page = metadata
-        .list_at(&bucket, point, &query(&bucket, 1000))
-        .await?;
-    let etag = |entry| match entry {
-        ListEntry::Version(it) => (String::from_utf8(it.key).unwrap(), it.etag),
-        ListEntry::CommonPrefix(_) => unreachable!(),
-    };
-    Ok(page.entries.into_iter().map(etag).collect())
+    let (mut all, mut query) = (BTreeMap::new(), query(&bucket, 1000));
+    loop {
+        let page = metadata.list_at(&bucket, point, &query).await?;
+        assert!(!page.truncated || !page.entries.is_empty());
+        for entry in page.entries {
+            let ListEntry::Version(it) = entry else {
+                unreachable!()
+            };
+            query.after = Some(it.key.clone());
+            all.insert(String::from_utf8(it.key).unwrap(), it.etag);
+        }
+        if !page.truncated {
+            return Ok(all);
+        }
+    }
 }
 
 /// Such as `a=1 b=2`.
@@ -405,6 +412,18 @@ async fn a_restore_deletes_first_to_make_room_in_the_quota(world: World) {
     let done = restore(&world, &bucket, restore_of("b", point("v1"))).await;
     assert_eq!((done.changes_done, done.changes_total), (2, Some(2)));
     assert_eq!(shown(metadata, "b", None).await, "doc=old");
+
+    // An object that gets smaller makes room too.
+    for (size, etag, snapshot) in [([90, 10], "v2", true), ([10, 90], "new", false)] {
+        world.put("b", "doc", size[0], etag).await;
+        world.put("b", "z", size[1], etag).await;
+        if snapshot {
+            take(metadata, "b", "v2").await;
+        }
+    }
+    let done = restore(&world, &bucket, restore_of("b", point("v2"))).await;
+    assert_eq!((done.restored, done.skipped, done.changes_done), (2, 0, 2));
+    assert_eq!(shown(metadata, "b", None).await, "doc=v2 z=v2");
 }
 
 async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
@@ -513,28 +532,29 @@ async fn a_snapshot_of_a_bucket_that_has_grown_is_listed_from_stored_keys(world:
         bucket.id.0
     );
     sql(&world, &fill).await;
-    let watch = Arc::new(Watch::default());
-    let world = world.reopened(watch.clone()).await;
-    let mut ranges_read = Vec::new();
-    for _ in 0..3 {
-        watch.reset();
-        let listed = etags(&world.metadata, "b", Some(&point("v1")))
+    let (v1, whole) = (point("v1"), query(&bucket, 1000));
+    let page = async || {
+        world
+            .metadata
+            .list_at(&bucket, Some(&v1), &whole)
             .await
-            .unwrap();
-        assert_eq!(Vec::from_iter(listed.into_keys()), keys);
-        ranges_read.push(
-            watch
-                .statements()
-                .iter()
-                .filter(|it| it.contains("history.uid IS NOT NULL AND history.cut"))
-                .count(),
-        );
+            .unwrap()
+    };
+    let first = page().await;
+    assert!(first.truncated && (1..20).contains(&first.entries.len()));
+    let listed = etags(&world.metadata, "b", Some(&v1)).await.unwrap();
+    assert_eq!(Vec::from_iter(listed.into_keys()), keys);
+    // The ranges are stored in the background.
+    for attempt in 0.. {
+        if !page().await.truncated {
+            break;
+        }
+        assert!(attempt < 1200, "the page stays short");
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
-    // The first and the last range are too short to be stored.
-    assert!(
-        ranges_read[0] >= 4 && ranges_read[2] <= 2,
-        "{ranges_read:?}"
-    );
+    let later = page().await;
+    assert_eq!(later.entries.len(), 20);
+    assert!(later.rows_visited < 10_000, "{}", later.rows_visited);
     let folders = ListQuery {
         delimiter: Some("/".into()),
         after: Some("04/".into()),
