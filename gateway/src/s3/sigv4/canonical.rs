@@ -6,6 +6,8 @@
 //! Header values lose outer spaces, and inner runs of spaces become one; a header that is sent
 //! several times is joined with commas. Only the space counts as space, as at S3.
 
+use std::borrow::Cow;
+
 use http::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -21,7 +23,7 @@ const PATH: &AsciiSet = &QUERY.remove(b'/');
 /// A path as S3 signs it. `raw` is as it came over the wire: still encoded, never normalised.
 #[must_use]
 pub fn encode_path(raw: &str) -> String {
-    let decoded: Vec<u8> = percent_decode_str(raw).collect();
+    let decoded: Cow<'_, [u8]> = percent_decode_str(raw).into();
     percent_encode(&decoded, PATH).to_string()
 }
 
@@ -62,15 +64,13 @@ pub(super) fn canonical_query(parameters: &[(Vec<u8>, Vec<u8>)]) -> String {
 }
 
 /// The value of header `name` as it is signed: all its lines, each trimmed, joined with commas.
-pub(super) fn canonical_header_value(headers: &HeaderMap, name: &str) -> Vec<u8> {
-    let mut joined = Vec::new();
+fn append_header_value(into: &mut Vec<u8>, headers: &HeaderMap, name: &str) {
     for (line, value) in headers.get_all(name).iter().enumerate() {
         if line > 0 {
-            joined.push(b',');
+            into.push(b',');
         }
-        append_with_spaces_folded(&mut joined, value.as_bytes());
+        append_with_spaces_folded(into, value.as_bytes());
     }
-    joined
 }
 
 fn append_with_spaces_folded(into: &mut Vec<u8>, value: &[u8]) {
@@ -106,7 +106,7 @@ pub(super) fn canonical_request(
     for name in signed_headers {
         request.extend_from_slice(name.as_bytes());
         request.push(b':');
-        request.extend_from_slice(&canonical_header_value(headers, name));
+        append_header_value(&mut request, headers, name);
         request.push(b'\n');
     }
     request.push(b'\n');
@@ -122,6 +122,12 @@ const SIGNATURE_PARAMETER: &[u8] = b"X-Amz-Signature";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn canonical_header_value(headers: &HeaderMap, name: &str) -> Vec<u8> {
+        let mut joined = Vec::new();
+        append_header_value(&mut joined, headers, name);
+        joined
+    }
 
     #[test]
     fn a_path_is_encoded_once_and_never_normalised() {

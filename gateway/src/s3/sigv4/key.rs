@@ -1,6 +1,6 @@
 //! Signing keys and the two signatures made with them: of a request, and of a chunk.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
@@ -17,7 +17,7 @@ impl SigningKey {
     /// HMAC chain over day, region, service and terminator.
     #[must_use]
     pub fn derive(secret: &SecretKey, scope: &CredentialScope) -> Self {
-        let first = hmac_sha256(format!("AWS4{}", secret.expose()).as_bytes(), &scope.day);
+        let first = hmac_sha256(["AWS4", secret.expose()].concat().as_bytes(), &scope.day);
         let region = hmac_sha256(&first, &scope.region);
         let service = hmac_sha256(&region, &scope.service);
         Self(hmac_sha256(&service, "aws4_request"))
@@ -33,10 +33,8 @@ impl SigningKey {
     /// they differ.
     #[must_use]
     pub fn verify(&self, string_to_sign: &str, signature: &str) -> bool {
-        self.sign(string_to_sign)
-            .as_bytes()
-            .ct_eq(signature.as_bytes())
-            .into()
+        let own = hex_digits(hmac_sha256(&self.0, string_to_sign));
+        own[..].ct_eq(signature.as_bytes()).into()
     }
 }
 
@@ -65,10 +63,16 @@ pub(super) fn string_to_sign(
     scope: &CredentialScope,
     canonical_request: &[u8],
 ) -> String {
-    format!(
-        "{ALGORITHM}\n{date}\n{scope}\n{}",
-        sha256_hex(canonical_request)
-    )
+    let mut text = String::with_capacity(192);
+    let _ = write!(text, "{ALGORITHM}\n{date}\n{scope}\n");
+    text.extend(hex_digits(Sha256::digest(canonical_request).into()).map(char::from));
+    text
+}
+
+fn hex_digits(bytes: [u8; 32]) -> [u8; 64] {
+    let mut digits = [0; 64];
+    hex::encode_to_slice(bytes, &mut digits).expect("32 bytes have 64 digits");
+    digits
 }
 
 pub(super) fn sha256_hex(bytes: &[u8]) -> String {
