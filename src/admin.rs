@@ -21,6 +21,7 @@ mod relocate;
 mod show;
 mod snapshots;
 mod status;
+mod trace;
 mod upkeep;
 mod verify;
 mod webhook;
@@ -51,6 +52,7 @@ pub(crate) use self::rate_limit::KeyRateArgs;
 pub(crate) use self::regions::{RegionCommand, ReplicationCommand};
 pub(crate) use self::snapshots::{ForkCommand, HistoryCommand, SnapshotCommand};
 pub(crate) use self::status::StatusArgs;
+pub(crate) use self::trace::TraceArgs;
 pub(crate) use self::upkeep::{DriveCommand, RepairCommand, WorkerCommand};
 pub(crate) use self::verify::AdminVerifyArgs;
 pub(crate) use self::webhook::WebhookCommand;
@@ -112,6 +114,7 @@ async fn command(mut args: AdminArgs) -> anyhow::Result<()> {
         AdminCommand::History(command) => admin.history(command).await,
         AdminCommand::Fork(command) => admin.fork(command).await,
         AdminCommand::Iam(args) => admin.iam(args).await,
+        AdminCommand::Trace(args) => admin.trace(args).await,
         AdminCommand::Policy(command) => admin.policy(command).await,
         AdminCommand::MasterKey(MasterKeyCommand::List) => {
             admin

@@ -342,8 +342,10 @@ pub(crate) enum AdminCommand {
     /// Manage storage policies: the layout of objects and their copies in other regions.
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Manage accounts, users, groups, their policies and keys; explain why a request is denied.
+    /// Manage accounts, users, groups, roles, their policies and keys; explain why a request is denied.
     Iam(IamArgs),
+    /// Show the requests of all gateways as they happen.
+    Trace(crate::admin::TraceArgs),
     /// Manage access keys.
     #[command(subcommand)]
     Key(KeyCommand),

@@ -4,7 +4,9 @@
 //! One TOML file with a section for each room. Unknown sections and fields are refused, with the
 //! line: a misspelt setting must not silently do nothing.
 
+mod audit;
 mod edge;
+mod kms;
 mod listener;
 mod metadata;
 mod peers;
@@ -26,7 +28,9 @@ use holdfast_storage_node::StoreConfig;
 use holdfast_types::{Layout, Region};
 use serde::{Deserialize, Deserializer};
 
+pub(crate) use self::audit::{AuditConfig, Destination};
 pub(crate) use self::edge::{ClientAddress, TLS_CERT, TLS_KEY, TlsConfig, proxies, public_url};
+pub(crate) use self::kms::KmsConfig;
 pub(crate) use self::listener::{listener, reachable};
 pub(crate) use self::metadata::{METADATA_URL, MetadataConfig};
 pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gateway_files};
@@ -58,6 +62,10 @@ pub(crate) struct Config {
     pub(crate) peers: PeersConfig,
     /// Background work.
     pub(crate) worker: WorkerConfig,
+    /// The audit log.
+    pub(crate) audit: AuditConfig,
+    /// The key service of SSE-KMS.
+    pub(crate) kms: KmsConfig,
 }
 
 /// `[cluster]`.
@@ -110,6 +118,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) signature_v2: bool,
     /// Whether new buckets are `ObjectWriter` and have no public access block.
     pub(crate) new_bucket_acls: bool,
+    /// The folder with the secret files that OpenID Connect providers name.
+    pub(crate) oidc_secrets: PathBuf,
     /// Who is taken for the client.
     pub(crate) client_address: ClientAddress,
     /// Addresses and networks of proxies that are believed.
@@ -132,6 +142,7 @@ impl Default for GatewayConfig {
             public_url: String::new(),
             signature_v2: false,
             new_bucket_acls: false,
+            oidc_secrets: PathBuf::new(),
             client_address: ClientAddress::Peer,
             trusted_proxies: Vec::new(),
             memory_budget_bytes: None,
@@ -282,6 +293,12 @@ impl Config {
         self.tls
             .files()
             .map_err(|(field, reason)| found(text, ["tls", field], reason))?;
+        self.audit
+            .destination()
+            .map_err(|(field, reason)| found(text, ["audit", field], reason))?;
+        self.kms
+            .check()
+            .map_err(|(field, reason)| found(text, ["kms", field], reason))?;
         proxies(self.gateway.client_address, &self.gateway.trusted_proxies)
             .map_err(|(field, reason)| found(text, ["gateway", field], reason))?;
         if let Some(budget) = self.gateway.memory_budget_bytes
@@ -437,6 +454,11 @@ pub(crate) fn check_distinct(domains: &[String], website_domains: &[String]) -> 
 
 fn data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error> {
     PathBuf::deserialize(deserializer).map(with_home)
+}
+
+/// The path of a setting, unless it is empty.
+pub(crate) fn given(path: &Path) -> Option<PathBuf> {
+    (!path.as_os_str().is_empty()).then(|| with_home(path.to_owned()))
 }
 
 /// A path that may begin with `~`, which shells replace by the home folder, and neither a file nor a

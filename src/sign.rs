@@ -39,12 +39,7 @@ pub(crate) struct Signed {
     pub(crate) authorization: String,
 }
 
-/// Signs a request.
-pub(crate) fn sign(key: &Key, request: &ToSign<'_>) -> Signed {
-    sign_with(key, &[], request)
-}
-
-/// The same with more headers, in the order of their names, which all sort behind `x-amz-date`.
+/// Signs a request and `more` headers, which are in the order of their names and all sort after `x-amz-date`.
 pub(crate) fn sign_with(key: &Key, more: &[(&str, String)], request: &ToSign<'_>) -> Signed {
     let (mut names, mut lines) = (SIGNED_HEADERS.to_owned(), String::new());
     for (name, value) in more {
@@ -145,8 +140,9 @@ mod tests {
             (Method::DELETE, "/admin/v1/keys/A.B_C-D", "", ""),
         ] {
             let now_secs = 1_767_225_600;
-            let ours = sign(
+            let ours = sign_with(
                 &key,
+                &[],
                 &ToSign {
                     method: &method,
                     host: "127.0.0.1:9001",

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use holdfast_gateway::audit::Trail;
 use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
 use holdfast_net::server::Scheme;
 
@@ -22,6 +23,8 @@ pub(crate) struct Caller {
     /// `None` if it is unknown. A Deny about the origin then applies, and an Allow does not.
     pub(crate) origin: Option<Origin>,
     pub(crate) now_ms: u64,
+    /// Takes the decisions for the audit log.
+    pub(crate) trail: Trail,
 }
 
 impl Conditions for Caller {
@@ -61,6 +64,7 @@ pub fn allowed_actions(
             is_tls: scheme == Scheme::Https,
         }),
         now_ms,
+        trail: Trail::default(),
     };
     let allowed = api::routes()
         .filter(|route| !is_for_s3_only(identity) && authorize_caller(route, &caller).is_ok());
@@ -74,15 +78,21 @@ pub(crate) const fn is_for_s3_only(identity: &Identity) -> bool {
 
 fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
     let (identity, action) = (&*caller.identity, route.action);
-    let refusal = |reason: String| AdminError::denied(format!("{}: {reason}", identity.arn()));
+    let denied = |reason: &str| AdminError::denied(format!("{}: {reason}", identity.arn()));
+    let refusal = |reason: String| {
+        let error = denied(&reason);
+        caller.trail.refusal(action, RESOURCE, reason);
+        error
+    };
     if !identity.account.id.is_first() {
         return Err(refusal(format!(
             "{action} is only for the first account; use a key of that account"
         )));
     }
     let decision = evaluate_identity(identity, action, RESOURCE, caller);
+    caller.trail.decision(&decision);
     if !decision.is_allowed() {
-        return Err(refusal(decision.to_string()));
+        return Err(denied(&decision.to_string()));
     }
     if route.options.needs_all_rights && !has_all_rights(identity) {
         return Err(refusal(format!(

@@ -13,6 +13,7 @@ macro_rules! topics {
 topics![
     account_limits,
     applied,
+    audit,
     backups,
     bandwidth,
     buckets,
@@ -22,6 +23,7 @@ topics![
     iam::changes,
     iam::entities,
     iam::explain,
+    iam::sessions,
     keys,
     master_keys,
     nodes,

@@ -130,6 +130,7 @@ pub(crate) fn parse_name(name: &str) -> Reply<BucketName> {
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateBucket>) -> Reply<DoneView> {
     let change: BucketChange = call.body_or_default()?;
+    call.note_body();
     let name = change.name.unwrap_or_default();
     let bucket = parse_name(&name)?;
     let policy = change.policy.as_deref().unwrap_or(DEFAULT_POLICY);

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::sigv4::Verifier;
 use holdfast_metadata::Metadata;
@@ -25,6 +26,8 @@ pub struct Catalog {
     pub verifier: Verifier,
     /// The recent S3 traffic of this process.
     pub traffic: Arc<TrafficHistory>,
+    /// The audit log of this process.
+    pub audit: AuditLog,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }

@@ -1,6 +1,7 @@
 //! What an admin request that fails is told.
 
 use bytes::Bytes;
+use holdfast_gateway::audit::{AuditUnavailable, Trail};
 use holdfast_gateway::s3::error::S3Error;
 use holdfast_gateway::s3::sigv4::AuthError;
 use holdfast_metadata::MetadataError;
@@ -69,6 +70,14 @@ impl AdminError {
         }
     }
 
+    /// Only the message of a 403 is noted. Others may repeat a part of the body, which can hold a secret.
+    pub(crate) fn note(&self, trail: &Trail) {
+        trail.error(self.code);
+        if self.status == StatusCode::FORBIDDEN {
+            trail.refusal_unless_decided(|| self.message.clone());
+        }
+    }
+
     pub(crate) fn response(&self, request_id: RequestId) -> Response<Full<Bytes>> {
         let view = ErrorView {
             error: ErrorDetail {
@@ -99,6 +108,16 @@ impl From<AuthError> for AdminError {
         let message = error.to_string();
         let code = S3Error::from(error).code().as_str();
         Self::new(StatusCode::FORBIDDEN, code, message)
+    }
+}
+
+impl From<AuditUnavailable> for AdminError {
+    fn from(_: AuditUnavailable) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            "the audit log can't be written, so requests are refused: `holdfast admin ready` shows the cause",
+        )
     }
 }
 

@@ -4,6 +4,7 @@
 //! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
 //! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
 
+mod audit;
 mod database;
 mod facts;
 mod history;
@@ -100,6 +101,7 @@ pub enum Code {
     ClockUntrusted,
     MasterKeyMissing,
     Secrets,
+    AuditLogFailing,
     WorkerFailing,
     WorkerPaused,
     StatusIncomplete,
@@ -223,6 +225,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(maintenance::findings(facts));
+    findings.extend(audit::findings(facts));
     findings.sort_by_key(|finding| Reverse(finding.severity));
     findings
 }

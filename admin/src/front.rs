@@ -5,7 +5,7 @@
 //! With a worker in the same process there is still one listener. It chooses a worker as every gateway does, so that
 //! all machines give the same answers. Its own worker answers requests that were forwarded already, and the probes.
 
-mod traffic;
+mod gather;
 mod waiting;
 
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
 use holdfast_erasure::Blobs;
+use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
@@ -25,6 +26,7 @@ use holdfast_remote::RemoteStore;
 use holdfast_replication::{Leases, MOVING, Notifier};
 use holdfast_types::{FragmentStore as _, Region};
 use http::header::{CACHE_CONTROL, HeaderValue, TRANSFER_ENCODING};
+use http::request::Parts;
 use http::uri::Scheme;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -32,7 +34,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use uuid::Uuid;
 
-use crate::api::{GetHealth, GetMetrics, GetReadiness, GetTraffic, TakeBackup};
+use crate::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
 use crate::auth::MAX_BODY_LEN;
 use crate::endpoint::{Endpoint as _, WorkerChoice};
 use crate::error::AdminError;
@@ -45,7 +47,8 @@ use crate::readiness::{Readiness, readiness};
 use crate::route::Route;
 use crate::workers::lease_holder;
 use crate::{
-    AdminFacts, AdminService, Api, PolicyCache, metrics, verification, with_common_headers,
+    AdminFacts, AdminService, Api, PolicyCache, metrics, note_request, verification,
+    with_common_headers,
 };
 
 pub use self::waiting::WaitingFront;
@@ -83,8 +86,7 @@ pub struct LocalWorker {
 }
 
 impl GatewayFront {
-    async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, AdminError> {
-        let (mut head, body) = request.into_parts();
+    async fn answer(&self, mut head: Parts, body: Body) -> Result<Response<Body>, AdminError> {
         let origin = Origin::of_connection(&head);
         let openness = self.facts.metrics_readers.openness(&head, origin).await;
         if let Some(local) = &self.worker {
@@ -97,13 +99,15 @@ impl GatewayFront {
                 return Ok(local.api.handle(Request::from_parts(head, body)).await);
             }
         }
-        if head.method == Method::GET
-            && head.uri.path() == GetTraffic::PATH
-            && !head.headers.contains_key(FORWARDED)
+        if let Some(route) =
+            Route::find(&head.method, head.uri.path()).filter(|it| !it.needs_worker())
         {
-            return self.traffic_of_all(head).await;
-        }
-        if Route::find(&head.method, head.uri.path()).is_some_and(|it| !it.needs_worker()) {
+            if head.method == Method::GET
+                && !head.headers.contains_key(FORWARDED)
+                && let Some(response) = self.gathered(route, &head).await
+            {
+                return response;
+            }
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
         let own = match (head.uri.path(), openness) {
@@ -129,6 +133,10 @@ impl GatewayFront {
         Ok(own.map(Body::new))
     }
 
+    fn audit(&self) -> &AuditLog {
+        &self.catalog.catalog.audit
+    }
+
     fn observer(&self) -> Observer<'_> {
         Observer {
             process: &self.facts,
@@ -137,6 +145,7 @@ impl GatewayFront {
             nodes: Some(&self.drives),
             policies: &self.policies,
             master_keys: &self.master_keys,
+            audit: self.audit(),
         }
     }
 
@@ -163,17 +172,14 @@ impl GatewayFront {
             &drives,
             &elsewhere,
         )
+        .with_audit(self.audit().failure())
     }
 
     /// Asks the workers one after another, those first that run, and that are in this region, until one answers.
     /// All gateways there ask the same one for as long as it does. Only the one that has begun a verification knows of
     /// it, so all are asked for that. An order to look for work goes to all: any of them may have the lease. Requests
     /// about webhooks and repair go to the worker that has their lease.
-    async fn ask_a_worker(
-        &self,
-        head: http::request::Parts,
-        body: Bytes,
-    ) -> Result<Response<Body>, AdminError> {
+    async fn ask_a_worker(&self, head: Parts, body: Bytes) -> Result<Response<Body>, AdminError> {
         let own = (&self.facts.region, &self.facts.first_region);
         let route = Route::find(&head.method, head.uri.path());
         let choice = route.map_or(WorkerChoice::Any, |route| route.options.worker);
@@ -281,11 +287,7 @@ enum Unanswered {
 }
 
 /// Hands a request on.
-async fn ask(
-    address: &str,
-    head: &http::request::Parts,
-    body: Bytes,
-) -> Result<Response<Body>, Unanswered> {
+async fn ask(address: &str, head: &Parts, body: Bytes) -> Result<Response<Body>, Unanswered> {
     let not_asked = |error: &dyn std::fmt::Display| Unanswered::NotAsked(error.to_string());
     let url = HttpUrl::parse(address).map_err(|error| not_asked(&error))?;
     let (wire, scheme) = if url.is_tls() {
@@ -354,7 +356,8 @@ impl AdminService for GatewayFront {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
-        match self.answer(request).await {
+        let (mut head, body) = request.into_parts();
+        match self.answer(head.clone(), body).await {
             Ok(mut response) => {
                 let no_store = HeaderValue::from_static("no-store");
                 response.headers_mut().insert(CACHE_CONTROL, no_store);
@@ -362,7 +365,17 @@ impl AdminService for GatewayFront {
             }
             Err(error) => {
                 tracing::info!(request_id = %id, code = error.code, "admin request refused: {}", error.message);
-                with_common_headers(error.response(id).map(Body::new), id)
+                let response = error.response(id).map(Body::new);
+                // No worker may have recorded it. The response is an error already, so a failing log changes nothing.
+                if let Ok(entry) = self.audit().begin(AuditService::Admin, &mut head, id) {
+                    note_request(entry.trail(), &head);
+                    error.note(entry.trail());
+                    entry
+                        .finish(response.status(), response.headers())
+                        .await
+                        .ok();
+                }
+                with_common_headers(response, id)
             }
         }
     }
@@ -386,6 +399,7 @@ mod tests {
                 admin_address: String::new(),
                 region: (id == 3).then(|| Region::parse("west").unwrap()),
                 reaches: Vec::new(),
+                audit_failure: None,
                 master_keys: None,
             },
             seen_ms_ago,

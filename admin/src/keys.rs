@@ -190,9 +190,11 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     let policy =
         policy.map(|policy| serde_json::to_string(&policy).expect("a policy is plain data"));
     let by = &call.identity()?.access_key_id;
-    let maker = catalog.metadata.key(by).await?;
-    let maker = maker
-        .ok_or_else(|| AdminError::denied("the key that signed this request has been deleted"))?;
+    let maker = catalog
+        .iam_session(call.caller()?, None)
+        .await?
+        .key_bounds()
+        .await?;
     let row = AccessKey {
         policy,
         expires_ms: maker.expires_ms,
@@ -206,6 +208,9 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateKey>) -> Reply<NewKeyV
     match catalog.metadata.create_key(row).await {
         Ok(()) => {
             tracing::info!(access_key = pair.access_key, %by, "created an access key");
+            call.caller()?
+                .trail
+                .detail(format!("created access key {}", pair.access_key));
             Ok(NewKeyView {
                 access_key: pair.access_key,
                 secret_key: pair.secret_key,

@@ -14,6 +14,7 @@ mod access;
 pub mod account_limits;
 pub mod api;
 pub mod applied;
+pub mod audit;
 mod auth;
 pub mod backups;
 pub mod bandwidth;
@@ -66,10 +67,13 @@ use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
+use holdfast_gateway::audit::{AuditService, Trail};
+use holdfast_gateway::s3::sigv4::claimed_access_key;
 use holdfast_net::server::RequestId;
 use holdfast_replication::{Risk, WebhookBoard};
 use holdfast_types::{ClusterId, FragmentStore, Layout, Region};
 use http::header::{CACHE_CONTROL, HeaderValue};
+use http::request::Parts;
 use http::{Request, Response};
 use tokio::sync::watch;
 use tower::ServiceExt as _;
@@ -80,9 +84,9 @@ use self::backups::Backups;
 use self::error::AdminError;
 use self::master_keys::MasterKeys;
 use self::nodes::NodeSet;
-use self::open::Openness;
+use self::open::{Openness, is_probe};
 use self::origin::Origin;
-use self::route::Checked;
+use self::route::{Checked, Route};
 use self::upkeep::Upkeep;
 use self::verification::LiveVerification;
 
@@ -193,15 +197,37 @@ impl Api {
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
-        let request_id = request
-            .extensions()
-            .get()
-            .copied()
-            .unwrap_or_else(RequestId::generate);
-        let method = request.method().clone();
-        let path = request.uri().path().to_owned();
-        let answer = self.answer(request).await;
+        let (mut head, body) = request.into_parts();
+        let id = head.extensions.get().copied();
+        let id = id.unwrap_or_else(RequestId::generate);
+        // Probes are not recorded: they must report that the log can't be written.
+        let audit = (!is_probe(&head)).then_some(&self.catalog.audit);
+        let entry = audit.map(|it| it.begin(AuditService::Admin, &mut head, id));
+        let response = match entry.transpose() {
+            Ok(None) => self.respond_to(head, body, id).await,
+            Ok(Some(entry)) => {
+                let response = self.respond_to(head, body, id).await;
+                match entry.finish(response.status(), response.headers()).await {
+                    Ok(()) => response,
+                    Err(error) => AdminError::from(error).response(id).map(Body::new),
+                }
+            }
+            Err(error) => AdminError::from(error).response(id).map(Body::new),
+        };
+        with_common_headers(response, id)
+    }
+
+    async fn respond_to<B>(&self, head: Parts, body: B, request_id: RequestId) -> Response<Body>
+    where
+        B: http_body::Body<Data = Bytes> + Send,
+        B::Error: std::fmt::Display,
+    {
+        let (method, path) = (head.method.clone(), head.uri.path().to_owned());
+        let trail = Trail::of(&head);
+        note_request(&trail, &head);
+        let answer = self.answer(head, body, &trail).await;
         let response = answer.unwrap_or_else(|error| {
+            error.note(&trail);
             if error.status.is_server_error() {
                 tracing::error!(%request_id, %method, path, code = error.code, "admin request failed: {}", error.message);
             } else {
@@ -210,26 +236,35 @@ impl Api {
             error.response(request_id).map(Body::new)
         });
         tracing::debug!(%request_id, %method, path, status = response.status().as_u16(), "admin request");
-        with_common_headers(response, request_id)
+        response
     }
 
     /// Which routes there are is for those whose signature was checked.
-    async fn answer<B>(&self, request: Request<B>) -> Result<Response<Body>, AdminError>
+    async fn answer<B>(
+        &self,
+        mut head: Parts,
+        body: B,
+        trail: &Trail,
+    ) -> Result<Response<Body>, AdminError>
     where
         B: http_body::Body<Data = Bytes> + Send,
         B::Error: std::fmt::Display,
     {
-        let (mut head, body) = request.into_parts();
         let catalog = &self.catalog;
         let origin = Origin::of(&catalog.metadata, &head).await;
+        if let Some(origin) = origin {
+            trail.client(origin.address, origin.is_tls);
+        }
         let openness = catalog.facts.metrics_readers.openness(&head, origin).await;
         let (caller, body) = if openness == Openness::Signed {
             let (identity, payload) = authenticate(&catalog.verifier, &head).await?;
+            trail.identity(&identity);
             let body = verified_body(body, payload).await?;
             let caller = Caller {
                 identity,
                 origin,
                 now_ms: catalog.clock.now_ms(),
+                trail: trail.clone(),
             };
             (Some(caller), body)
         } else {
@@ -253,6 +288,20 @@ impl Api {
 impl AdminService for Api {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         self.handle(request).await
+    }
+}
+
+/// Notes what the head of a request says, before it is authenticated.
+fn note_request(trail: &Trail, head: &Parts) {
+    if let Some(route) = Route::find(&head.method, head.uri.path()) {
+        trail.operation(
+            AuditService::Admin,
+            route.action.trim_start_matches("admin:"),
+        );
+        trail.target(route.bucket_in(head.uri.path()), None, None);
+    }
+    if let Some(access_key) = claimed_access_key(head) {
+        trail.claimed_key(access_key);
     }
 }
 

@@ -85,6 +85,10 @@ impl MetricsReaders {
     }
 }
 
+pub(crate) fn is_probe(head: &Parts) -> bool {
+    [GetHealth::PATH, GetReadiness::PATH, GetMetrics::PATH].contains(&head.uri.path())
+}
+
 pub(crate) fn has_parameter(head: &Parts, name: &str) -> bool {
     let mut parameters = head.uri.query().unwrap_or_default().split('&');
     parameters.any(|it| it.split('=').next() == Some(name))

@@ -98,7 +98,7 @@ async fn root_secret(
         context => context?,
     };
     let root = context.caller.filter(|it| it.identity.is_cluster_root());
-    Ok(root.map(|root| root.secret.clone()))
+    Ok(root.and_then(|root| root.signing_secret(None)))
 }
 
 /// Covers the request's own signature, so the header is useless for another request and expires with this one.

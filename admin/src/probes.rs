@@ -157,7 +157,8 @@ impl Admin {
             writability,
             &drives,
             &elsewhere,
-        );
+        )
+        .with_audit(self.audit.failure());
         let conflicts = nodes.into_iter().flat_map(|nodes| nodes.store.conflicts());
         readiness.reasons.extend(conflicts.map(|it| it.to_string()));
         readiness

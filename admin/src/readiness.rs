@@ -1,5 +1,6 @@
 //! Whether this process can do its work, and if not, why: for load balancers and for people.
 
+use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveState};
 use schemars::JsonSchema;
@@ -16,6 +17,19 @@ pub struct Readiness {
     pub writes: bool,
     /// Everything that is not as it should be, in words for an operator.
     pub reasons: Vec<String>,
+}
+
+impl Readiness {
+    /// A process whose strict audit log fails refuses all requests.
+    pub(crate) fn with_audit(mut self, failure: Option<AuditFailure>) -> Self {
+        if let Some(AuditFailure { cause, is_strict }) = failure {
+            self.reads &= !is_strict;
+            self.writes &= !is_strict;
+            self.reasons
+                .push(format!("the audit log can't be written: {cause}"));
+        }
+        self
+    }
 }
 
 /// Judges by the metadata's word and the drives' states, for objects of the default layout.

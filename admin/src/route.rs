@@ -76,6 +76,14 @@ impl Route {
         matches!(self.handler, Handler::Admin(_))
     }
 
+    /// The bucket that a request for this route names in its path.
+    pub(crate) fn bucket_in<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let rest = path.strip_prefix("/admin/v1/buckets/");
+        rest.filter(|_| self.path.starts_with("/admin/v1/buckets/{"))?
+            .split('/')
+            .next()
+    }
+
     fn matches(&self, path: &str) -> bool {
         let (own, given) = (self.path.split('/'), path.split('/'));
         let fits = |(own, given): (&str, &str)| {

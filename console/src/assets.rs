@@ -23,6 +23,8 @@ const FILES: &[(&str, &str)] = files![
     "access/explain.js",
     "access/keys.js",
     "access/policy_editor.js",
+    "access/providers.js",
+    "access/roles.js",
     "access/users.js",
     "history/diff.js",
     "history/forks.js",

@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use holdfast_admin::error::{ErrorDetail, ErrorView};
+use holdfast_gateway::audit::{AuditUnavailable, Trail};
 use holdfast_gateway::s3::error::S3Error;
 use holdfast_metadata::MetadataError;
 use holdfast_net::server::RequestId;
@@ -53,6 +54,13 @@ impl ConsoleError {
         self.status == StatusCode::SERVICE_UNAVAILABLE
     }
 
+    pub(crate) fn note(&self, trail: &Trail) {
+        trail.error(self.code.clone());
+        if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&self.status) {
+            trail.refusal_unless_decided(|| self.message.clone());
+        }
+    }
+
     pub(crate) fn response(self, id: RequestId) -> Response<Body> {
         tracing::Span::current().record("code", &self.code);
         let error = ErrorDetail {
@@ -74,6 +82,16 @@ impl From<MetadataError> for ConsoleError {
             StatusCode::SERVICE_UNAVAILABLE,
             "ServiceUnavailable",
             "The metadata database is unavailable or takes no writes. `holdfast admin status` shows the cause.",
+        )
+    }
+}
+
+impl From<AuditUnavailable> for ConsoleError {
+    fn from(error: AuditUnavailable) -> Self {
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            error.to_string(),
         )
     }
 }

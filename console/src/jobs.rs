@@ -158,7 +158,7 @@ impl Console {
             prefix = job.folder.prefix,
             "deleting a folder"
         );
-        self.spawn(record.clone(), job.clone());
+        self.spawn(user.clone(), record.clone(), job.clone());
         Ok(json(&JobView { id: record.id, job }))
     }
 
@@ -169,7 +169,7 @@ impl Console {
             let is_stalled =
                 job.is_running() && self.metadata().now_ms().abs_diff(job.updated_ms) > STALLED_MS;
             if is_stalled && self.save(&mut record, &mut job).await? {
-                self.spawn(record.clone(), job.clone());
+                self.spawn(user.clone(), record.clone(), job.clone());
             }
             views.push(JobView { id: record.id, job });
         }
@@ -231,21 +231,21 @@ impl Console {
         Ok(is_saved)
     }
 
-    fn spawn(&self, record: ConsoleRecord, job: Job) {
+    fn spawn(&self, user: User, record: ConsoleRecord, job: Job) {
         let console = self.clone();
         tokio::spawn(async move {
             console
                 .parts
                 .stop
-                .run_until_cancelled(console.run(record, job))
+                .run_until_cancelled(console.run(&user, record, job))
                 .await
         });
     }
 
     /// Waits out rate limits and outages. If the reply to a save is lost, it ends and the job waits to be taken over.
-    async fn run(&self, mut record: ConsoleRecord, mut job: Job) {
+    async fn run(&self, user: &User, mut record: ConsoleRecord, mut job: Job) {
         loop {
-            match self.step(&mut record, &mut job).await {
+            match self.step(user, &mut record, &mut job).await {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return,
                 Err(error) if error.is_temporary() => sleep(PAUSE_WHEN_UNAVAILABLE).await,
@@ -262,11 +262,16 @@ impl Console {
     }
 
     /// Records the position and works on the next page. Breaks if the job has ended or was taken over.
-    async fn step(&self, record: &mut ConsoleRecord, job: &mut Job) -> Reply<ControlFlow<()>> {
+    async fn step(
+        &self,
+        user: &User,
+        record: &mut ConsoleRecord,
+        job: &mut Job,
+    ) -> Reply<ControlFlow<()>> {
         if !self.save(record, job).await? || !job.is_running() {
             return Ok(ControlFlow::Break(()));
         }
-        let user = self.user_of_owner(&record.owner, job.client).await?;
+        let user = self.refreshed(user, job.client).await?;
         let user =
             &user.ok_or_else(|| ConsoleError::signed_out("The access key is no longer valid."))?;
         let page = self.list(user, &job.folder, &job.after, PAGE).await?;

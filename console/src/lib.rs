@@ -14,6 +14,7 @@ mod forward;
 mod jobs;
 mod listing;
 mod policies;
+mod providers;
 mod request;
 mod session;
 mod shares;
@@ -26,6 +27,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::body::Body;
 use holdfast_admin::AdminService;
+use holdfast_gateway::audit::{AuditLog, AuditService};
+use holdfast_gateway::iam::Iam;
 use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
@@ -44,6 +47,8 @@ pub use self::session::{SIGN_IN_LINK_MINUTES, sign_in_path};
 /// Where the console is on its listener.
 pub const PATH: &str = "/console/";
 
+const ADMIN_API: &str = "admin/v1/";
+
 /// The dependencies of a [`Console`].
 pub struct ConsoleParts {
     /// Holds its sessions, share links and jobs.
@@ -52,6 +57,10 @@ pub struct ConsoleParts {
     pub s3: Arc<Pipeline>,
     /// This process's admin API. It also gets the listener's requests that are not for the console.
     pub admin: Arc<dyn AdminService>,
+    /// Signs people in through OpenID Connect providers.
+    pub iam: Iam,
+    /// This process's audit log.
+    pub audit: AuditLog,
     /// The region that requests are signed for.
     pub region: String,
     /// Tells this store's cookie from those of others on the same host.
@@ -89,11 +98,39 @@ impl Console {
         &self.parts.metadata
     }
 
+    /// A request that is passed on is recorded where it runs, under the same id.
+    async fn audited_api(&self, path: &str, request: Request<Body>, id: RequestId) -> Reply {
+        let (mut head, body) = request.into_parts();
+        let entry = self
+            .parts
+            .audit
+            .begin(AuditService::Console, &mut head, id)?;
+        entry
+            .trail()
+            .operation(AuditService::Console, operation(&head.method, path));
+        let response = match self.api(path, Request::from_parts(head, body)).await {
+            Ok(response) if path == "s3" || path.starts_with(ADMIN_API) => {
+                entry.dismiss();
+                return Ok(response);
+            }
+            Ok(response) => response,
+            Err(error) => {
+                error.note(entry.trail());
+                error.response(id)
+            }
+        };
+        entry.finish(response.status(), response.headers()).await?;
+        Ok(response)
+    }
+
     async fn api(&self, path: &str, request: Request<Body>) -> Reply {
         let (request, body) = ApiRequest::new(request, &self.parts.proxies)?;
         let method = request.head.method.clone();
-        if (&method, path) == (&Method::POST, "session") {
-            return self.sign_in(&request, body).await;
+        match (method.as_str(), path) {
+            ("POST", "session") => return self.sign_in(&request, body).await,
+            ("GET", "providers") => return self.providers().await,
+            ("POST", "providers") => return self.begin_sign_in(body).await,
+            _ => {}
         }
         let session = self.session(&request).await?;
         let user = &session.user;
@@ -110,7 +147,7 @@ impl Console {
             ("DELETE", "jobs") => self.end_job(user, &request).await,
             ("POST", "policy-check") => policies::check(body).await,
             (_, "s3") => self.forward_to_s3(user, &request, body).await,
-            _ if path.starts_with("admin/v1/") => {
+            _ if path.starts_with(ADMIN_API) => {
                 self.forward_to_admin(user, path, &request, body).await
             }
             _ => Err(ConsoleError::not_found("The console has no such route.")),
@@ -135,7 +172,7 @@ impl AdminService for Console {
             .unwrap_or_else(RequestId::generate);
         let is_read = request.method() == Method::GET;
         let reply = match path.strip_prefix("api/") {
-            Some(path) => self.api(path, request).await,
+            Some(path) => self.audited_api(path, request, id).await,
             None => assets::serve(path, &request),
         };
         let mut response = reply.unwrap_or_else(|error| error.response(id));
@@ -146,6 +183,27 @@ impl AdminService for Console {
         }
         harden(&mut response);
         response
+    }
+}
+
+/// The name of a route in the audit log.
+fn operation(method: &Method, path: &str) -> &'static str {
+    match (method.as_str(), path) {
+        ("POST", "session") => "SignIn",
+        ("GET", "session") => "GetSession",
+        ("DELETE", "session") => "SignOut",
+        ("GET", "providers") => "ListProviders",
+        ("POST", "providers") => "BeginSignIn",
+        ("GET", "buckets") => "ListBuckets",
+        ("GET", "archive") => "DownloadArchive",
+        ("GET", "shares") => "ListShares",
+        ("POST", "shares") => "CreateShare",
+        ("DELETE", "shares") => "RevokeShare",
+        ("GET", "jobs") => "ListJobs",
+        ("POST", "jobs") => "StartJob",
+        ("DELETE", "jobs") => "EndJob",
+        ("POST", "policy-check") => "CheckPolicy",
+        _ => "",
     }
 }
 

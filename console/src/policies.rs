@@ -12,6 +12,9 @@ struct Draft {
     document: String,
     /// Set for a bucket policy.
     bucket: Option<String>,
+    /// Set for the trust policy of a role.
+    #[serde(default)]
+    is_trust: bool,
 }
 
 #[derive(Serialize)]
@@ -22,10 +25,15 @@ struct CheckView {
 }
 
 pub(crate) async fn check(body: Body) -> Reply {
-    let Draft { document, bucket } = read_json(body).await?;
+    let Draft {
+        document,
+        bucket,
+        is_trust,
+    } = read_json(body).await?;
     let parsed = match bucket {
         Some(bucket) => AccessPolicy::parse(&document, PolicyKind::Bucket)
             .and_then(|policy| policy.check_bucket(&bucket).map(|()| policy)),
+        None if is_trust => AccessPolicy::parse(&document, PolicyKind::Trust),
         None => AccessPolicy::parse(&document, PolicyKind::Identity),
     };
     Ok(json(&CheckView {

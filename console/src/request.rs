@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use holdfast_gateway::audit::Trail;
 use holdfast_net::server::{Proxies, Scheme};
 use http::header::AsHeaderName;
 use http::request::Parts;
@@ -57,6 +58,7 @@ impl ApiRequest {
             is_tls: scheme == Scheme::Https,
         };
         let request = Self { head, client };
+        request.trail().client(address.ip(), client.is_tls);
         if request.is_cross_origin() {
             let message = "The console accepts requests only from its own pages.";
             return Err(ConsoleError::new(
@@ -74,6 +76,11 @@ impl ApiRequest {
         let site = self.header("sec-fetch-site");
         site.is_some_and(|it| !["same-origin", "none"].contains(&it))
             || !is_read && self.header(OWN_PAGE).is_none()
+    }
+
+    /// Takes notes for the audit log.
+    pub(crate) fn trail(&self) -> Trail {
+        Trail::of(&self.head)
     }
 
     pub(crate) fn header(&self, name: impl AsHeaderName) -> Option<&str> {

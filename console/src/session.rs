@@ -2,10 +2,15 @@
 //!
 //! The browser holds a random token in a cookie that scripts can't read. The database holds only its hash, so a copy of
 //! the database signs no one in. Each request reads the key again: a session ends with its key.
+//!
+//! A person who signs in through a provider gets temporary credentials. Their session token is derived from the cookie,
+//! so it is not stored either.
 
 use axum::body::Body;
 use holdfast_admin::allowed_actions;
+use holdfast_gateway::oidc::AuthorizationCode;
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::identity::SessionFilter;
 use holdfast_metadata::{Metadata, MetadataError};
 use http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Response, StatusCode};
@@ -21,7 +26,7 @@ use crate::{Console, PATH};
 /// How long a link from [`sign_in_path`] can be used.
 pub const SIGN_IN_LINK_MINUTES: u64 = 15;
 
-const SESSION_MS: u64 = 12 * 3600 * 1000;
+pub(crate) const SESSION_SECONDS: u32 = 12 * 3600;
 
 pub(crate) struct Session {
     record: ConsoleRecord,
@@ -38,6 +43,11 @@ enum SignIn {
     Link {
         token: String,
     },
+    Provider {
+        provider: String,
+        #[serde(flatten)]
+        code: AuthorizationCode,
+    },
 }
 
 #[derive(Serialize)]
@@ -46,6 +56,8 @@ struct SessionView<'a> {
     user: Option<&'a str>,
     account: &'a str,
     access_key: &'a str,
+    /// Whether the key ends with this sign-in.
+    is_temporary: bool,
     now_ms: u64,
     admin_actions: Vec<&'static str>,
     region: &'a str,
@@ -80,7 +92,9 @@ impl Console {
             .console_record(RecordKind::Session, &hash(&[token]))
             .await?;
         let record = record.ok_or_else(ended)?;
-        let user = self.user(&record.owner, request.client).await?;
+        let user = self
+            .user(&record.owner, Some(&seed(token)), request.client)
+            .await?;
         let user = user
             .filter(|user| record.detail == proof(token, user))
             .ok_or_else(ended)?;
@@ -92,6 +106,7 @@ impl Console {
             return Err(ended());
         }
         tracing::Span::current().record("access_key", user.access_key());
+        request.trail().identity(&user.key.identity);
         Ok(Session { record, user })
     }
 
@@ -100,14 +115,20 @@ impl Console {
         let sign_in: SignIn = read_json(body).await?;
         let name = match &sign_in {
             SignIn::Key { access_key, .. } => access_key.trim(),
-            SignIn::Link { .. } => "",
+            SignIn::Link { .. } | SignIn::Provider { .. } => "",
         };
+        request.trail().claimed_key(name.to_owned());
+        let token = new_token();
         let attempt = self.sign_ins.begin(request.client.address.ip(), name)?;
         let user = match &sign_in {
             SignIn::Key { secret_key, .. } => {
                 self.user_with_secret(name, secret_key, request).await
             }
             SignIn::Link { token } => self.user_of_link(token, request).await,
+            SignIn::Provider { provider, code } => {
+                self.user_of_provider((provider, code), &seed(&token), request)
+                    .await
+            }
         };
         if !user
             .as_ref()
@@ -115,12 +136,13 @@ impl Console {
         {
             self.sign_ins.forgive(&attempt);
         }
-        let (user, token) = (user?, new_token());
+        let user = user?;
+        request.trail().identity(&user.key.identity);
         let record = ConsoleRecord {
             kind: RecordKind::Session,
             id: hash(&[&token]),
             owner: user.access_key().to_owned(),
-            expires_ms: (self.metadata().now_ms() + SESSION_MS)
+            expires_ms: (self.metadata().now_ms() + u64::from(SESSION_SECONDS) * 1000)
                 .min(user.key.expires_ms.unwrap_or(u64::MAX)),
             detail: proof(&token, &user),
         };
@@ -131,8 +153,7 @@ impl Console {
             .header(ORIGIN)
             .is_some_and(|it| it.starts_with("https://"));
         let attributes = format!(
-            "Max-Age={}{}",
-            SESSION_MS / 1000,
+            "Max-Age={SESSION_SECONDS}{}",
             if is_secure { "; Secure" } else { "" }
         );
         self.with_cookie(
@@ -142,7 +163,18 @@ impl Console {
         )
     }
 
+    /// Temporary credentials end too, and with them their share links.
     pub(crate) async fn sign_out(&self, session: &Session) -> Reply {
+        let identity = &session.user.key.identity;
+        if identity.session.is_some() {
+            let own = SessionFilter {
+                account: identity.account.id,
+                access_key: Some(identity.access_key_id.clone()),
+                role_id: None,
+                subject: None,
+            };
+            self.metadata().revoke_sessions(own).await?;
+        }
         self.metadata()
             .remove_console_record(&session.record)
             .await?;
@@ -157,6 +189,7 @@ impl Console {
             user: identity.user.as_ref().map(|it| it.name.as_str()),
             account: &identity.account.name,
             access_key: user.access_key(),
+            is_temporary: user.token.is_some(),
             now_ms,
             admin_actions: allowed_actions(identity, client.address.ip(), client.scheme(), now_ms),
             region: &self.parts.region,
@@ -175,13 +208,13 @@ impl Console {
         // Pasted secrets often end with a blank.
         let given = [hash(&[secret]), hash(&[secret.trim()])];
         let is_right = |user: &User| {
-            let own = hash(&[&user.key.secret]);
+            let own = hash(&[&user.secret]);
             given
                 .iter()
                 .any(|it| it.as_bytes().ct_eq(own.as_bytes()).into())
         };
         let user = self
-            .user(access_key, request.client)
+            .user(access_key, None, request.client)
             .await?
             .filter(is_right);
         user.ok_or_else(|| {
@@ -198,7 +231,7 @@ impl Console {
             .await?
         {
             Some(link) if metadata.remove_console_record(&link).await? => {
-                self.user(&link.owner, request.client).await?
+                self.user(&link.owner, None, request.client).await?
             }
             _ => None,
         };
@@ -256,9 +289,14 @@ fn new_token() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
+/// What the session token of a cookie is made from. Share links contain it, so it must not reveal the cookie.
+fn seed(token: &str) -> String {
+    hash(&["session token", token])
+}
+
 /// Ties a session to the key's secret, because a key can be created again under its id with another one.
 fn proof(token: &str, user: &User) -> String {
-    hash(&[token, &user.key.secret])
+    hash(&[token, &user.secret])
 }
 
 fn hash(parts: &[&str]) -> String {

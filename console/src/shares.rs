@@ -81,6 +81,9 @@ impl Console {
             version_id,
             seconds,
         } = read_json(body).await?;
+        request
+            .trail()
+            .target(Some(&bucket), Some(&key), version_id.as_deref());
         if key.is_empty() || !(1..=MAX_PRESIGN_SECS).contains(&seconds) {
             return Err(ConsoleError::invalid(
                 "A link is for one object, and lasts from a second to 7 days.",
@@ -118,6 +121,9 @@ impl Console {
             key = share.key,
             "created a share link"
         );
+        request
+            .trail()
+            .detail(format!("share link {} for {seconds} s", record.id));
         Ok(json(&self.share_view(user, record)?))
     }
 
@@ -142,6 +148,7 @@ impl Console {
         if let Some(record) = self.own_record(user, RecordKind::Share, request).await? {
             self.metadata().remove_console_record(&record).await?;
             tracing::info!(id = record.id, "revoked a share link");
+            request.trail().detail(format!("share link {}", record.id));
         }
         Ok(json(&()))
     }
@@ -168,7 +175,8 @@ impl Console {
         let share: Share = serde_json::from_str(&record.detail).map_err(ConsoleError::internal)?;
         let signer = Signer {
             access_key: user.access_key(),
-            secret: &SecretKey::new(&user.key.secret),
+            secret: &SecretKey::new(&user.secret),
+            token: user.token.as_deref(),
             service: "s3",
             region: &self.parts.region,
             now_ms: share.created_ms,

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
+use holdfast_gateway::audit::ViaConsole;
 use holdfast_gateway::s3::pipeline::InternalBody;
 use holdfast_gateway::s3::response::ResponseBody;
-use holdfast_gateway::s3::sigv4::{SecretKey, Signer, encode_query_component};
+use holdfast_gateway::s3::sigv4::{SecretKey, Signer, encode_query_component, session_token};
 use holdfast_gateway::s3::xml::Element;
 use holdfast_metadata::identity::Caller;
 use http::header::HOST;
@@ -26,28 +27,61 @@ const MAX_DOCUMENT_LEN: usize = 8 << 20;
 #[derive(Clone)]
 pub(crate) struct User {
     pub(crate) key: Arc<Caller>,
+    pub(crate) secret: String,
+    /// The session token of a person who signed in through a provider.
+    pub(crate) token: Option<String>,
     pub(crate) client: Client,
 }
 
 impl User {
+    fn new(key: Arc<Caller>, token: Option<String>, client: Client) -> Option<Self> {
+        let secret = key.signing_secret(token.as_deref())?;
+        Some(Self {
+            key,
+            secret,
+            token,
+            client,
+        })
+    }
+
     pub(crate) fn access_key(&self) -> &str {
         &self.key.identity.access_key_id
     }
 
     /// The owner of this key's links and jobs. A key that is created again with another secret inherits none.
     pub(crate) fn owner(&self) -> String {
-        let fingerprint = Sha256::digest(format!(
-            "console\n{}\n{}",
-            self.access_key(),
-            self.key.secret
-        ));
+        let fingerprint =
+            Sha256::digest(format!("console\n{}\n{}", self.access_key(), self.secret));
         format!("{} {}", self.access_key(), hex::encode(&fingerprint[..8]))
     }
 }
 
 impl Console {
-    /// `None` if the key is unknown, disabled or expired.
-    pub(crate) async fn user(&self, access_key: &str, client: Client) -> Reply<Option<User>> {
+    /// `None` if the key is unknown, disabled or expired. A temporary key also needs the `seed` of its session token.
+    pub(crate) async fn user(
+        &self,
+        access_key: &str,
+        seed: Option<&str>,
+        client: Client,
+    ) -> Reply<Option<User>> {
+        let Some(key) = self.key(access_key).await? else {
+            return Ok(None);
+        };
+        let expires_ms = key.expires_ms.filter(|_| key.identity.session.is_some());
+        let token = expires_ms
+            .zip(seed)
+            .map(|(expires_ms, seed)| session_token(expires_ms, seed));
+        Ok(User::new(key, token, client))
+    }
+
+    /// Reads a user's key again. `None` if it is no longer valid.
+    pub(crate) async fn refreshed(&self, user: &User, client: Client) -> Reply<Option<User>> {
+        let key = self.key(user.access_key()).await?;
+        let current = key.and_then(|key| User::new(key, user.token.clone(), client));
+        Ok(current.filter(|it| it.owner() == user.owner()))
+    }
+
+    async fn key(&self, access_key: &str) -> Reply<Option<Arc<Caller>>> {
         // PostgreSQL refuses text with a NUL.
         if access_key.contains(char::is_control) {
             return Ok(None);
@@ -56,16 +90,7 @@ impl Console {
             .metadata()
             .request_context(Some(access_key), None)
             .await?;
-        Ok(context.caller.map(|key| User { key, client }))
-    }
-
-    /// The user whose [`User::owner`] this is, if their key is still valid.
-    pub(crate) async fn user_of_owner(&self, owner: &str, client: Client) -> Reply<Option<User>> {
-        let access_key = owner.rsplit_once(' ').unwrap_or_default().0;
-        Ok(self
-            .user(access_key, client)
-            .await?
-            .filter(|it| it.owner() == owner))
+        Ok(context.caller)
     }
 
     /// Makes `head` a request of `user` to `service`. Without a `body` the payload is unsigned.
@@ -81,9 +106,11 @@ impl Console {
             .insert(HOST, HeaderValue::from_static("127.0.0.1"));
         head.extensions.insert(user.client.address);
         head.extensions.insert(user.client.scheme());
+        head.extensions.insert(ViaConsole);
         let signer = Signer {
             access_key: user.access_key(),
-            secret: &SecretKey::new(&user.key.secret),
+            secret: &SecretKey::new(&user.secret),
+            token: user.token.as_deref(),
             service,
             region: &self.parts.region,
             now_ms: self.metadata().now_ms(),

@@ -5,7 +5,7 @@ import { fill, h, icon } from "./lib/dom.js";
 import { cancelQuestions, reporting } from "./lib/dialog.js";
 import { currentRoute, href } from "./lib/router.js";
 import { button, empty, errorNotice } from "./lib/ui.js";
-import { accessPage, holderPage } from "./access/users.js";
+import { accessPage, holderPage, sessionsPage } from "./access/users.js";
 import { explainPage } from "./access/explain.js";
 import { diffPage } from "./history/diff.js";
 import { historyPage } from "./history/page.js";
@@ -51,7 +51,7 @@ const SECTIONS = [
     title: "Users and rights",
     symbol: "users",
     needs: ["ListIamEntities"],
-    pages: { access: accessPage, holder: holderPage, explain: explainPage },
+    pages: { access: accessPage, holder: holderPage, sessions: sessionsPage, explain: explainPage },
   },
 ];
 

@@ -4,11 +4,16 @@ import { api } from "./lib/api.js";
 import { field, valuesOf } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
-import { errorNotice } from "./lib/ui.js";
+import { button, errorNotice } from "./lib/ui.js";
 
-/** Resolves with the session: that of a one-time link, the existing one, or one that the user starts. */
+/** The name of a sign-in through a provider in `sessionStorage`, while the browser is at the provider. */
+const PENDING = "holdfast-sign-in";
+
+/** Resolves with the session: that of a provider or a one-time link, the existing one, or one that the user starts. */
 export async function signIn() {
   const { page, params } = currentRoute();
+  const returned = new URLSearchParams(location.search);
+  if (returned.has("code") || returned.has("error")) return finishAtProvider(returned).catch(askForKey);
   try {
     if (page !== "sign-in") return await api("GET", "session");
     history.replaceState(null, "", "#/buckets");
@@ -16,6 +21,35 @@ export async function signIn() {
   } catch (error) {
     return askForKey((page === "sign-in" || error.status !== 401) && error);
   }
+}
+
+async function goToProvider(provider) {
+  const redirect_uri = location.origin + location.pathname;
+  const { url, state, verifier } = await api("POST", "providers", { body: { provider, redirect_uri } });
+  sessionStorage.setItem(PENDING, JSON.stringify({ state, page: location.hash, provider, verifier, redirect_uri }));
+  location.assign(url);
+}
+
+/** The state proves that this tab began the sign-in. Otherwise a link could sign the user in as someone else. */
+async function finishAtProvider(returned) {
+  const { state, page = "", ...body } = JSON.parse(sessionStorage.getItem(PENDING)) ?? {};
+  sessionStorage.removeItem(PENDING);
+  history.replaceState(null, "", location.pathname + page);
+  if (state && returned.has("error")) {
+    throw new Error(`The provider refused the sign-in: ${returned.get("error_description") ?? returned.get("error")}`);
+  }
+  if (state !== returned.get("state")) throw new Error("This sign-in was not started in this tab. Start again.");
+  return await api("POST", "session", { body: { ...body, code: returned.get("code") } });
+}
+
+/** A button for each provider. An older gateway has no such route, and keys work without it. */
+function providerButtons(onerror) {
+  const box = h("div.stack", { hidden: true });
+  const offer = (provider) => button(`Sign in with ${provider}`, () => goToProvider(provider).catch(onerror));
+  api("GET", "providers").then((all) => {
+    fill(box, all.map(offer), h("small.muted", "Or use an access key:")).hidden = all.length === 0;
+  }, () => {});
+  return box;
 }
 
 function askForKey(firstError) {
@@ -31,6 +65,7 @@ function askForKey(firstError) {
       "form.card.stack",
       { onsubmit },
       h("h1.brand", h("img", { src: "icon.svg", alt: "" }), "Sign in to Holdfast"),
+      providerButtons((error) => fill(problem, errorNotice(error))),
       field({ name: "access_key", label: "Access key", required: true, autocomplete: "username" }),
       field({
         name: "secret_key",

@@ -26,13 +26,14 @@ impl CredentialStore for MetadataCredentials {
     async fn credential(
         &self,
         access_key: &str,
+        token: Option<&str>,
     ) -> Result<Option<Credential>, CredentialStoreError> {
         let context = self.0.request_context(Some(access_key), None).await;
         let context = context.map_err(|error| CredentialStoreError {
             reason: error.to_string(),
             is_public: matches!(error, MetadataError::Secret(_)),
         })?;
-        Ok(usable(&context, self.0.now_ms()))
+        Ok(usable(&context, token, self.0.now_ms()))
     }
 
     fn record_use(&self, access_key: &str, service: &str) {
@@ -47,7 +48,7 @@ impl CredentialStore for MetadataCredentials {
 }
 
 /// The context's key, unless it has expired. Expiry changes no row, so a cached context can hold such a key.
-pub(crate) fn usable(context: &Context, now_ms: u64) -> Option<Credential> {
+pub(crate) fn usable(context: &Context, token: Option<&str>, now_ms: u64) -> Option<Credential> {
     let caller = context.caller.as_ref();
     let expires_ms = caller.and_then(|caller| caller.expires_ms);
     if context.key_has_expired || expires_ms.is_some_and(|expires| expires <= now_ms) {
@@ -55,8 +56,9 @@ pub(crate) fn usable(context: &Context, now_ms: u64) -> Option<Credential> {
         tracing::Span::current().record("reason", "the access key has expired");
         return None;
     }
-    caller.map(|caller| Credential {
-        secret: SecretKey::new(caller.secret.as_str()),
+    let caller = caller?;
+    Some(Credential {
+        secret: SecretKey::new(caller.signing_secret(token)?),
         identity: Arc::clone(&caller.identity),
     })
 }

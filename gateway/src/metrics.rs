@@ -3,6 +3,8 @@
 //! One struct owns its counters, so that tests and several gateways in one process do not share them. Labels are bounded by construction: operations, statuses and reasons are names
 //! in the code, never something that a client sent.
 
+use std::ops::Deref;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_net::server::AbortReason;
@@ -16,7 +18,19 @@ use crate::rate::Exceeded;
 
 /// The counters. Cheap to clone: clones count together.
 #[derive(Debug, Clone)]
-pub struct Metrics {
+pub struct Metrics(Arc<Counters>);
+
+impl Deref for Metrics {
+    type Target = Counters;
+
+    fn deref(&self) -> &Counters {
+        &self.0
+    }
+}
+
+/// The fields of [`Metrics`], behind one reference count because each request clones them.
+#[derive(Debug)]
+pub struct Counters {
     requests: IntCounterVec,
     errors: IntCounterVec,
     aborted: IntCounterVec,
@@ -31,6 +45,17 @@ pub struct Metrics {
     rate_limited: IntCounterVec,
     /// Debts that were dropped because too many were waiting; a scrub will find them again.
     pub debts_dropped: IntCounter,
+    pub(crate) audit: AuditMetrics,
+    /// By `ok` or `error`.
+    pub(crate) kms_requests: IntCounterVec,
+}
+
+/// The counters of the audit log.
+#[derive(Debug, Clone)]
+pub(crate) struct AuditMetrics {
+    pub(crate) written: IntCounter,
+    pub(crate) lost: IntCounter,
+    pub(crate) is_failing: IntGauge,
 }
 
 /// Seconds: from a small read of cached metadata to a long upload.
@@ -42,7 +67,7 @@ impl Metrics {
     /// New counters, all zero.
     #[must_use]
     pub fn new() -> Self {
-        Self {
+        Self(Arc::new(Counters {
             requests: counters(
                 "holdfast_s3_requests_total",
                 "S3 requests completed, by operation and status.",
@@ -99,10 +124,30 @@ impl Metrics {
                 "holdfast_debts_dropped_total",
                 "Reports of missing or corrupt fragments dropped because the queue was full.",
             ),
-        }
+            audit: AuditMetrics {
+                written: counter(
+                    "holdfast_audit_events_total",
+                    "Events written to the audit log.",
+                ),
+                lost: counter(
+                    "holdfast_audit_events_lost_total",
+                    "Audit events dropped because the queue was full.",
+                ),
+                is_failing: IntGauge::new(
+                    "holdfast_audit_failing",
+                    "1 while the audit log can't be written.",
+                )
+                .expect("the name is a constant that follows the rules"),
+            },
+            kms_requests: counters(
+                "holdfast_kms_requests_total",
+                "Calls to the key service, by outcome.",
+                &["outcome"],
+            ),
+        }))
     }
 
-    fn collectors(&self) -> [&dyn Collector; 11] {
+    fn collectors(&self) -> [&dyn Collector; 15] {
         [
             &self.requests,
             &self.errors,
@@ -115,6 +160,10 @@ impl Metrics {
             &self.debts_reported,
             &self.rate_limited,
             &self.debts_dropped,
+            &self.audit.written,
+            &self.audit.lost,
+            &self.audit.is_failing,
+            &self.kms_requests,
         ]
     }
 

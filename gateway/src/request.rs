@@ -10,6 +10,7 @@ use holdfast_identity::{Account, Identity, Principal, arn};
 use holdfast_metadata::identity::BucketContext;
 
 use crate::access::Facts;
+use crate::audit::Trail;
 use crate::rate::Meters;
 use crate::s3::name::BucketName;
 use crate::s3::op::{GroupId, OperationKind};
@@ -36,6 +37,7 @@ pub struct Request {
     /// The atomic group in which its write is staged.
     pub group: Option<GroupId>,
     pub(crate) facts: Facts,
+    pub(crate) trail: Trail,
     /// The rate limits that a provisionally admitted request is charged to once an object allows it.
     pub(crate) meters: Meters,
     /// The server sent it to itself, so its buckets were not loaded in advance.
@@ -57,6 +59,7 @@ impl Request {
             commit: CommitWish::Policy,
             group: None,
             facts: Facts::bare(OperationKind::GetObject),
+            trail: Trail::default(),
             meters: Meters::default(),
             is_internal: true,
         }

@@ -92,15 +92,36 @@ impl Account {
     }
 }
 
-/// The attributes of an IAM user that policies can refer to.
+/// A principal that has only the rights of its policies, with the attributes that policies can refer to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// The value of `aws:userid`.
+    /// Which record `id` and `name` belong to.
+    pub kind: UserKind,
+    /// The id of the IAM user, the role or the provider.
     pub id: String,
-    /// The value of `aws:username`.
+    /// The name of the IAM user or the role. For a federated user, a name to display.
     pub name: String,
     /// Begins and ends with `/`.
     pub path: String,
     /// Keys and values for `aws:PrincipalTag/KEY`.
     pub tags: Vec<(String, String)>,
+}
+
+/// The source of a [`User`]'s policies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UserKind {
+    /// An IAM user and its groups.
+    Iam,
+    /// A role that was assumed.
+    Role {
+        /// Chosen by the client that assumed it.
+        session_name: String,
+    },
+    /// The groups of a person who signed in to the console through an OpenID Connect provider.
+    Federated {
+        /// The provider's name: its issuer without the scheme.
+        provider: String,
+        /// The claim `sub`.
+        subject: String,
+    },
 }

@@ -7,6 +7,7 @@ pub const S3_PREFIX: &str = "arn:aws:s3:::";
 /// The start of the ARN of every built-in policy.
 pub const BUILTIN_PREFIX: &str = "arn:aws:iam::aws:policy/";
 pub(crate) const IAM_PREFIX: &str = "arn:aws:iam::";
+pub(crate) const STS_PREFIX: &str = "arn:aws:sts::";
 
 /// `arn:aws:s3:::NAME`
 #[must_use]
@@ -36,6 +37,18 @@ pub fn user(account: AccountId, path: &str, name: &str) -> String {
 #[must_use]
 pub fn group(account: AccountId, path: &str, name: &str) -> String {
     format!("{IAM_PREFIX}{account}:group{path}{name}")
+}
+
+/// `arn:aws:iam::ACCOUNT:role/PATH/NAME`
+#[must_use]
+pub fn role(account: AccountId, path: &str, name: &str) -> String {
+    format!("{IAM_PREFIX}{account}:role{path}{name}")
+}
+
+/// `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION`
+#[must_use]
+pub fn assumed_role(account: AccountId, role: &str, session_name: &str) -> String {
+    format!("{STS_PREFIX}{account}:assumed-role/{role}/{session_name}")
 }
 
 /// `arn:aws:iam::ACCOUNT:policy/PATH/NAME`

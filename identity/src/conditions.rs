@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::{AccountId, Identity};
+use crate::{AccountId, Identity, UserKind};
 
 /// Looks up condition keys. It is called only for keys that a relevant statement uses.
 pub trait Conditions {
@@ -111,16 +111,25 @@ pub(crate) fn principal_value<'a>(identity: Option<&'a Identity>, key: &str) -> 
     let user = identity.and_then(|identity| identity.user.as_ref());
     let or_anonymous = |id: Option<String>| Lookup::One(id.map_or(ANONYMOUS.into(), Cow::Owned));
     Some(match key {
-        "aws:username" => user.map(|user| user.name.as_str()).into(),
+        "aws:username" => (identity.and_then(Identity::iam_user))
+            .map(|user| user.name.as_str())
+            .into(),
         "aws:userid" => or_anonymous(identity.map(Identity::user_id)),
         "aws:principalaccount" => or_anonymous(identity.map(|it| it.account.id.to_string())),
-        "aws:principalarn" => identity.map(Identity::arn).into(),
+        "aws:principalarn" => identity.map(Identity::principal_arn).into(),
+        "aws:tokenissuetime" => (identity.and_then(|it| it.session.as_ref()))
+            .map(|it| (it.issued_ms / 1000).to_string())
+            .into(),
         "aws:principalisawsservice" => identity.map(|_| "false").into(),
-        "aws:principaltype" => Lookup::One(Cow::Borrowed(match (identity, user) {
-            (None, _) => "Anonymous",
-            (Some(_), None) => "Account",
-            (Some(_), Some(_)) => "User",
-        })),
+        "aws:principaltype" => {
+            Lookup::One(Cow::Borrowed(match (identity, user.map(|it| &it.kind)) {
+                (None, _) => "Anonymous",
+                (Some(_), None) => "Account",
+                (Some(_), Some(UserKind::Iam)) => "User",
+                (Some(_), Some(UserKind::Role { .. })) => "AssumedRole",
+                (Some(_), Some(UserKind::Federated { .. })) => "FederatedUser",
+            }))
+        }
         _ => {
             let name = key.strip_prefix("aws:principaltag/")?;
             let mut tags = user.iter().flat_map(|user| &user.tags);

@@ -56,6 +56,7 @@ pub(crate) enum Reason<'a> {
     UnevaluableDeny(Cited<'a>),
     NoIdentityAllow(NearMiss<'a>),
     NoResourceAllow(NearMiss<'a>),
+    NotTrusted(NearMiss<'a>),
     OutsideKeyLimit(NearMiss<'a>),
     OutsideReleasedLimit(&'a KeyPolicy),
     NotForReleasedKeys,
@@ -95,7 +96,30 @@ impl Decision<'_> {
     /// The deciding statement or the missing right, without the action and the outcome.
     #[must_use]
     pub fn explanation(&self) -> String {
-        self.reason.to_string()
+        let is_assumed = self.identity.is_some_and(Identity::is_assumed);
+        let (text, near_miss) = match self.reason {
+            Reason::NoIdentityAllow(near_miss) if is_assumed => (
+                "no policy of the role, or of the signed-in user's groups, allows it",
+                near_miss,
+            ),
+            Reason::OutsideKeyLimit(near_miss) if is_assumed => {
+                ("the session policy does not allow it", near_miss)
+            }
+            reason => return reason.to_string(),
+        };
+        format!("{text}{}", Missed(near_miss))
+    }
+
+    /// The action that was decided.
+    #[must_use]
+    pub const fn action(&self) -> &str {
+        self.action
+    }
+
+    /// The resource that it was decided on.
+    #[must_use]
+    pub const fn resource(&self) -> &str {
+        self.resource
     }
 
     /// The message of a 403 response. It reveals nothing about policies or about the object.
@@ -127,7 +151,7 @@ impl fmt::Display for Decision<'_> {
             Outcome::Denied => "denied",
             Outcome::DependsOnObject => "undecided",
         };
-        let (action, resource, reason) = (self.action, self.resource, self.reason);
+        let (action, resource, reason) = (self.action, self.resource, self.explanation());
         write!(f, "{action} on {resource} is {outcome}: {reason}")
     }
 }
@@ -189,6 +213,10 @@ impl fmt::Display for Reason<'_> {
                  grant in an ACL is needed",
                 near_miss,
             ),
+            Self::NotTrusted(near_miss) => (
+                "the role's trust policy does not allow this caller",
+                near_miss,
+            ),
             Self::OutsideKeyLimit(near_miss) => (
                 "the key's limit does not allow it; use another key",
                 near_miss,
@@ -202,8 +230,16 @@ impl fmt::Display for Reason<'_> {
             Self::NotFirstAccount => ("only the first account can administer the cluster", None),
             Self::OwnerAccountOnly => ("only the account that owns the resource can do this", None),
         };
-        f.write_str(text)?;
-        near_miss.map_or(Ok(()), |(cited, condition)| {
+        write!(f, "{text}{}", Missed(near_miss))
+    }
+}
+
+/// The end of an explanation that has a near miss.
+struct Missed<'a>(NearMiss<'a>);
+
+impl fmt::Display for Missed<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.map_or(Ok(()), |(cited, condition)| {
             write!(
                 f,
                 "; {cited} would allow it, but its condition {condition} is not met"

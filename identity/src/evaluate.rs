@@ -10,9 +10,11 @@
 
 mod acl;
 mod search;
+mod trust;
 
 use self::acl::{AclRight, Target};
 use self::search::{Search, Sourced};
+pub use self::trust::{TrustedRole, evaluate_assume_role, evaluate_web_identity};
 use crate::conditions::Context;
 use crate::decision::Reason;
 use crate::policy::Named;
@@ -57,22 +59,12 @@ pub fn evaluate_identity<'a>(
     resource: &'a str,
     conditions: &'a dyn Conditions,
 ) -> Decision<'a> {
-    let search = Search {
-        action,
-        resource,
-        context: Context {
-            identity: Some(identity),
-            resource_account: Some(identity.account.id),
-            request: conditions,
-        },
+    let context = Context {
+        identity: Some(identity),
+        resource_account: Some(identity.account.id),
+        request: conditions,
     };
-    let evaluation = Evaluation {
-        search,
-        bucket: None,
-        object: None,
-        acl_right: None,
-    };
-    evaluation.decide()
+    Evaluation::without_bucket(action, resource, context).decide()
 }
 
 struct Evaluation<'a> {
@@ -97,6 +89,7 @@ const NEWER_THAN_RELEASED_KEYS: [&str; 3] = [
 /// A bucket policy can't allow this: `s3:*` includes the right to write that policy.
 const DELETE_SNAPSHOT: &str = "holdfast:DeleteSnapshot";
 const KEY_LIMIT: &str = "the key's limit";
+const SESSION_POLICY: &str = "the session policy";
 
 impl<'a> Evaluation<'a> {
     fn of(query: &Query<'a>, acl_right: Option<AclRight>) -> Self {
@@ -112,6 +105,7 @@ impl<'a> Evaluation<'a> {
                     resource_account: owner.map(|owner| owner.id),
                     request: query.conditions,
                 },
+                provider: None,
             },
             bucket,
             object: query.object,
@@ -119,8 +113,25 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    const fn without_bucket(action: &'a str, resource: &'a str, context: Context<'a>) -> Self {
+        Self {
+            search: Search {
+                action,
+                resource,
+                context,
+                provider: None,
+            },
+            bucket: None,
+            object: None,
+            acl_right: None,
+        }
+    }
+
     fn decide(&self) -> Decision<'a> {
-        let reason = self.fixed_rule().unwrap_or_else(|| self.by_policies());
+        self.decision(self.fixed_rule().unwrap_or_else(|| self.by_policies()))
+    }
+
+    const fn decision(&self, reason: Reason<'a>) -> Decision<'a> {
         Decision {
             outcome: reason.outcome(),
             identity: self.identity(),
@@ -179,15 +190,15 @@ impl<'a> Evaluation<'a> {
             .chain(self.key_limit())
             .chain(self.bucket_policy());
         match self.search.deny(all) {
-            None => self.allow_within_limit(),
-            Some(deny) => both(deny, || self.allow_within_limit()),
+            None => self.within_limit(self.allow()),
+            Some(deny) => both(deny, || self.within_limit(self.allow())),
         }
     }
 
-    fn allow_within_limit(&self) -> Reason<'a> {
+    fn within_limit(&self, allow: Reason<'a>) -> Reason<'a> {
         match self.key_limit() {
-            None => self.allow(),
-            limit => both(self.allow(), || {
+            None => allow,
+            limit => both(allow, || {
                 (self.search.allow(limit, Named::Directly)).unwrap_or_else(Reason::OutsideKeyLimit)
             }),
         }
@@ -249,7 +260,9 @@ impl<'a> Evaluation<'a> {
     }
 
     fn key_limit(&self) -> Option<Sourced<'a>> {
-        match self.identity()?.key_limit.as_ref()? {
+        let identity = self.identity()?;
+        match identity.key_limit.as_ref()? {
+            KeyLimit::Policy(policy) if identity.is_assumed() => Some((SESSION_POLICY, policy)),
             KeyLimit::Policy(policy) => Some((KEY_LIMIT, policy)),
             KeyLimit::Released(_) => None,
         }

@@ -23,13 +23,16 @@ mod principal;
 #[cfg(test)]
 mod tests;
 
-pub use account::{Account, AccountId, FIRST_CANONICAL_ID, FIRST_NAME, User};
+pub use account::{Account, AccountId, FIRST_CANONICAL_ID, FIRST_NAME, User, UserKind};
 pub use acl::{Acl, CannedAcl, Grant, Grantee, Permission};
 pub use bucket::{BucketAccess, ObjectAccess, ObjectOwnership, PublicAccessBlock};
 pub use conditions::{ConditionValues, Conditions, Lookup, NoConditions};
 pub use covers::{NotCovered, covers, covers_change, covers_identity, covers_removal};
 pub use decision::{Decision, Outcome};
-pub use evaluate::{Query, evaluate, evaluate_identity, evaluate_new_object};
+pub use evaluate::{
+    Query, TrustedRole, evaluate, evaluate_assume_role, evaluate_identity, evaluate_new_object,
+    evaluate_web_identity,
+};
 pub use key_limit::{KeyLimit, KeyPolicy};
 pub use policy::{AccessPolicy, PolicyError, PolicyErrorKind, PolicyKind};
-pub use principal::{GrantedPolicy, Identity, Principal};
+pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};

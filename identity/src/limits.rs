@@ -14,6 +14,8 @@ pub const MANAGED_POLICY_CHARS: usize = 6144;
 pub const USER_INLINE_CHARS: usize = 2048;
 /// The total size of a group's inline policies, by [`policy_chars`].
 pub const GROUP_INLINE_CHARS: usize = 5120;
+/// The total size of a role's inline policies, by [`policy_chars`].
+pub const ROLE_INLINE_CHARS: usize = 10_240;
 /// The size of the policy that limits a key, by [`policy_chars`].
 pub const KEY_LIMIT_CHARS: usize = 2048;
 /// The managed policies attached to one user or group.

@@ -8,6 +8,7 @@ mod parse;
 mod pattern;
 mod principals;
 mod statement;
+mod trust;
 mod truth;
 
 pub(crate) use pattern::Pattern;
@@ -24,6 +25,8 @@ pub enum PolicyKind {
     Identity,
     /// On a bucket. Each statement has a principal.
     Bucket,
+    /// On a role: who may assume it. Each statement has a principal, and none has a resource.
+    Trust,
 }
 
 /// The reason why a document is refused.
@@ -86,6 +89,17 @@ impl AccessPolicy {
     #[must_use]
     pub fn parse_stored(text: &str, kind: PolicyKind) -> Self {
         Self::parse(text, kind).unwrap_or_else(|_| Self::deny_all())
+    }
+
+    /// One policy with the statements of all, as a session's policies count together.
+    #[must_use]
+    pub fn union<'a>(policies: impl IntoIterator<Item = &'a Self>) -> Self {
+        let statements = policies.into_iter().flat_map(|it| &it.statements);
+        Self {
+            statements: statements.cloned().collect(),
+            is_public: false,
+            is_unreadable: false,
+        }
     }
 
     /// The substitute for a stored policy that can't be read.

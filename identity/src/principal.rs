@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{AccessPolicy, Account, KeyLimit, KeyPolicy, User, arn};
+use crate::{AccessPolicy, Account, KeyLimit, KeyPolicy, User, UserKind, arn};
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +45,33 @@ pub struct Identity {
     pub access_key_id: String,
     /// The inline and attached policies of the user and of the user's groups.
     pub policies: Vec<GrantedPolicy>,
-    /// An upper bound on the rights of this key. It grants nothing.
+    /// An upper bound on the rights of this key, or the policies of a session. It grants nothing.
     pub key_limit: Option<KeyLimit>,
+    /// Set for temporary credentials.
+    pub session: Option<SessionFacts>,
+}
+
+/// What sets temporary credentials apart from a permanent key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionFacts {
+    /// How they were obtained.
+    pub origin: SessionOrigin,
+    /// The value of `aws:TokenIssueTime`, in milliseconds since 1970.
+    pub issued_ms: u64,
+}
+
+/// How temporary credentials were obtained. A chain of sessions has the origin of its first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SessionOrigin {
+    /// With this permanent access key.
+    Key(String),
+    /// With a token of an OpenID Connect provider.
+    WebIdentity {
+        /// The provider's name: its issuer without the scheme.
+        provider: String,
+        /// The claim `sub`.
+        subject: String,
+    },
 }
 
 /// A policy that applies to a user.
@@ -68,6 +93,7 @@ impl Identity {
             access_key_id: access_key_id.into(),
             policies: Vec::new(),
             key_limit: None,
+            session: None,
         }
     }
 
@@ -99,21 +125,69 @@ impl Identity {
         }
     }
 
-    /// The ARN of the user, or of the account's root.
+    /// The permanent key that this is, or that its session was obtained with.
     #[must_use]
-    pub fn arn(&self) -> String {
-        match &self.user {
-            Some(user) => arn::user(self.account.id, &user.path, &user.name),
-            None => arn::root(self.account.id),
+    pub fn permanent_key(&self) -> Option<&str> {
+        match self.session.as_ref().map(|it| &it.origin) {
+            None => Some(&self.access_key_id),
+            Some(SessionOrigin::Key(key)) => Some(key),
+            Some(SessionOrigin::WebIdentity { .. }) => None,
         }
     }
 
-    /// The value of `aws:userid`: the id of the user, or of the account for a root key.
+    /// The user, unless it is a role or a federated user.
+    #[must_use]
+    pub fn iam_user(&self) -> Option<&User> {
+        self.user.as_ref().filter(|it| it.kind == UserKind::Iam)
+    }
+
+    /// Whether it is the session of a role or of a federated user. Those own no access keys.
+    #[must_use]
+    pub fn is_assumed(&self) -> bool {
+        self.user.is_some() && self.iam_user().is_none()
+    }
+
+    /// The ARN that GetCallerIdentity returns.
+    #[must_use]
+    pub fn arn(&self) -> String {
+        let account = self.account.id;
+        let Some(user) = &self.user else {
+            return arn::root(account);
+        };
+        match &user.kind {
+            UserKind::Iam => arn::user(account, &user.path, &user.name),
+            UserKind::Role { session_name } => arn::assumed_role(account, &user.name, session_name),
+            UserKind::Federated { provider, subject } => {
+                format!(
+                    "{}{account}:federated-user/{provider}/{subject}",
+                    arn::STS_PREFIX
+                )
+            }
+        }
+    }
+
+    /// The value of `aws:PrincipalArn`: for a role's session, the ARN of the role.
+    #[must_use]
+    pub fn principal_arn(&self) -> String {
+        match &self.user {
+            Some(user) if matches!(user.kind, UserKind::Role { .. }) => {
+                arn::role(self.account.id, &user.path, &user.name)
+            }
+            _ => self.arn(),
+        }
+    }
+
+    /// The value of `aws:userid`.
     #[must_use]
     pub fn user_id(&self) -> String {
-        match &self.user {
-            Some(user) => user.id.clone(),
-            None => self.account.id.to_string(),
+        let Some(user) = &self.user else {
+            return self.account.id.to_string();
+        };
+        match &user.kind {
+            UserKind::Iam => user.id.clone(),
+            UserKind::Role { session_name: name } | UserKind::Federated { subject: name, .. } => {
+                format!("{}:{name}", user.id)
+            }
         }
     }
 }

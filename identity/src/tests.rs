@@ -4,13 +4,14 @@ mod covering;
 mod language;
 mod properties;
 mod rules;
+mod sessions;
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use crate::{
-    AccessPolicy, Account, AccountId, GrantedPolicy, Identity, KeyLimit, PolicyKind, User,
+    AccessPolicy, Account, AccountId, GrantedPolicy, Identity, KeyLimit, PolicyKind, User, UserKind,
 };
 
 fn other_account() -> Account {
@@ -50,6 +51,7 @@ fn user(account: Account, name: &str, statements: &Value) -> Identity {
     });
     Identity {
         user: Some(User {
+            kind: UserKind::Iam,
             id: format!("AID{name}"),
             name: name.to_owned(),
             path: "/".to_owned(),

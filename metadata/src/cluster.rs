@@ -51,6 +51,18 @@ pub struct ClusterProcess {
     /// does not say.
     #[serde(default)]
     pub master_keys: Option<Vec<String>>,
+    /// Set while it can't write its audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit_failure: Option<AuditFailure>,
+}
+
+/// Why a process can't write its audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditFailure {
+    /// For an operator.
+    pub cause: String,
+    /// Whether it refuses requests meanwhile.
+    pub is_strict: bool,
 }
 
 impl ClusterProcess {

@@ -316,6 +316,7 @@ mod repair;
 mod samples;
 mod sealing;
 mod secrets;
+mod sessions;
 mod settings;
 mod snapshot_jobs;
 mod snapshot_reads;

@@ -29,7 +29,7 @@ pub use object_lock::{
 };
 pub use quota::{AccountRoom, AccountUsage, OverQuota, Quota};
 pub use rate_limit::{NamedRateLimit, RateLimit, RateLimited};
-pub use seal::{Encryption, MasterKeyUse, Rewrapped, Seal, WrappedRow};
+pub use seal::{Encryption, KmsEncryption, MasterKeyUse, Rewrapped, Seal, WrappedRow};
 
 /// A bucket's number: names can be reused, numbers are not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //!
 //! [`server`] is what clients connect to. The rest is for connections that Holdfast opens: [`wire`] is the stream below HTTP, plain or TLS, to a host that an operator or a command line
 //! named. [`guard`] is for addresses that could be turned against the machine we run on (webhooks,
-//! later sign-on providers and replication targets): the name is resolved once, every address is
+//! identity providers): the name is resolved once, every address is
 //! checked, and only a checked one is connected to, so that neither a name that changes its mind
 //! nor a redirect reaches what was not meant. [`post`] is one bounded HTTP exchange over that.
 //! [`peers`] is how the processes of a cluster prove themselves to each other, and [`client`] opens
@@ -11,6 +11,7 @@
 pub mod address;
 mod buffered;
 pub mod client;
+mod fetch;
 pub mod guard;
 pub mod peers;
 pub mod post;
@@ -20,6 +21,7 @@ pub mod url;
 pub mod wire;
 
 pub use address::{Allowance, Reach, reach};
+pub use fetch::{FetchError, fetch};
 pub use guard::{DialError, Net, SystemNet};
 pub use post::{PostError, Poster, Reply};
 pub use trust::Trust;

@@ -63,17 +63,48 @@ pub struct Poster {
     wire: Wire,
     allowance: Allowance,
     authorization: Option<HeaderValue>,
+    content_type: &'static str,
     net: Arc<dyn Net>,
     deadline: Duration,
     idle: Mutex<Vec<Kept>>,
 }
 
 /// A connection between two POSTs.
-struct Kept {
-    sender: http1::SendRequest<Full<Bytes>>,
+pub(crate) struct Kept {
+    pub(crate) sender: http1::SendRequest<Full<Bytes>>,
     opened: Instant,
     /// Of the task that moves its bytes, which must not outlive it.
     task: Task,
+}
+
+impl Kept {
+    pub(crate) async fn open(
+        net: &dyn Net,
+        url: &HttpUrl,
+        wire: &Wire,
+        allowance: Allowance,
+    ) -> Result<Self, PostError> {
+        let host = url.host();
+        let stream = dial(net, host, url.port(), allowance).await?;
+        let stream = wire.over(stream).await.map_err(|source| PostError::Tls {
+            host: host.to_owned(),
+            source,
+        })?;
+        let (sender, connection) = http1::Builder::new()
+            .max_buf_size(MAX_HEAD_LEN)
+            .max_headers(MAX_HEADERS)
+            .handshake(TokioIo::new(stream))
+            .await?;
+        let task = tokio::spawn(async move {
+            // Its end shows in the sender.
+            let _ = connection.await;
+        });
+        Ok(Self {
+            sender,
+            opened: Instant::now(),
+            task: Task(task.abort_handle()),
+        })
+    }
 }
 
 struct Task(AbortHandle);
@@ -104,10 +135,18 @@ impl Poster {
             wire,
             allowance,
             authorization,
+            content_type: "application/json",
             net,
             deadline,
             idle: Mutex::default(),
         }
+    }
+
+    /// Posts bodies of another type than JSON.
+    #[must_use]
+    pub const fn with_content_type(mut self, content_type: &'static str) -> Self {
+        self.content_type = content_type;
+        self
     }
 
     /// Posts JSON; what the other side answered.
@@ -127,42 +166,15 @@ impl Poster {
                 return Ok(self.finish(response, kept).await);
             }
         }
-        let mut fresh = self.open().await?;
+        let mut fresh = Kept::open(&*self.net, &self.url, &self.wire, self.allowance).await?;
         let response = fresh.sender.send_request(self.request(body)?).await?;
         Ok(self.finish(response, fresh).await)
-    }
-
-    async fn open(&self) -> Result<Kept, PostError> {
-        let host = self.url.host();
-        let stream = dial(&*self.net, host, self.url.port(), self.allowance).await?;
-        let stream = self
-            .wire
-            .over(stream)
-            .await
-            .map_err(|source| PostError::Tls {
-                host: host.to_owned(),
-                source,
-            })?;
-        let (sender, connection) = http1::Builder::new()
-            .max_buf_size(MAX_HEAD_LEN)
-            .max_headers(MAX_HEADERS)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        let task = tokio::spawn(async move {
-            // Its end shows in the sender.
-            let _ = connection.await;
-        });
-        Ok(Kept {
-            sender,
-            opened: Instant::now(),
-            task: Task(task.abort_handle()),
-        })
     }
 
     fn request(&self, body: Bytes) -> Result<Request<Full<Bytes>>, PostError> {
         let mut request = Request::post(self.url.path_and_query())
             .header(HOST, self.url.authority())
-            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_TYPE, self.content_type)
             .header(USER_AGENT, concat!("holdfast/", env!("CARGO_PKG_VERSION")));
         if let Some(value) = &self.authorization {
             request = request.header(AUTHORIZATION, value);

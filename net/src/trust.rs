@@ -63,6 +63,15 @@ impl Trust {
         })
     }
 
+    /// The authorities in a PEM text, and no others.
+    ///
+    /// # Errors
+    /// If there is none in it.
+    pub fn of_pem(text: &str) -> Result<Self, TlsError> {
+        let found = CertificateDer::pem_slice_iter(text.as_bytes());
+        Self::new(found.flatten().collect(), Names::Checked)
+    }
+
     pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         names: Names,

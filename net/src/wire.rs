@@ -73,7 +73,19 @@ impl Wire {
         Self::trusting(Trust::of_machine()?, host)
     }
 
-    /// The same, trusting these certificates.
+    /// The wire for a URL. For HTTPS it trusts `trust`, or else this machine's authorities.
+    ///
+    /// # Errors
+    /// See [`TlsError`].
+    pub fn for_url(url: &crate::HttpUrl, trust: Option<Trust>) -> Result<Self, TlsError> {
+        match (url.is_tls(), trust) {
+            (false, _) => Ok(Self::Plain),
+            (true, Some(trust)) => Self::trusting(trust, url.host()),
+            (true, None) => Self::tls(url.host()),
+        }
+    }
+
+    /// TLS that trusts these certificates.
     ///
     /// # Errors
     /// See [`TlsError`].

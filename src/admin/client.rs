@@ -20,7 +20,7 @@ use super::local::{Credentials, Local};
 use crate::cli::ConnectionArgs;
 use crate::config::DEFAULT_REGION;
 use crate::endpoint::Endpoint;
-use crate::sign::{ToSign, sha256_hex, sign};
+use crate::sign::{ToSign, sha256_hex, sign_with};
 
 /// Sends requests to one server, signed if there is a key.
 pub(super) struct Client {
@@ -127,10 +127,19 @@ impl Client {
             .uri(path_and_query)
             .header(HOST, self.endpoint.authority())
             .header(CONTENT_TYPE, "application/json");
-        if let Some(Credentials { key, .. }) = &self.credentials {
+        if let Some(Credentials { key, token, .. }) = &self.credentials {
             let content_sha256 = sha256_hex(&body);
-            let signed = sign(
+            let token = Vec::from_iter(
+                token
+                    .iter()
+                    .map(|it| ("x-amz-security-token", it.trim().to_owned())),
+            );
+            for (name, value) in &token {
+                request = request.header(*name, value);
+            }
+            let signed = sign_with(
                 key,
+                &token,
                 &ToSign {
                     method: &method,
                     host: self.endpoint.authority(),

@@ -22,6 +22,8 @@ use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 /// A key and where it was found.
 pub(super) struct Credentials {
     pub(super) key: Key,
+    /// The session token, if the key is temporary.
+    pub(super) token: Option<String>,
     /// Completes "the key from ...".
     pub(super) source: String,
 }
@@ -127,7 +129,8 @@ impl<'a> Local<'a> {
         let mut problems = Vec::new();
         let source = format!("{ACCESS_KEY} and {SECRET_KEY}");
         if let Some(key) = pair(&self.variables, [ACCESS_KEY, SECRET_KEY])? {
-            return Ok(Credentials { key, source });
+            let token = self.variables.get("HOLDFAST_SESSION_TOKEN").cloned();
+            return Ok(Credentials { key, token, source });
         }
         if let Some(data) = &self.args.data
             && let Some(found) = root_key(data, &mut problems)?
@@ -139,7 +142,11 @@ impl<'a> Local<'a> {
             let source = service.environment_file.display().to_string();
             let key = pair(&service.variables, [ACCESS_KEY, SECRET_KEY]);
             if let Some(key) = key.with_context(|| source.clone())? {
-                return Ok(Credentials { key, source });
+                return Ok(Credentials {
+                    key,
+                    token: None,
+                    source,
+                });
             }
         }
         if self.args.data.is_none() {
@@ -152,14 +159,10 @@ impl<'a> Local<'a> {
             }
         }
         // Last, because they are often the key of another service.
-        if self.variables.contains_key("AWS_SESSION_TOKEN") {
-            problems.push(format!(
-                "{} is a temporary key, which the admin API does not accept",
-                AWS[0]
-            ));
-        } else if let Some(key) = pair(&self.variables, AWS)? {
+        if let Some(key) = pair(&self.variables, AWS)? {
             let source = format!("{} ({})", AWS.join(" and "), problems.join("; "));
-            return Ok(Credentials { key, source });
+            let token = self.variables.get("AWS_SESSION_TOKEN").cloned();
+            return Ok(Credentials { key, token, source });
         }
         bail!(
             "no key to sign with: {}. Set {ACCESS_KEY} and {SECRET_KEY}, or name the server's data \
@@ -222,6 +225,7 @@ fn root_key(data: &Path, problems: &mut Vec<String>) -> anyhow::Result<Option<Cr
             access_key: pair.access_key,
             secret_key: pair.secret_key,
         },
+        token: None,
         source: file.display().to_string(),
     }))
 }

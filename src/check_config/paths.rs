@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use holdfast_net::peers::PeerRole;
 use rustix::fs::{Access, access};
 
-use crate::config::{Config, DEFAULT_DATA, Role};
+use crate::config::{Config, DEFAULT_DATA, Destination, Role, given};
 use crate::start::root_key_file;
 
 /// The problems with the paths that `role` uses; with all that the file names if there is no role.
@@ -28,12 +28,45 @@ pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
     for drive in &config.storage_node.drives {
         check("storage_node.drives", &|| writable_folder(drive));
     }
+    check("audit.target", &|| audit_target(config));
+    check("kms.key_file", &|| config.kms.service().map(drop));
+    if let Some(file) = given(&config.kms.vault_token_file) {
+        let read = || {
+            access(&file, Access::READ_OK).with_context(|| format!("can't read {}", file.display()))
+        };
+        check("kms.vault_token_file", &read);
+    }
+    if let Some(folder) = given(&config.gateway.oidc_secrets) {
+        let read = || {
+            folder
+                .read_dir()
+                .map(drop)
+                .with_context(|| format!("can't read {}", folder.display()))
+        };
+        check("gateway.oidc_secrets", &read);
+    }
     let setting = match config.peers.secret {
         Some(_) => "peers.secret",
         None => "peers.certs",
     };
     check(setting, &|| peers(config, role));
     problems
+}
+
+/// A start creates the audit file, but not its folder.
+fn audit_target(config: &Config) -> anyhow::Result<()> {
+    match config.audit.destination() {
+        Ok(Some(Destination::File(file))) if file.is_dir() => {
+            bail!("{} is a folder: name a file in it", file.display())
+        }
+        Ok(Some(Destination::File(file))) if file.exists() => access(&file, Access::WRITE_OK)
+            .with_context(|| format!("this user can't write to {}", file.display())),
+        Ok(Some(Destination::File(file))) => {
+            writable_folder(Path::new(".").join(file).parent().unwrap_or(Path::new("/")))
+        }
+        Ok(Some(Destination::Webhook(url))) => config.audit.poster(url).map(drop),
+        _ => Ok(()),
+    }
 }
 
 /// A start creates the data folder, so one that is missing needs a writable parent.

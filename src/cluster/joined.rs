@@ -1,12 +1,13 @@
 //! A gateway or worker joins its cluster: the database, what is fixed in it, the keys, and the nodes.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::{AdminFacts, KeyPair};
+use holdfast_gateway::audit::AuditLog;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
@@ -111,6 +112,8 @@ pub(super) struct Joined {
     pub(super) worker_id: Option<Uuid>,
     /// The same of its gateway.
     pub(super) gateway_id: Option<Uuid>,
+    /// Once it is set, heartbeats report its failures.
+    pub(super) audit: Arc<OnceLock<AuditLog>>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
@@ -163,6 +166,7 @@ impl Joined {
             admin_address: address_of(admin, settings.tls.is_some()),
             region: Some(region.clone()),
             reaches: Vec::new(),
+            audit_failure: None,
             master_keys: None,
         };
         let rows: Vec<ClusterProcess> = roles.iter().map(row).collect();
@@ -171,8 +175,10 @@ impl Joined {
         let reads = roles
             .contains(&ProcessRole::Gateway)
             .then(|| ReadsReporter::new(config.garbage_grace_seconds));
+        let audit = Arc::<OnceLock<AuditLog>>::default();
         let mut presence = Presence {
             rows,
+            audit: Arc::clone(&audit),
             reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
@@ -212,6 +218,7 @@ impl Joined {
             facts,
             worker_id,
             gateway_id,
+            audit,
             sharing,
             presence,
         })
@@ -272,21 +279,30 @@ async fn warn_of_servers(
     Ok(())
 }
 
-/// Where other processes reach a listener of this one: by its host's name, unless it is for this
-/// machine alone.
+/// Where other processes reach a listener of this one: at its address, or if it listens on all
+/// addresses by the host's name.
 fn address_of(listener: SocketAddr, is_https: bool) -> String {
     let scheme = if is_https { "https" } else { "http" };
     let port = listener.port();
     if !listener.ip().is_unspecified() {
         return format!("{scheme}://{listener}");
     }
-    let host = host::name().unwrap_or_else(|| "localhost".to_owned());
-    format!("{scheme}://{host}:{port}")
+    let named = std::env::var("HOLDFAST_ADVERTISE_HOST")
+        .ok()
+        .filter(|it| !it.is_empty());
+    let host = named
+        .or_else(host::name)
+        .unwrap_or_else(|| "localhost".to_owned());
+    match host.parse() {
+        Ok(address) => format!("{scheme}://{}", SocketAddr::new(address, port)),
+        Err(_) => format!("{scheme}://{host}:{port}"),
+    }
 }
 
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
     rows: Vec<ClusterProcess>,
+    audit: Arc<OnceLock<AuditLog>>,
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
@@ -301,6 +317,7 @@ impl Presence {
         for row in &mut self.rows {
             row.reaches.clone_from(&reaches);
             row.master_keys = Some(self.master_keys.names());
+            row.audit_failure = self.audit.get().and_then(AuditLog::failure);
             let in_use = self.metadata.announce(row.clone()).await?;
             self.master_keys.follow(in_use);
             if let (ProcessRole::Gateway, Some(reads)) = (row.role, &self.reads) {

@@ -1,10 +1,10 @@
 //! `[tls]` and what `[gateway]` says of proxies: how clients reach the listeners.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use holdfast_net::HttpUrl;
 use holdfast_net::server::{NamedBy, Network, Proxies, TlsFiles};
+use holdfast_net::{HttpUrl, Trust, Wire};
 use serde::{Deserialize, Deserializer};
 
 /// Says where the certificate is; wins over the file.
@@ -112,6 +112,14 @@ pub(crate) fn public_url(text: &str) -> Result<Option<HttpUrl>, String> {
             "`{text}` is not an address like https://s3.example.com"
         )),
     }
+}
+
+/// How a service is reached. Its certificate is checked against `ca_file`, or if that is empty against the machine's.
+pub(super) fn wire(url: &HttpUrl, ca_file: &Path) -> anyhow::Result<Wire> {
+    let trust = super::given(ca_file)
+        .map(|file| Trust::of_file(&file))
+        .transpose()?;
+    Ok(Wire::for_url(url, trust)?)
 }
 
 /// Networks, from texts.

@@ -135,7 +135,8 @@ const USAGE: &[Group] = &[
     },
     // These are for `holdfast admin` and `bench`, which often share a server's environment.
     Group {
-        names: "HOLDFAST_ADMIN_ENDPOINT HOLDFAST_CA_FILE HOLDFAST_ENDPOINT HOLDFAST_STORE",
+        names: "HOLDFAST_ADMIN_ENDPOINT HOLDFAST_CA_FILE HOLDFAST_ENDPOINT HOLDFAST_STORE \
+                HOLDFAST_SESSION_TOKEN",
         roles: ALL,
         reason: "",
     },
@@ -162,6 +163,11 @@ const USAGE: &[Group] = &[
         reason: "only gateways and workers handle objects",
     },
     Group {
+        names: "audit.target audit.strict audit.token_file audit.ca_file",
+        roles: WITH_METADATA,
+        reason: "only gateways and workers receive the requests of users",
+    },
+    Group {
         names: "HOLDFAST_REGION",
         roles: WITH_METADATA,
         reason: "set a storage node's region with storage_node.region",
@@ -184,7 +190,7 @@ const USAGE: &[Group] = &[
         reason: "it is the zone of a gateway or worker. The zone of drives is storage_node.zone",
     },
     Group {
-        names: "metadata.servers HOLDFAST_REVIVE_ROOT_KEY",
+        names: "metadata.servers HOLDFAST_REVIVE_ROOT_KEY HOLDFAST_ADVERTISE_HOST",
         roles: &[Gateway, Worker, Cluster],
         reason: "only the gateways and workers of a cluster use this",
     },
@@ -193,7 +199,9 @@ const USAGE: &[Group] = &[
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
                 HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_NEW_BUCKET_ACLS \
-                gateway.public_url HOLDFAST_PUBLIC_URL admin.console",
+                gateway.public_url HOLDFAST_PUBLIC_URL admin.console gateway.oidc_secrets \
+                kms.key_file kms.vault_url kms.vault_mount kms.vault_token_file kms.vault_ca_file \
+                kms.default_key kms.cache_seconds",
         roles: &[Serve, Gateway, Cluster],
         reason: "it does not serve S3",
     },

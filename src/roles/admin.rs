@@ -125,6 +125,7 @@ pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -
         rate_limits: Arc::clone(&gateway.rate_limits),
         verifier: gateway.verifier(ADMIN_SERVICE),
         traffic: Arc::clone(&gateway.traffic),
+        audit: gateway.audit.clone(),
         clock: Arc::clone(&cluster.clock),
     })
 }

@@ -42,6 +42,8 @@ impl Gateway {
             metadata: self.cluster.metadata.clone(),
             s3: Arc::clone(&s3),
             admin,
+            iam: self.iam.clone(),
+            audit: self.audit.clone(),
             region: self.cluster.first_region.to_string(),
             cluster: self.cluster.id.to_string(),
             s3_listener: (scheme, addresses.s3),

@@ -8,10 +8,12 @@ use holdfast_admin::DEFAULT_POLICY;
 use holdfast_admin::traffic::TrafficHistory;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::Blobs;
+use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam::Iam;
 use holdfast_gateway::iam::api::IamApi;
 use holdfast_gateway::metrics::Metrics;
+use holdfast_gateway::oidc::Issuers;
 use holdfast_gateway::ops::{self, DebtReporter, DebtWriter, GatewayParts};
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::address::Addressing;
@@ -22,6 +24,7 @@ use holdfast_types::FragmentStore;
 use tokio::task::JoinHandle;
 
 use super::Cluster;
+use super::worker::this_process;
 use crate::start::{S3Settings, Settings};
 
 /// See the module.
@@ -30,6 +33,8 @@ pub(crate) struct Gateway {
     pub(crate) operations: ops::Gateway,
     pub(crate) blobs: Blobs,
     pub(crate) metrics: Metrics,
+    pub(crate) audit: AuditLog,
+    pub(super) iam: Iam,
     pub(crate) traffic: Arc<TrafficHistory>,
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitKeeper>,
@@ -67,13 +72,23 @@ impl Gateway {
             metrics: metrics.clone(),
             keyring,
             new_bucket_ownership: settings.s3.new_bucket_ownership,
-        });
+        })
+        .with_kms(settings.kms.open(&metrics)?);
+        let audit = match settings.audit.open(&operations, clock)? {
+            Some(target) => {
+                AuditLog::start(this_process(), Arc::clone(clock), target, metrics.clone())
+            }
+            None => AuditLog::in_memory(this_process(), Arc::clone(clock)),
+        };
+        let issuers = Issuers::new(settings.s3.oidc_secrets.clone());
         let rate_limits = Arc::new(RateLimitKeeper::new(metadata.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
         Ok(Self {
             cluster: cluster.clone(),
             operations,
             blobs,
+            audit,
+            iam: Iam::new(metadata.clone(), Arc::clone(clock)).with_issuers(issuers),
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
@@ -91,10 +106,7 @@ impl Gateway {
             verifier = verifier.with_version_2();
         }
         let iam = IamApi::new(
-            Iam::new(
-                self.cluster.metadata.clone(),
-                Arc::clone(&self.cluster.clock),
-            ),
+            self.iam.clone(),
             Arc::clone(&self.credentials) as _,
             self.rate_limits.limits().clone(),
         );
@@ -109,6 +121,7 @@ impl Gateway {
             limits: self.rate_limits.limits().clone(),
         })
         .with_iam(iam)
+        .with_audit(self.audit.clone())
         .with_websites(&settings.website_domains);
         pipeline.with_read_modes(Arc::new(self.operations.clone()))
     }
@@ -124,8 +137,9 @@ impl Gateway {
         .also_for(self.cluster.region.as_str())
     }
 
-    /// Waits for the commits and clean-ups that requests left running.
+    /// Waits for the audit events, commits and clean-ups that requests left behind.
     pub(crate) async fn drain(&self) {
+        self.audit.close().await;
         self.rate_reader.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())
             .await

@@ -1,11 +1,13 @@
 //! The settings of the S3 listener that decide how it is addressed and what it accepts.
 
+use std::path::PathBuf;
+
 use anyhow::{anyhow, bail};
 use holdfast_identity::ObjectOwnership;
 use holdfast_net::HttpUrl;
 
 use crate::cli::S3Args;
-use crate::config::{GatewayConfig, check_distinct, check_domain, public_url};
+use crate::config::{GatewayConfig, check_distinct, check_domain, given, public_url};
 
 /// Flags and environment over the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub(crate) struct S3Settings {
     /// Where users reach S3.
     pub(crate) public_url: Option<HttpUrl>,
     pub(crate) signature_v2: bool,
+    /// The folder with the secret files of OpenID Connect providers.
+    pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
     pub(crate) new_bucket_ownership: ObjectOwnership,
 }
@@ -33,6 +37,7 @@ impl S3Settings {
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,
             signature_v2: args.signature_v2.unwrap_or(file.signature_v2),
+            oidc_secrets: given(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
             } else {

@@ -23,8 +23,8 @@ use super::lifecycle_day::{self, LIFECYCLE_DAY_SECONDS};
 use super::s3_settings::S3Settings;
 use crate::cli::ServeArgs;
 use crate::config::{
-    ADMIN_LISTEN, Config, METADATA_URL, METRICS_TOKEN_FILE, MetadataConfig, PeersConfig, Role,
-    StorageNodeConfig, TLS_CERT, TLS_KEY, TlsConfig, loopback, proxies,
+    ADMIN_LISTEN, AuditConfig, Config, KmsConfig, METADATA_URL, METRICS_TOKEN_FILE, MetadataConfig,
+    PeersConfig, Role, StorageNodeConfig, TLS_CERT, TLS_KEY, TlsConfig, loopback, proxies,
 };
 
 /// What `serve` goes by.
@@ -40,6 +40,9 @@ pub(crate) struct Settings {
     pub(crate) admin_listen: SocketAddr,
     pub(crate) has_console: bool,
     pub(crate) s3: S3Settings,
+    pub(crate) audit: AuditConfig,
+    /// The default in a process that does not serve S3.
+    pub(crate) kms: KmsConfig,
     /// HTTPS, where it is asked for.
     pub(crate) tls: Option<TlsFiles>,
     pub(crate) proxies: Proxies,
@@ -144,6 +147,12 @@ impl Settings {
                 }),
             has_console: config.admin.console.unwrap_or(true),
             s3,
+            audit: config.audit,
+            kms: if role.uses("kms.key_file") {
+                config.kms
+            } else {
+                KmsConfig::default()
+            },
             tls,
             proxies,
             peers: config.peers,

@@ -47,7 +47,8 @@ listen console
   server b 127.0.0.1:{gateways[1][1]}
 """
 # Below the ports of the other tests, and of outgoing connections.
-PORTS = iter(range(10_000 + os.getpid() % 40 * 100, 14_000))
+FIRST_PORT, LAST_PORT = map(int, os.environ.get("HOLDFAST_TEST_PORTS", "10000-14000").split("-"))
+PORTS = iter(range(FIRST_PORT + os.getpid() * 100 % (LAST_PORT - FIRST_PORT), LAST_PORT))
 
 
 def wait(what, is_so):
@@ -71,11 +72,13 @@ def fetch(url, method="GET", body=None, headers=None):
 
 
 class Store:
-    """`console`, `s3_url` and `admin_url` are its addresses."""
+    """`console`, `s3_url` and `admin_url` are its addresses. `config` is added to its configuration files."""
 
-    def __init__(self):
+    def __init__(self, config=""):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-console-"))
         self.folder.chmod(0o755)
+        (self.folder / "secrets").mkdir()
+        self.config = config
         self.processes = []
         names = [("HOLDFAST_ACCESS_KEY", "HOLDFAST_SECRET_KEY"), ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")]
         self.environment = {
@@ -118,10 +121,11 @@ class Store:
     def admin(self, words):
         return self.shell(f"holdfast admin --endpoint {self.admin_url} {words}")
 
-    def client(self, service):
-        config = Config(s3={"addressing_style": "path"}) if service == "s3" else None
-        return boto3.client(service, "us-east-1", endpoint_url=self.s3_url, aws_access_key_id=ROOT_KEY[0],
-                            aws_secret_access_key=ROOT_KEY[1], config=config)
+    def client(self, service, key=ROOT_KEY, url=None, **options):
+        """A `key` with a third part is temporary. `options` are botocore's."""
+        names = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
+        config = Config(s3={"addressing_style": "path"}, **options)
+        return boto3.client(service, "us-east-1", endpoint_url=url or self.s3_url, config=config, **dict(zip(names, key)))
 
     def new_user(self, name, *statements):
         """The key of a new user who is allowed each (actions, resource) or (actions, resource, condition)."""
@@ -148,8 +152,9 @@ class Serve(Store):
         s3, admin = next(PORTS), next(PORTS)
         self.s3_url, self.admin_url = f"http://127.0.0.1:{s3}", f"http://127.0.0.1:{admin}"
         self.console = f"{self.admin_url}/console/"
-        self.command = [BINARY, "serve", "--data", "data", "--listen", f"127.0.0.1:{s3}", "--admin-listen",
-                        f"127.0.0.1:{admin}"]
+        (self.folder / "serve.toml").write_text(f'[gateway]\noidc_secrets = "secrets"\n{self.config}')
+        self.command = [BINARY, "serve", "--config", "serve.toml", "--data", "data", "--listen", f"127.0.0.1:{s3}",
+                        "--admin-listen", f"127.0.0.1:{admin}"]
         screen, terminal = pty.openpty()
         self.run("serve", *self.command, stdout=terminal)
         self.await_port("serve", admin)
@@ -190,6 +195,7 @@ class Cluster(Store):
             self.start_role("gateway", f"g{number}", admin, f"""[gateway]
                 listen = "127.0.0.1:{own}"
                 public_url = "{self.s3_url}"
+                oidc_secrets = "secrets"
                 client_address = "x-forwarded-for"
                 trusted_proxies = ["127.0.0.1"]""")
         (self.folder / "haproxy.cfg").write_text(PROXY.format(s3=s3, console=console, gateways=gateways))
@@ -216,7 +222,7 @@ class Cluster(Store):
         return self.run(name, BINARY, command, "--config", f"{name}.toml", *options)
 
     def start_role(self, role, name, port, config):
-        config += '\n[metadata]\nfailover = "standbys"'
+        config += f'\n[metadata]\nfailover = "standbys"\n{self.config}'
         process = self.start_process(role, name, config, "--data", name, "--admin-listen", f"127.0.0.1:{port}")
         self.await_port(name, port)
         return process
@@ -258,7 +264,7 @@ class Tab:
         self.context = browser.new_context(locale="en-GB", **options)
         self.context.set_default_timeout(TIMEOUT_MS)
         if os.environ.get("HOLDFAST_TEST_WEB_SOURCES"):
-            self.context.route(re.compile(r"\.(js|css)$"), lambda route: route.fulfill(
+            self.context.route(re.compile(rf"^{re.escape(store.console)}.*\.(js|css)$"), lambda route: route.fulfill(
                 path=ROOT / "console/web" / route.request.url.removeprefix(store.console)))
         self.page = self.context.new_page()
         self.page.on("pageerror", lambda error: self.problems.append(error.stack))

@@ -25,6 +25,8 @@ pub(crate) struct Signer {
     pub(crate) access_key: String,
     /// Its secret.
     pub(crate) secret_key: String,
+    /// The session token of a temporary key.
+    pub(crate) token: Option<String>,
     /// The region of the scope.
     pub(crate) region: String,
     /// The service of the scope.
@@ -60,6 +62,7 @@ impl Client {
             signer: Signer {
                 access_key: access_key.to_owned(),
                 secret_key: secret_key.to_owned(),
+                token: None,
                 region: "us-east-1".to_owned(),
                 service: "s3".to_owned(),
                 skew_s: 0,
@@ -262,8 +265,14 @@ impl Client {
         time: SystemTime,
     ) -> (Vec<(String, String)>, Vec<(String, String)>, String) {
         let signer = &self.signer;
-        let identity =
-            Credentials::new(&signer.access_key, &signer.secret_key, None, None, "test").into();
+        let identity = Credentials::new(
+            &signer.access_key,
+            &signer.secret_key,
+            signer.token.clone(),
+            None,
+            "test",
+        )
+        .into();
         let parameters = v4::SigningParams::builder()
             .identity(&identity)
             .region(&signer.region)

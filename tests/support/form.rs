@@ -53,6 +53,12 @@ impl Client {
             ("x-amz-credential".to_owned(), scope),
             ("x-amz-date".to_owned(), stamp),
         ];
+        signed.extend(
+            signer
+                .token
+                .clone()
+                .map(|it| ("x-amz-security-token".to_owned(), it)),
+        );
         let mut conditions: Vec<Value> = vec![json!({ "bucket": bucket })];
         for (name, value) in fields.iter().chain(&signed) {
             conditions.push(json!(["eq", format!("${name}"), value]));

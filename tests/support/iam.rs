@@ -47,14 +47,71 @@ impl Client {
 
     /// Calls an IAM action that must succeed, and returns the response's root element.
     pub(crate) fn iam(&self, action: &str, parameters: &[(&str, &str)]) -> Element {
-        let mut form = format!("Action={action}&Version=2010-05-08");
+        self.query_api(("iam", "2010-05-08"), action, parameters)
+    }
+
+    /// Calls an STS action that must succeed, and returns a client with its temporary key.
+    pub(crate) fn session(&self, action: &str, parameters: &[(&str, &str)]) -> Self {
+        let response = self.query_api(("sts", "2011-06-15"), action, parameters);
+        let result = response.child(&format!("{action}Result"));
+        let key = result
+            .and_then(|it| it.child("Credentials"))
+            .expect("the response has credentials");
+        let client = self.with_key(key.text_of("AccessKeyId"), key.text_of("SecretAccessKey"));
+        client.signing(|signer| signer.token = Some(key.text_of("SessionToken").to_owned()))
+    }
+
+    /// Creates a role that trusts its account, the first one, and returns its ARN.
+    pub(crate) fn create_role(&self, name: &str, statements: &[Value]) -> String {
+        let trust = json!({"Effect": "Allow", "Principal": {"AWS": "100000000001"}, "Action": "sts:AssumeRole"});
+        self.iam(
+            "CreateRole",
+            &[
+                ("RoleName", name),
+                ("AssumeRolePolicyDocument", &policy_document(&[trust])),
+            ],
+        );
+        if !statements.is_empty() {
+            let policy = policy_document(statements);
+            self.iam(
+                "PutRolePolicy",
+                &[
+                    ("RoleName", name),
+                    ("PolicyName", "test"),
+                    ("PolicyDocument", &policy),
+                ],
+            );
+        }
+        format!("arn:aws:iam::100000000001:role/{name}")
+    }
+
+    /// A session of a role, with these statements as its session policy.
+    pub(crate) fn assume_role(&self, arn: &str, statements: &[Value]) -> Self {
+        let policy = policy_document(statements);
+        self.session(
+            "AssumeRole",
+            &[
+                ("RoleArn", arn),
+                ("RoleSessionName", "test"),
+                ("Policy", &policy),
+            ],
+        )
+    }
+
+    fn query_api(
+        &self,
+        (service, version): (&str, &str),
+        action: &str,
+        parameters: &[(&str, &str)],
+    ) -> Element {
+        let mut form = format!("Action={action}&Version={version}");
         for (name, value) in parameters {
             form.push_str(&format!("&{name}={}", encode(value, false)));
         }
         let call = Call::new("POST", "/")
             .header("content-type", "application/x-www-form-urlencoded")
             .body(form.as_bytes());
-        let client = self.signing(|signer| "iam".clone_into(&mut signer.service));
+        let client = self.signing(|signer| service.clone_into(&mut signer.service));
         Element::parse(&client.expect(200, &call).body)
     }
 

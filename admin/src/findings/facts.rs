@@ -4,9 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_gateway::audit::AuditLog;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
-use holdfast_metadata::cluster::SeenProcess;
+use holdfast_metadata::cluster::{AuditFailure, SeenProcess};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
@@ -45,6 +46,8 @@ pub(crate) struct Facts {
     pub(crate) certificates: Vec<(Option<String>, u64)>,
     pub(crate) writability: Writability,
     pub(crate) missing_keys: Vec<String>,
+    /// Of this process. Others report theirs with their heartbeats.
+    pub(crate) audit_failure: Option<AuditFailure>,
     /// Why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
     /// Why the metadata refuses writes.
@@ -129,6 +132,7 @@ pub(crate) struct Observer<'a> {
     pub(crate) nodes: Option<&'a RemoteStore>,
     pub(crate) policies: &'a PolicyCache,
     pub(crate) master_keys: &'a MasterKeys,
+    pub(crate) audit: &'a AuditLog,
 }
 
 impl Observer<'_> {
@@ -160,6 +164,7 @@ impl Observer<'_> {
             drives,
             writability,
             missing_keys: self.master_keys.missing(),
+            audit_failure: self.audit.failure(),
             read_error: metadata.healthy().err(),
             write_error: metadata.writable().err(),
             database,
@@ -224,6 +229,7 @@ impl Admin {
             nodes: self.nodes.as_ref().map(|nodes| &nodes.store),
             policies: &self.policies,
             master_keys: &self.master_keys,
+            audit: &self.audit,
         }
     }
 

@@ -82,6 +82,7 @@ fn serve() -> Facts {
         drive_conflicts: Vec::new(),
         certificates: Vec::new(),
         missing_keys: Vec::new(),
+        audit_failure: None,
         read_error: None,
         write_error: None,
         database: None,
@@ -163,6 +164,7 @@ impl Facts {
             admin_address: format!("http://{host}:9001"),
             region: Some(region(in_region)),
             reaches: Vec::new(),
+            audit_failure: None,
             master_keys: None,
         };
         self.rows().processes.push(SeenProcess {

@@ -1,26 +1,29 @@
-//! Changes accounts, users, groups, policies and keys: one route whose body names the change.
+//! Changes accounts, users, groups, roles, providers, policies and keys: one route whose body names the change.
 
 use std::fmt;
 
-use holdfast_gateway::iam::{Activation, Holder, KeyStatus, NewKey, NewPolicy, Session};
+use holdfast_gateway::iam::{Activation, Holder, KeyStatus, NewKey, NewPolicy, NewRole, Session};
 use holdfast_identity::limits::POLICY_VERSIONS;
+use holdfast_metadata::identity::OidcSettings;
 use holdfast_metadata::model::AccessKey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::roles::{RoleSettings, put_provider};
 use super::whole_list;
+use crate::api::JsonObject;
 use crate::endpoint::endpoints;
 use crate::route::{Call, Reply};
 use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Makes one change to accounts, users, groups, policies or keys.
+    /// Makes one change to accounts, users, groups, roles, providers, policies or keys.
     ChangeIam(; account): POST "/admin/v1/iam/changes",
         IamRequest => IamChangedView, change;
 }
 
-/// A user or a group, by name.
+/// A user, a group or a role, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HolderName {
@@ -28,6 +31,8 @@ pub enum HolderName {
     User(String),
     /// A group.
     Group(String),
+    /// A role.
+    Role(String),
 }
 
 impl HolderName {
@@ -35,6 +40,7 @@ impl HolderName {
         match self {
             Self::User(name) => Holder::User(name),
             Self::Group(name) => Holder::Group(name),
+            Self::Role(name) => Holder::Role(name),
         }
     }
 }
@@ -44,6 +50,7 @@ impl fmt::Display for HolderName {
         match self {
             Self::User(name) => write!(f, "user {name}"),
             Self::Group(name) => write!(f, "group {name}"),
+            Self::Role(name) => write!(f, "role {name}"),
         }
     }
 }
@@ -75,6 +82,26 @@ pub enum IamRequest {
     AddMember { group: String, user: String },
     /// Removes a user from a group.
     RemoveMember { group: String, user: String },
+    /// Creates a role without rights.
+    CreateRole {
+        name: String,
+        #[serde(default)]
+        settings: RoleSettings,
+    },
+    /// Changes the given settings of a role. Its sessions stay.
+    UpdateRole {
+        name: String,
+        settings: RoleSettings,
+    },
+    /// Deletes a role that has no policies, and ends its sessions.
+    DeleteRole { name: String },
+    /// Creates the OpenID Connect provider of an issuer, or replaces its settings. `docs/roles.md` lists them.
+    PutOidcProvider {
+        #[schemars(with = "JsonObject")]
+        settings: Box<OidcSettings>,
+    },
+    /// Deletes a provider by its issuer or name, and ends the sessions that were obtained with its tokens.
+    DeleteOidcProvider { name: String },
     /// Creates a managed policy.
     CreatePolicy { name: String, document: String },
     /// Puts a new version in force, and deletes the oldest one if the policy then has the maximum number.
@@ -126,6 +153,21 @@ impl fmt::Display for IamRequest {
             Self::RemoveMember { group, user } => {
                 write!(f, "remove user {user} from group {group}")
             }
+            Self::CreateRole { name, .. } => write!(f, "create role {name}"),
+            Self::UpdateRole { name, settings } => {
+                let given = [
+                    ("trust policy", settings.trust.is_some()),
+                    ("description", settings.description.is_some()),
+                    ("longest session", settings.max_session_seconds.is_some()),
+                ];
+                let names: Vec<&str> = given.iter().filter(|it| it.1).map(|it| it.0).collect();
+                write!(f, "set the {} of role {name}", names.join(" and "))
+            }
+            Self::DeleteRole { name } => write!(f, "delete role {name}"),
+            Self::PutOidcProvider { settings } => {
+                write!(f, "set OpenID Connect provider {}", settings.issuer)
+            }
+            Self::DeleteOidcProvider { name } => write!(f, "delete OpenID Connect provider {name}"),
             Self::CreatePolicy { name, .. } => write!(f, "create IAM policy {name}"),
             Self::UpdatePolicy { policy, .. } => write!(f, "update IAM policy {policy}"),
             Self::DeletePolicy { policy } => write!(f, "delete IAM policy {policy}"),
@@ -173,6 +215,14 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
                 .await?;
         }
     }
+    let created = key
+        .as_ref()
+        .map(|key| format!(" ({})", key.access_key))
+        .unwrap_or_default();
+    call.caller()?.trail.detail(format!(
+        "{request}{created} in account {}",
+        session.account()
+    ));
     let expires_ms = key.as_ref().and_then(|key| key.expires_ms);
     let (access_key, secret_key) = key.map(|key| (key.access_key, key.secret_key)).unzip();
     Ok(IamChangedView {
@@ -197,6 +247,18 @@ async fn make(iam: &Session, request: &IamRequest) -> Reply<Option<AccessKey>> {
         R::DeleteGroup { name } => iam.delete_group(name).await?,
         R::AddMember { group, user } => iam.add_user_to_group(group, user).await?,
         R::RemoveMember { group, user } => iam.remove_user_from_group(group, user).await?,
+        R::CreateRole { name, settings } => {
+            let new = NewRole {
+                name,
+                settings: settings.update(),
+                ..NewRole::default()
+            };
+            iam.create_role(new).await?;
+        }
+        R::UpdateRole { name, settings } => drop(iam.update_role(name, settings.update()).await?),
+        R::DeleteRole { name } => iam.delete_role(name).await?,
+        R::PutOidcProvider { settings } => put_provider(iam, settings).await?,
+        R::DeleteOidcProvider { name } => iam.delete_provider(name).await?,
         R::CreatePolicy { name, document } => {
             let new = NewPolicy {
                 name,

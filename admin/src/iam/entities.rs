@@ -1,14 +1,17 @@
-//! Shows accounts, users, groups, policies and keys.
+//! Shows accounts, users, groups, roles, providers, policies and keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use holdfast_gateway::iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
 use holdfast_identity::arn;
+use holdfast_metadata::identity::OidcSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::roles::RoleSettings;
 use super::{map_page, whole_list};
+use crate::api::JsonObject;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, Reply};
@@ -16,10 +19,10 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Lists one page of accounts, users, groups or policies.
+    /// Lists one page of accounts, users, groups, roles, providers or policies.
     ListIamEntities(kind; account, after): GET "/admin/v1/iam/entities/{kind}",
         () => EntitiesView, list;
-    /// Shows an account, a user, a group or a policy.
+    /// Shows an account, a user, a group, a role, a provider or a policy.
     GetIamEntity(kind, name; account): GET "/admin/v1/iam/entities/{kind}/{name}",
         () => EntityView, show;
     /// Lists the keys of a user, or the root keys of an account, with their last use.
@@ -38,14 +41,26 @@ pub enum EntityKind {
     Group,
     /// A managed or built-in policy.
     Policy,
+    /// A role.
+    Role,
+    /// An OpenID Connect provider.
+    OidcProvider,
 }
 
 impl EntityKind {
     fn parse(text: &str) -> Reply<Self> {
-        let mut kinds = [Self::Account, Self::User, Self::Group, Self::Policy].into_iter();
+        let mut kinds = [
+            Self::Account,
+            Self::User,
+            Self::Group,
+            Self::Policy,
+            Self::Role,
+            Self::OidcProvider,
+        ]
+        .into_iter();
         kinds.find(|kind| kind.to_string() == text).ok_or_else(|| {
             AdminError::not_found(format!(
-                "`{text}` is not a kind of entity; use account, user, group or policy"
+                "`{text}` is not a kind of entity; use account, user, group, policy, role or oidc-provider"
             ))
         })
     }
@@ -58,6 +73,8 @@ impl fmt::Display for EntityKind {
             Self::User => "user",
             Self::Group => "group",
             Self::Policy => "policy",
+            Self::Role => "role",
+            Self::OidcProvider => "oidc-provider",
         })
     }
 }
@@ -71,7 +88,7 @@ pub struct EntitiesView {
     pub next: Option<String>,
 }
 
-/// An account, a user, a group or a policy. Fields that do not apply to its kind are empty.
+/// An account, a user, a group, a role, a provider or a policy. Fields that do not apply to its kind are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EntityView {
     /// Its name.
@@ -86,14 +103,21 @@ pub struct EntityView {
     pub groups: Vec<String>,
     /// The users in a group.
     pub members: Vec<String>,
-    /// The ARNs of the policies that are attached to a user or group.
+    /// The ARNs of the policies that are attached to a user, group or role.
     pub policies: Vec<String>,
-    /// The documents of the inline policies of a user or group, by name.
+    /// The documents of the inline policies of a user, group or role, by name.
     pub inline: BTreeMap<String, String>,
     /// The document of a policy that is in force.
     pub document: Option<String>,
-    /// The number of users and groups that a policy is attached to.
+    /// The number of users, groups and roles that a policy is attached to.
     pub attachments: u64,
+    /// The settings of a role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<RoleSettings>,
+    /// The settings of a provider. `docs/roles.md` lists them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<JsonObject>")]
+    pub provider: Option<OidcSettings>,
 }
 
 /// The keys of one user or account.
@@ -134,6 +158,8 @@ async fn list(catalog: &Catalog, call: &Call<api::ListIamEntities>) -> Reply<Ent
         EntityKind::Account => map_page(session.list_accounts(&page).await?, |it| it.name),
         EntityKind::User => map_page(session.list_users(&page).await?, |it| it.name),
         EntityKind::Group => map_page(session.list_groups(&page).await?, |it| it.name),
+        EntityKind::Role => map_page(session.list_roles(&page).await?, |it| it.name),
+        EntityKind::OidcProvider => map_page(session.list_providers(&page).await?, |it| it.name),
         EntityKind::Policy => {
             let policies = session.list_policies(PolicyScope::All, &page).await?;
             map_page(policies, |it| it.policy.arn)
@@ -197,6 +223,22 @@ async fn entity(session: &Session, kind: EntityKind, name: &str) -> Reply<Entity
             let mut group = view(it.arn(), it.name, it.id, it.created_ms);
             group.members = members;
             with_policies(session, Holder::Group(name), group).await
+        }
+        EntityKind::Role => {
+            let it = session.get_role(name).await?;
+            let mut role = view(it.arn(), it.name, it.id, it.created_ms);
+            role.role = Some(RoleSettings {
+                trust: Some(it.trust),
+                description: Some(it.description),
+                max_session_seconds: Some(it.max_session_seconds),
+            });
+            with_policies(session, Holder::Role(name), role).await
+        }
+        EntityKind::OidcProvider => {
+            let it = session.get_provider(name).await?;
+            let mut provider = view(it.arn(), it.name, it.id, it.created_ms);
+            provider.provider = Some(it.settings);
+            Ok(provider)
         }
         EntityKind::Policy => {
             let arn = session.resolve_policy(name).await?;

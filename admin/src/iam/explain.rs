@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_gateway::access::{self, Question};
-use holdfast_gateway::iam::{IamError, Session};
+use holdfast_gateway::iam::{IamError, PageRequest, Session, SessionSelector};
 use holdfast_identity::{Identity, Principal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,8 @@ endpoints! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
-    /// `anonymous`, or a user, an access key or an account, tried in this order. `user:`, `key:` or `account:`
-    /// before the name chooses one.
+    /// `anonymous`, or a user, an access key, an account or a role, tried in this order. `user:`, `key:`, `account:`
+    /// or `role:` before the name chooses one.
     pub principal: String,
     /// An S3 action or operation, such as `GetObject`.
     pub action: String,
@@ -122,9 +122,16 @@ async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Pr
     {
         found = Some(Arc::new(Identity::root(it.account(), "")));
     }
+    if found.is_none() && may_be("role") {
+        found = match session.role_identity(name).await {
+            // A caller without rights on roles still learns that the name is nothing else.
+            Err(IamError::AccessDenied(_)) if kind.is_none() => None,
+            role => optional(role)?,
+        };
+    }
     let found = found.ok_or_else(|| {
         AdminError::not_found(format!(
-            "`{text}` is not a user of account {}, an access key or an account; for a user of another account, \
+            "`{text}` is not a user or role of account {}, an access key or an account; for a user of another account, \
              name that account",
             session.account()
         ))
@@ -139,7 +146,7 @@ async fn of_key(catalog: &Catalog, session: &Session, id: &str) -> Reply<Option<
         return Ok(None);
     }
     let Some(key) = catalog.metadata.key(id).await? else {
-        return Ok(None);
+        return of_session(catalog, session, id).await;
     };
     let inside = session.in_account(&key.account.to_string()).await?;
     inside.access_key_last_used(id).await?;
@@ -159,6 +166,28 @@ async fn of_key(catalog: &Catalog, session: &Session, id: &str) -> Reply<Option<
             }
         ))),
     }
+}
+
+async fn of_session(catalog: &Catalog, iam: &Session, id: &str) -> Reply<Option<Arc<Identity>>> {
+    let Some(caller) = catalog
+        .metadata
+        .request_context(Some(id), None)
+        .await?
+        .caller
+    else {
+        return Ok(None);
+    };
+    let selector = SessionSelector {
+        access_key: Some(id),
+        ..SessionSelector::default()
+    };
+    let inside = iam
+        .in_account(&caller.identity.account.id.to_string())
+        .await?;
+    inside
+        .list_sessions(selector, &PageRequest::default())
+        .await?;
+    Ok(Some(Arc::clone(&caller.identity)))
 }
 
 fn optional<T>(result: Result<T, IamError>) -> Reply<Option<T>> {

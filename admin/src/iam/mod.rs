@@ -1,4 +1,4 @@
-//! Accounts, users, groups, policies and their keys, access to buckets, and explanations of decisions.
+//! Accounts, users, groups, roles, policies, keys and sessions, access to buckets, and explanations of decisions.
 //!
 //! The IAM service of the gateway validates and authorizes every call, as it does for the AWS IAM API. A caller
 //! therefore needs the route's `admin:` action and the `iam:` actions of the calls that the route makes.
@@ -8,6 +8,8 @@ pub mod changes;
 pub mod entities;
 pub mod explain;
 mod published;
+pub mod roles;
+pub mod sessions;
 
 use std::sync::Arc;
 
@@ -38,6 +40,7 @@ impl Catalog {
             source: origin.map(|origin| origin.address),
             is_secure: origin.is_some_and(|origin| origin.is_tls),
             user_agent: None,
+            trail: caller.trail.clone(),
         };
         let session = Iam::new(self.metadata.clone(), Arc::clone(&self.clock))
             .with_root_key(&self.facts.root_access_key)

@@ -108,6 +108,15 @@ impl<E: Endpoint> Call<E> {
             .map_err(|error| AdminError::invalid(format!("the body can't be read: {error}")))
     }
 
+    /// Puts the body into the audit log, for a route that names its target there. It must not hold a secret.
+    pub(crate) fn note_body(&self) {
+        if let Some(caller) = &self.checked.caller {
+            caller
+                .trail
+                .detail(String::from_utf8_lossy(&self.checked.body));
+        }
+    }
+
     /// The body of a route where it may be left out.
     pub(crate) fn body_or_default(&self) -> Reply<E::Request>
     where

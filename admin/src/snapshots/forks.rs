@@ -94,6 +94,7 @@ async fn read(catalog: &Catalog, name: &str) -> Reply<ForkView> {
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkView> {
     let NewFork { name, base, point } = call.body()?;
+    call.note_body();
     buckets::parse_name(&name)?;
     let point = Point::parse(&point)?;
     find_bucket(catalog, &base).await?;

@@ -172,6 +172,7 @@ async fn read(catalog: &Catalog, bucket: &Bucket, name: &SnapshotName) -> Reply<
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateSnapshot>) -> Reply<SnapshotsView> {
     let mut request = call.body()?;
+    call.note_body();
     let name = SnapshotName::parse(&request.name)?;
     request.buckets.sort();
     request.buckets.dedup();

@@ -222,6 +222,10 @@ impl Server {
                     Default::default(),
                     Arc::clone(&clock),
                 ),
+                audit: holdfast_gateway::audit::AuditLog::in_memory(
+                    String::new(),
+                    Arc::clone(&clock),
+                ),
                 facts,
                 metadata: metadata.clone(),
                 rate_limits: Arc::new(RateLimitKeeper::new(metadata.clone())),

@@ -1,11 +1,11 @@
 // Why a request is allowed or denied.
 
-import { admin } from "../lib/api.js";
+import { admin, may } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
 import { field, valuesOf } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { go } from "../lib/router.js";
-import { badge, command, header, later, notice, table } from "../lib/ui.js";
+import { badge, command, header, later, notice, search, table } from "../lib/ui.js";
 import { tabs } from "./users.js";
 
 const ACTIONS = [
@@ -19,7 +19,7 @@ const ACTIONS = [
 ];
 
 export function explainPage(question) {
-  const { principal, action = "GetObject", bucket, key, ip } = question;
+  const { request, principal, action = "GetObject", bucket, key, ip } = question;
   const onsubmit = (event) => {
     event.preventDefault();
     go("explain", valuesOf(form));
@@ -34,7 +34,7 @@ export function explainPage(question) {
         label: "Who",
         value: principal,
         required: true,
-        hint: "A user, an access key, or anonymous.",
+        hint: "A user, a role, an access key, or anonymous.",
       }),
       field({ name: "action", label: "Action", value: action, required: true, list: "actions" }),
       field({ name: "bucket", label: "Bucket", value: bucket }),
@@ -60,16 +60,44 @@ export function explainPage(question) {
       later(() => admin("POST", "iam/explain", { body }), explanation),
       command(holdfast("iam", "explain", { as: body.principal, "source-ip": ip?.trim() }, body.action, ...resource)),
     ],
+    may("FindAuditEvent") &&
+    search("Or explain a past request, by its id", request ?? "", (it) => go("explain", { request: it.trim() })),
+    request && [
+      later(() => admin("GET", `audit/${encodeURIComponent(request)}`), past),
+      command(holdfast("iam", "explain", { request })),
+    ],
+  ];
+}
+
+function past({ event }) {
+  if (!event) {
+    return notice(
+      "warning",
+      "This request was not found",
+      "Only recent refusals and the end of an audit file are searched.",
+    );
+  }
+  const { operation, status, time, principal, detail, decisions = [] } = event;
+  const summary = `${operation ?? event.method} at ${time} from ${principal?.arn ?? "an unknown sender"}`;
+  return [
+    notice(
+      status < 400 ? "good" : "critical",
+      `Status ${status ?? "unknown"}`,
+      name(summary),
+      detail && h("div", name(detail)),
+    ),
+    decisions.length > 0 && stepsTable(decisions),
   ];
 }
 
 function explanation({ allowed, principal, steps }) {
-  return [
-    notice(allowed ? "good" : "critical", allowed ? "Allowed" : "Denied", name(principal)),
-    table([
-      ["Needs", (it) => [h("code", it.action), h("div", h("small.muted", name(it.resource)))]],
-      ["Result", (it) => badge(it.allowed ? "allowed" : "denied", it.allowed ? "good" : "critical")],
-      ["Reason", (it) => name(it.reason), "main"],
-    ], steps),
-  ];
+  return [notice(allowed ? "good" : "critical", allowed ? "Allowed" : "Denied", name(principal)), stepsTable(steps)];
+}
+
+function stepsTable(steps) {
+  return table([
+    ["Needs", (it) => [h("code", it.action), h("div", h("small.muted", name(it.resource)))]],
+    ["Result", (it) => badge(it.allowed ? "allowed" : "denied", it.allowed ? "good" : "critical")],
+    ["Reason", (it) => name(it.reason), "main"],
+  ], steps);
 }

@@ -25,8 +25,8 @@ export function example(bucket, Principal) {
   });
 }
 
-/** Takes the options of `ask`, whose values gain `document`. With a `bucket` it is a bucket policy. */
-export function editPolicy({ document = example("my-bucket"), bucket, fields = [], ...dialog }) {
+/** Takes the options of `ask`, whose values gain `document`. With a `bucket` it is a bucket policy. With `is_trust` it says who may assume a role. */
+export function editPolicy({ document = example("my-bucket"), bucket, is_trust, fields = [], ...dialog }) {
   const verdict = h("div", { "aria-live": "polite" });
   const editor = {
     name: "document",
@@ -41,7 +41,10 @@ export function editPolicy({ document = example("my-bucket"), bucket, fields = [
 
   async function check() {
     const draft = input.value;
-    const result = await api("POST", "policy-check", { body: { document: draft, bucket } }).then(describe, errorNotice);
+    const result = await api("POST", "policy-check", { body: { document: draft, bucket, is_trust } }).then(
+      describe,
+      errorNotice,
+    );
     if (draft === input.value) fill(verdict, result);
   }
 

@@ -1,4 +1,4 @@
-// Users, groups and policies of the signed-in account.
+// Users, groups, roles, providers and policies of the signed-in account.
 
 import { admin, may } from "../lib/api.js";
 import { holdfast, piped } from "../lib/commands.js";
@@ -9,8 +9,21 @@ import { go, href } from "../lib/router.js";
 import { badge, button, card, empty, header, later, pager, search, table } from "../lib/ui.js";
 import { change, keysCard } from "./keys.js";
 import { editPolicy, pretty } from "./policy_editor.js";
+import { editProvider, providerCard } from "./providers.js";
+import { sessionsCard, trustCard } from "./roles.js";
 
-const KINDS = { user: "Users", group: "Groups", policy: "Policies" };
+const KINDS = { user: "Users", group: "Groups", policy: "Policies", role: "Roles", "oidc-provider": "Providers" };
+
+const PURPOSES = {
+  user: "Give each person and application a user with only the rights that it needs.",
+  group: "A group gives its policies to all its members.",
+  role: "Users, pods and jobs assume a role to get credentials that expire.",
+  "oidc-provider": "With an OpenID Connect provider, people sign in and jobs assume roles without a key.",
+};
+
+function noun(kind) {
+  return kind.replace("oidc-", "");
+}
 
 export function tabs(current) {
   const tab = (text, target, id) => h("a", { href: target, "aria-current": id === current && "true" }, text);
@@ -18,6 +31,7 @@ export function tabs(current) {
     "nav.segments",
     { "aria-label": "Kinds" },
     Object.entries(KINDS).map(([kind, text]) => tab(text, href("access", { kind }), kind)),
+    may("ListSessions") && tab("Sessions", href("sessions"), "sessions"),
     may("ExplainAccess") && tab("Why denied?", href("explain"), "explain"),
   );
 }
@@ -37,10 +51,12 @@ function isBuiltIn(policy) {
 export async function accessPage({ kind = "user", after }) {
   const { entities, next } = await admin("GET", `iam/entities/${encodeURIComponent(kind)}`, { query: { after } });
   const create = () =>
-    may("ChangeIam") && button(`Create ${kind}`, () => createEntity(kind), { look: "primary", symbol: "plus" });
+    may("ChangeIam") && button(`Create ${noun(kind)}`, () => createEntity(kind), { look: "primary", symbol: "plus" });
   const created = ["Created", (it) => isBuiltIn(it) ? badge("Built in") : date(it.created_ms), "wide"];
   const columns = kind === "policy"
     ? [["Name", (it) => link(kind, it.name), "main"], ["Attached to", (it) => it.attachments, "number"], created]
+    : kind === "oidc-provider"
+    ? [["Name", (it) => link(kind, it.name), "main"], created]
     : [["Name", (it) => link(kind, it.name)], [
       "Policies",
       (it) => [...it.policies.map(policyName), ...Object.keys(it.inline)].join(", "),
@@ -51,21 +67,24 @@ export async function accessPage({ kind = "user", after }) {
     h(
       "div.toolbar",
       tabs(kind),
-      search(`Open a ${kind} by name`, "", (text) => text.trim() && go("holder", { kind, name: text.trim() })),
+      search(`Open a ${noun(kind)} by name`, "", (text) => text.trim() && go("holder", { kind, name: text.trim() })),
     ),
     entities.length ? table(columns, entities) : empty(
       "users",
       `No ${KINDS[kind].toLowerCase()} yet`,
-      kind === "user"
-        ? "Give each person and application a user with only the rights that it needs."
-        : "A group gives its policies to all its members.",
+      PURPOSES[kind],
       create(),
     ),
     pager("access", { kind, after }, next && { after: next }),
   ];
 }
 
+export function sessionsPage(params) {
+  return [header("Users and rights"), h("div.toolbar", tabs("sessions")), sessionsCard(params)];
+}
+
 function createEntity(kind) {
+  if (kind === "oidc-provider") return editProvider();
   const dialog = {
     title: `Create a ${kind}`,
     fields: [{ name: "name", label: "Name", required: true }],
@@ -93,17 +112,18 @@ async function saveEdit(kind, entity, documentOf, body) {
   return change(body);
 }
 
-/** The page of one user, group or policy. */
+/** The page of one user, group, role, provider or policy. */
 export async function holderPage({ kind, name: wanted }) {
   const entity = await admin("GET", `iam/entities/${encodeURIComponent(kind)}/${encodeURIComponent(wanted)}`);
   const mayChange = may("ChangeIam") && !isBuiltIn(entity);
   const remove = () =>
     ask({
-      title: `Delete a ${kind}`,
+      title: `Delete a ${noun(kind)}`,
       text: [
         "This deletes ",
         h("strong", name(entity.name)),
         " for good. It is refused while anything is still attached to it.",
+        (entity.role || entity.provider) && " Its sessions end.",
       ],
       submit: "Delete",
       danger: true,
@@ -126,13 +146,24 @@ export async function holderPage({ kind, name: wanted }) {
     header(
       name(entity.name),
       name(entity.arn),
-      kind === "user" && may("ExplainAccess") &&
-        h("a.button", { href: href("explain", { principal: `user:${entity.name}` }) }, "Check a right"),
-      mayChange && button(`Delete ${kind}`, remove, { symbol: "trash" }),
+      ["user", "role"].includes(kind) && may("ExplainAccess") &&
+        h("a.button", { href: href("explain", { principal: `${kind}:${entity.name}` }) }, "Check a right"),
+      mayChange && button(`Delete ${noun(kind)}`, remove, { symbol: "trash" }),
     ),
-    kind === "policy" ? documentCard(entity, mayChange) : [policiesCard(kind, entity), membersCard(kind, entity)],
+    cardsOf(kind, entity, mayChange),
     kind === "user" && may("ListIamKeys") &&
     later(() => admin("GET", "iam/keys", { query: { user: entity.name } }), ({ keys }) => keysCard(entity.name, keys)),
+  ];
+}
+
+function cardsOf(kind, entity, mayChange) {
+  if (kind === "policy") return documentCard(entity, mayChange);
+  if (kind === "oidc-provider") return providerCard(entity);
+  if (kind !== "role") return [policiesCard(kind, entity), membersCard(kind, entity)];
+  return [
+    trustCard(entity, (body) => saveEdit(kind, entity, (it) => it.role.trust, body)),
+    policiesCard(kind, entity),
+    may("ListSessions") && sessionsCard({ role: entity.name }),
   ];
 }
 
@@ -140,7 +171,7 @@ function documentCard(policy, mayChange) {
   const edit = () =>
     editPolicy({
       title: `Edit ${policy.name}`,
-      text: `The change applies at once to the ${policy.attachments} users and groups that have this policy.`,
+      text: `The change applies at once to the ${policy.attachments} users, groups and roles that have this policy.`,
       document: policy.document,
       command: ({ document }) => piped(document, holdfast("iam", "policy", "update", policy.name, "-")),
       run: ({ document }) =>

@@ -140,7 +140,7 @@ export function commands(all) {
 }
 
 export function errorNotice(error) {
-  if (error.status !== 403 || error.message.includes("object lock")) {
+  if (error.status !== 403 || !session.arn || error.message.includes("object lock")) {
     return notice("critical", prose(error.message), error.requestId && `Request ${error.requestId}`);
   }
   const { bucket, key, prefix } = error.resource ?? {};

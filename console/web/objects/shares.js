@@ -75,7 +75,12 @@ export async function sharesPage({ after }) {
   const { shares, next } = await api("GET", "shares", { query: { after } });
   const actions = (it) => h("div.actions", button("Show link", () => showLink(it)), button("Revoke", () => revoke(it)));
   return [
-    header("Share links", "The valid links that were made with your access key. They outlive your session."),
+    header(
+      "Share links",
+      session.is_temporary
+        ? "The links of this sign-in. They end with it, after 12 hours at most."
+        : "The valid links that were made with your access key. They outlive your session.",
+    ),
     shares.length
       ? table([["Object", objectLink, "main"], ["Expires", expiry, "wide"], ["", actions, "end"]], shares)
       : empty(

@@ -69,18 +69,23 @@ function versioning(bucket) {
 function encryption(bucket) {
   const target = { bucket, encryption: "" };
   return setting("Encryption", () => s3Xml("GET", target).catch(nullOn(404)), (root) => {
-    const wanted = element("ServerSideEncryptionConfiguration", {
-      Rule: { ApplyServerSideEncryptionByDefault: { SSEAlgorithm: "AES256" } },
-    });
+    const wanted = ({ key }) => {
+      const rule = key.trim() ? { SSEAlgorithm: "aws:kms", KMSMasterKeyID: key.trim() } : { SSEAlgorithm: "AES256" };
+      return element("ServerSideEncryptionConfiguration", { Rule: { ApplyServerSideEncryptionByDefault: rule } });
+    };
     const enable = () =>
       ask({
         title: "Encrypt new objects",
         text:
-          "Existing objects stay as they are. Keep a copy of the store's master keys: without them, encrypted objects are lost.",
+          "Existing objects stay as they are. Keep a copy of the store's master keys and KMS keys: without them, encrypted objects are lost.",
+        fields: [{ name: "key", label: "KMS key", hint: "Optional. Without one, the store's master key is used." }],
         submit: "Enable",
-        command: () =>
-          aws("s3api", "put-bucket-encryption", { bucket, "server-side-encryption-configuration": toCliJson(wanted) }),
-        run: () => s3("PUT", target, { body: serialize(wanted) }),
+        command: (it) =>
+          aws("s3api", "put-bucket-encryption", {
+            bucket,
+            "server-side-encryption-configuration": toCliJson(wanted(it)),
+          }),
+        run: (it) => s3("PUT", target, { body: serialize(wanted(it)) }),
       });
     const disable = () =>
       ask({
@@ -91,8 +96,11 @@ function encryption(bucket) {
         command: () => aws("s3api", "delete-bucket-encryption", { bucket }),
         run: () => s3("DELETE", target),
       });
+    const key = text(root, "KMSMasterKeyID");
+    const under = text(root, "SSEAlgorithm") === "aws:kms" &&
+      (key ? [" under the KMS key ", name(key)] : " under the default KMS key");
     return text(root, "SSEAlgorithm")
-      ? [button("Disable", disable), h("p", "On: new objects are encrypted with AES-256.")]
+      ? [button("Disable", disable), h("p", "On: new objects are encrypted with AES-256", under, ".")]
       : [button("Enable", enable), h("p", "Off: objects are encrypted only if the client asks for it.")];
   });
 }

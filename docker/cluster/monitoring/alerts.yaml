@@ -243,10 +243,24 @@ groups:
         expr: sum by (webhook) (increase(holdfast_webhook_parked_total[1h]) + increase(holdfast_webhook_skipped_changes_total[1h])) > 0
         labels: {severity: look}
         annotations: {summary: "Events for webhook {{ $labels.webhook }} were not delivered"}
+      - alert: AuditLogFailing
+        expr: max by (instance) (holdfast_audit_failing) == 1
+        for: 1m
+        labels: {severity: look}
+        annotations: {summary: "{{ $labels.instance }} can't write its audit log"}
+      - alert: AuditEventsLost
+        expr: sum by (instance) (increase(holdfast_audit_events_lost_total[1h])) > 0
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.instance }} has lost audit events"}
+      - alert: KeyServiceFailing
+        expr: sum by (instance) (rate(holdfast_kms_requests_total{outcome="error"}[2m])) > 0
+        for: 5m
+        labels: {severity: look}
+        annotations: {summary: "Calls of {{ $labels.instance }} to the key service fail"}
       - alert: WarningFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="warning",
-          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|redundancy-reduced|redundancy-unknown"})
+          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|redundancy-reduced|redundancy-unknown|audit-log-failing"})
         for: 15m
         labels: {severity: look}
         annotations: {summary: "Finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}

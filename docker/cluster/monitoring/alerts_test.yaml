@@ -149,3 +149,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: look, drive: d1, zone: b, node: n3, folder: /disk2}
             exp_annotations: {summary: "Drive /disk2 on n3 (zone b) has less than 10 % free"}
+  # The audit log and the key service fail.
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_audit_failing{instance="gateway1:9001"}', values: 0 1+0x10}
+      - {series: 'holdfast_audit_events_lost_total{instance="gateway1:9001"}', values: 0+0x5 7+0x5}
+      - {series: 'holdfast_kms_requests_total{instance="gateway1:9001", outcome="error"}', values: 0+3x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AuditEventsLost}
+      - eval_time: 4m
+        alertname: AuditLogFailing
+        exp_alerts:
+          - exp_labels: {severity: look, instance: "gateway1:9001"}
+            exp_annotations: {summary: "gateway1:9001 can't write its audit log"}
+      - eval_time: 8m
+        alertname: AuditEventsLost
+        exp_alerts:
+          - exp_labels: {severity: page, instance: "gateway1:9001"}
+            exp_annotations: {summary: "gateway1:9001 has lost audit events"}
+      - eval_time: 8m
+        alertname: KeyServiceFailing
+        exp_alerts:
+          - exp_labels: {severity: look, instance: "gateway1:9001"}
+            exp_annotations: {summary: "Calls of gateway1:9001 to the key service fail"}

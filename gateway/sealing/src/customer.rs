@@ -19,6 +19,12 @@ impl CustomerKey {
         Secret::of(bytes).map(Self)
     }
 
+    /// A new key, for a key service to wrap.
+    #[must_use]
+    pub fn random() -> Self {
+        Self(Secret::random())
+    }
+
     /// The key's bytes, for who computes what the client has to have computed.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
@@ -47,6 +53,13 @@ impl CustomerKey {
         let mut etag = [0; 16];
         etag.copy_from_slice(&derived[..16]);
         etag
+    }
+
+    /// The key for one encryption context of SSE-KMS, where this key comes from the key service.
+    #[must_use]
+    pub fn for_context(&self, context: &[u8]) -> Self {
+        let derived = zeroize::Zeroizing::new(self.0.derive(CONTEXT, &[context]));
+        Self::new(&*derived).expect("a derived key has 32 bytes")
     }
 
     /// What later requests' keys are compared with.
@@ -107,6 +120,7 @@ pub struct KeyVerifier {
 /// What a derived key or code is for: none is good for another purpose.
 const WRAPS: &str = "holdfast 1: a customer's key wraps a data key";
 const VERIFIES: &str = "holdfast 1: a customer's key is the one of this object";
+const CONTEXT: &str = "holdfast 1: a key of a key service for an encryption context";
 const ETAG: &str = "holdfast 1: an ETag under a customer's key";
 
 #[cfg(test)]

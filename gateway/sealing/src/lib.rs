@@ -18,6 +18,7 @@ mod key;
 mod keyring;
 mod opening;
 mod seal;
+mod session_secret;
 mod span;
 
 pub use access_secret::{SecretError, secret_fingerprint};
@@ -27,4 +28,5 @@ pub use key::{DataKey, NoKey, WrappedKey};
 pub use keyring::{BadKeyring, Keyring, MasterKey, MasterKeyId, NoWrappingKey, UnknownMasterKey};
 pub use opening::{Open, OpenError};
 pub use seal::Seal;
+pub use session_secret::SessionSalt;
 pub use span::{CHUNK_LEN, Span, TAG_LEN, sealed_len};

@@ -145,8 +145,19 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Whether [`Self::require`] would pass. The audit log is not told.
+    pub(super) fn would_allow(&self, need: Need) -> bool {
+        let allows = |need: Need| {
+            self.decide(need, &self.resource, |it| self.passes(it.outcome))
+                && self.guard(need.action, need.scope).is_none()
+        };
+        allows(need) && (self.point.is_none() || allows(need.of_history()))
+    }
+
     fn require_on(&self, need: Need, resource: &str) -> Result<(), S3Error> {
         self.decide(need, resource, |decision| {
+            let trail = &self.request.trail;
+            trail.decision(&decision);
             if !self.passes(decision.outcome) {
                 return Err(refusal(decision.client_message(), decision.to_string()));
             }
@@ -154,7 +165,10 @@ impl<'a> Check<'a> {
                 self.is_provisional.set(true);
             }
             match self.guard(need.action, need.scope) {
-                Some(reason) => Err(refusal(decision.client_message(), reason.to_owned())),
+                Some(reason) => {
+                    trail.refusal(need.action, resource, reason.to_owned());
+                    Err(refusal(decision.client_message(), reason.to_owned()))
+                }
                 None => Ok(()),
             }
         })

@@ -15,6 +15,7 @@ mod check;
 mod conditions;
 mod explain;
 mod facts;
+mod kms;
 mod needs;
 mod released_keys;
 mod stored;
@@ -35,6 +36,7 @@ use crate::s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, Write
 
 pub use self::explain::{Explanation, Question, Step, explain};
 pub(crate) use self::facts::Facts;
+pub(crate) use self::kms::{KeyUse, authorize_key_use};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};
 
 /// How far the head of a request decides its rights.
@@ -265,7 +267,7 @@ pub(crate) fn would_allow(
     version: &Version,
 ) -> bool {
     let check = Check::of(request, object).on(Stored::Version(version));
-    check.require(needs::main(kind, object.version_id)).is_ok()
+    check.would_allow(needs::main(kind, object.version_id))
 }
 
 /// Checks a copy that takes over its source's tags: it reads them there and sets them here.

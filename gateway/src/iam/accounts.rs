@@ -3,7 +3,8 @@
 use holdfast_identity::AccountId;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
-    AccessRefusal, AccountRecord, IamChange, IamGroup, IamUser, ManagedPolicy,
+    AccessRefusal, AccountRecord, IamChange, IamGroup, IamRole, IamUser, ManagedPolicy,
+    OidcProvider,
 };
 use holdfast_metadata::model::AccessKey;
 use rand::RngExt;
@@ -93,10 +94,12 @@ impl Session {
             let metadata = self.metadata();
             let entities = metadata.iam_count::<IamUser>(id).await?
                 + metadata.iam_count::<IamGroup>(id).await?
+                + metadata.iam_count::<IamRole>(id).await?
+                + metadata.iam_count::<OidcProvider>(id).await?
                 + metadata.iam_count::<ManagedPolicy>(id).await?;
             if entities > 0 {
                 return Err(IamError::must_first(
-                    "delete the account's users, groups and policies",
+                    "delete the account's users, groups, roles, providers and policies",
                 ));
             }
             Ok(((), vec![IamChange::DeleteAccount(id)]))

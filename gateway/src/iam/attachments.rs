@@ -1,30 +1,40 @@
-//! Attachments of managed and built-in policies to users and groups.
+//! Attachments of managed and built-in policies to users, groups and roles.
 
-use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};
+use holdfast_metadata::identity::{IamChange, IamGroup, IamRole, IamUser};
 
 use super::error::{IamError, Result};
 use super::{Holder, Page, PageRequest, Session, limits};
 
-/// A user or group that a policy is attached to.
+/// A user, group or role that a policy is attached to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyHolder {
     /// A group.
     Group(IamGroup),
+    /// A role.
+    Role(IamRole),
     /// A user.
     User(IamUser),
 }
 
 impl PolicyHolder {
-    fn sort_key(&self) -> String {
+    /// The word for its kind in the API, its name and its id.
+    pub(super) fn parts(&self) -> (&'static str, &str, &str) {
         match self {
-            Self::Group(group) => format!("group:{}", group.name.to_ascii_lowercase()),
-            Self::User(user) => format!("user:{}", user.name.to_ascii_lowercase()),
+            Self::Group(group) => ("Group", &group.name, &group.id),
+            Self::Role(role) => ("Role", &role.name, &role.id),
+            Self::User(user) => ("User", &user.name, &user.id),
         }
+    }
+
+    fn sort_key(&self) -> String {
+        let (kind, name, _) = self.parts();
+        format!("{kind}:{name}").to_ascii_lowercase()
     }
 
     fn path(&self) -> &str {
         match self {
             Self::Group(group) => &group.path,
+            Self::Role(role) => &role.path,
             Self::User(user) => &user.path,
         }
     }
@@ -93,7 +103,7 @@ impl Session {
         page.select(arns, String::clone)
     }
 
-    /// The groups and then the users that a policy is attached to.
+    /// The groups, the roles and then the users that a policy is attached to.
     pub async fn list_entities_for_policy(
         &self,
         arn: &str,
@@ -103,12 +113,19 @@ impl Session {
         let limit = page.fetch_limit()?;
         let after = |kind: &str| page.after().and_then(|marker| marker.strip_prefix(kind));
         let mut holders = Vec::new();
-        if after("user:").is_none() {
+        if after("user:").or(after("role:")).is_none() {
             let groups = self
                 .metadata()
                 .policy_holders::<IamGroup>(self.account, arn, after("group:"), limit)
                 .await?;
             holders.extend(groups.into_iter().map(PolicyHolder::Group));
+        }
+        if after("user:").is_none() {
+            let roles = self
+                .metadata()
+                .policy_holders::<IamRole>(self.account, arn, after("role:"), limit)
+                .await?;
+            holders.extend(roles.into_iter().map(PolicyHolder::Role));
         }
         let users = self
             .metadata()

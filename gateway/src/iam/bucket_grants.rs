@@ -1,14 +1,15 @@
-//! Finds the statements of bucket policies that treat one user differently from another.
+//! Finds the statements of bucket policies and trust policies that treat one user differently from another.
 //!
 //! A key for another user, a new name or a new tag can gain such a statement's Allow or escape its
 //! Deny. The search compares text, so it may find more statements than apply, but not fewer. It
-//! reads the policy of each bucket of the account, and is skipped for callers that have every right.
+//! reads the policy of each bucket and role of the account, and is skipped for callers that have every right.
 
 use holdfast_identity::{AccessPolicy, PolicyKind, covers};
+use holdfast_metadata::identity::IamRole;
 use serde_json::{Value, json};
 
-use super::Session;
 use super::error::{IamError, Result};
+use super::{Session, limits};
 
 const BUCKETS_PER_READ: usize = 500;
 
@@ -23,9 +24,51 @@ pub(super) struct Subject {
     pub(super) keys: Vec<String>,
 }
 
+impl Subject {
+    fn has_key_in(&self, json: &str) -> bool {
+        self.keys.iter().any(|key| json.contains(key.as_str()))
+    }
+}
+
+/// Whether JSON in lower case has one of `names` as a string.
+fn names_any(json: &str, names: &[String]) -> bool {
+    names
+        .iter()
+        .any(|it| json.contains(&Value::from(it.to_lowercase()).to_string()))
+}
+
 impl Session {
     /// Refuses a change that escapes a Deny, or gains an Allow that the caller does not cover.
-    pub(super) async fn check_bucket_policies(&self, subject: &Subject) -> Result<()> {
+    pub(super) async fn check_resource_policies(&self, subject: &Subject) -> Result<()> {
+        self.check_bucket_policies(subject).await?;
+        self.check_trust_policies(subject).await
+    }
+
+    /// A role can lead to further roles, so no comparison of rights would be enough.
+    async fn check_trust_policies(&self, subject: &Subject) -> Result<()> {
+        let roles =
+            self.metadata()
+                .iam_list::<IamRole>(self.account, "/", None, limits::ROLES_PER_ACCOUNT);
+        for role in roles.await? {
+            let document = serde_json::from_str::<Value>(role.trust.trim_start_matches('\u{feff}'));
+            let is_affected = document.map_or(true, |document| {
+                let text = document.to_string().to_lowercase();
+                subject.has_key_in(&text)
+                    || names_any(&text, &subject.gained)
+                    || (text.contains("\"deny\"") && names_any(&text, &subject.shed))
+            });
+            if is_affected {
+                return Err(IamError::AccessDenied(format!(
+                    "Through the trust policy of role {}, this change could give rights that the caller lacks. Ask an \
+                     administrator of the account to make it.",
+                    role.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_bucket_policies(&self, subject: &Subject) -> Result<()> {
         let mut after: Option<String> = None;
         loop {
             let buckets = self
@@ -69,11 +112,8 @@ impl Session {
         };
         statements.iter().all(|statement| {
             let text = statement.to_string().to_lowercase();
-            let names = |all: &[String]| {
-                all.iter()
-                    .any(|it| text.contains(&Value::from(it.to_lowercase()).to_string()))
-            };
-            let uses_keys = subject.keys.iter().any(|key| text.contains(key.as_str()));
+            let names = |all: &[String]| names_any(&text, all);
+            let uses_keys = subject.has_key_in(&text);
             match statement["Effect"].as_str() {
                 Some("Allow") => {
                     !(uses_keys || names(&subject.gained))

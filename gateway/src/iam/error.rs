@@ -4,6 +4,8 @@ use holdfast_metadata::MetadataError;
 use http::StatusCode;
 
 use super::pair::KeyRuleBroken;
+use crate::oidc::OidcError;
+use crate::ops::needs_upgrade;
 
 /// Why an IAM call failed. The message goes to the client and never contains a secret.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,9 @@ pub enum IamError {
     /// Other changes won every attempt. The call may be repeated.
     #[error("Other IAM changes were made at the same time. Repeat the request.")]
     ConcurrentModification,
+    /// A token of an OpenID Connect provider was not accepted.
+    #[error(transparent)]
+    WebIdentity(#[from] OidcError),
     /// The metadata store failed or refused.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -72,7 +77,28 @@ impl IamError {
             }
             Self::UnmodifiableEntity(_) => ("UnmodifiableEntity", StatusCode::BAD_REQUEST),
             Self::ConcurrentModification => ("ConcurrentModification", StatusCode::CONFLICT),
+            Self::WebIdentity(error) => {
+                let code = match error {
+                    OidcError::Invalid(_) => "InvalidIdentityToken",
+                    OidcError::Expired => "ExpiredTokenException",
+                    OidcError::Unreachable(_) => "IDPCommunicationError",
+                };
+                (code, StatusCode::BAD_REQUEST)
+            }
             Self::Metadata(_) => ("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE),
+        }
+    }
+
+    /// The message for the client, if the error's own text is only for the log because it can name hosts.
+    #[must_use]
+    pub fn public_message(&self) -> Option<String> {
+        match self {
+            Self::Metadata(MetadataError::OlderProcess { needs, .. }) => Some(needs_upgrade(needs)),
+            Self::WebIdentity(OidcError::Unreachable(_)) => Some(
+                "The identity provider can't be reached, or its response can't be used. The server's log has the cause."
+                    .to_owned(),
+            ),
+            _ => None,
         }
     }
 
@@ -82,6 +108,10 @@ impl IamError {
 
     pub(super) fn exists(kind: &str, name: &str) -> Self {
         Self::EntityAlreadyExists(format!("The {kind} with name {name} already exists."))
+    }
+
+    pub(super) fn revoked() -> Self {
+        Self::AccessDenied("The key that signed this request has been revoked.".to_owned())
     }
 
     pub(super) fn must_first(step: &str) -> Self {

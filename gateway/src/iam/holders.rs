@@ -1,18 +1,20 @@
-//! Finds users and groups for a call, and reads the policies that they hold.
+//! Finds users, groups and roles for a call, and reads the policies that they hold.
 
-use holdfast_metadata::identity::{IamGroup, IamUser};
+use holdfast_metadata::identity::{IamGroup, IamRole, IamUser};
 
 use super::error::{IamError, Result};
 use super::names::{self, Entity, MAX_NAME_LEN};
 use super::{Page, PageRequest, Session};
 
-/// A user or a group, by name.
+/// A user, a group or a role, by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder<'a> {
     /// A user.
     User(&'a str),
     /// A group.
     Group(&'a str),
+    /// A role.
+    Role(&'a str),
 }
 
 impl<'a> Holder<'a> {
@@ -21,12 +23,13 @@ impl<'a> Holder<'a> {
         match self {
             Self::User(_) => "User",
             Self::Group(_) => "Group",
+            Self::Role(_) => "Role",
         }
     }
 
     pub(super) const fn name(self) -> &'a str {
         match self {
-            Self::User(name) | Self::Group(name) => name,
+            Self::User(name) | Self::Group(name) | Self::Role(name) => name,
         }
     }
 }
@@ -64,6 +67,11 @@ impl Session {
         Ok(match holder {
             Holder::User(name) => {
                 self.find_for_policy::<IamUser>(action, name, policy_arn)
+                    .await?
+                    .id
+            }
+            Holder::Role(name) => {
+                self.find_for_policy::<IamRole>(action, name, policy_arn)
                     .await?
                     .id
             }
@@ -109,10 +117,10 @@ impl Session {
         Ok(documents)
     }
 
-    /// The policies of a user and of its groups.
-    pub(super) async fn documents_of_user(&self, user: &IamUser) -> Result<Vec<String>> {
-        let mut documents = self.documents_of(&user.id).await?;
-        for group in self.metadata().groups_of_user(&user.id).await? {
+    /// The policies of a role, or of a user and its groups.
+    pub(super) async fn documents_with_groups(&self, id: &str) -> Result<Vec<String>> {
+        let mut documents = self.documents_of(id).await?;
+        for group in self.metadata().groups_of_user(id).await? {
             documents.extend(self.documents_of(&group.id).await?);
         }
         Ok(documents)

@@ -90,5 +90,6 @@ fn check_total_size(holder: Holder<'_>, others: &[InlinePolicy], document: &str)
     match holder {
         Holder::User(_) => limits::check("UserPolicySize", total, limits::USER_INLINE_CHARS),
         Holder::Group(_) => limits::check("GroupPolicySize", total, limits::GROUP_INLINE_CHARS),
+        Holder::Role(_) => limits::check("RolePolicySize", total, limits::ROLE_INLINE_CHARS),
     }
 }

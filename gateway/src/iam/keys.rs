@@ -1,7 +1,8 @@
 //! Access keys of users, and root keys of accounts.
 //!
 //! The caller receives the secret of a new key, so the key may neither exceed nor outlive the key
-//! that signed the call. The same holds for a key that is reactivated.
+//! that signed the call. The same holds for a key that is reactivated. For the session of a role, the key that assumed
+//! the role counts: otherwise no administrator who signs in could create a lasting key.
 
 use holdfast_identity::{AccountId, arn};
 use holdfast_metadata::identity::{IamChange, IamUser, KeyUse};
@@ -27,6 +28,14 @@ pub struct NewKey {
     pub expires_ms: Option<u64>,
     /// A policy that is an upper bound on its rights; by default that of the caller's key.
     pub policy: Option<String>,
+}
+
+/// What a new key inherits from its creator.
+#[derive(Debug, Clone, Default)]
+pub struct KeyBounds {
+    /// Its latest expiry.
+    pub expires_ms: Option<u64>,
+    policy: Option<String>,
 }
 
 /// Whether a key is accepted.
@@ -127,7 +136,7 @@ impl Session {
                 return Ok(((), Vec::new()));
             }
             if !disabled {
-                self.check_within_caller(&self.signing_key().await?, &key, owner.as_ref())
+                self.check_within_caller(&self.key_bounds().await?, &key, owner.as_ref())
                     .await?;
             }
             let access_key = key.access_key;
@@ -197,7 +206,7 @@ impl Session {
             )?;
             rights::check_syntax(policy)?;
         }
-        let maker = self.signing_key().await?;
+        let maker = self.key_bounds().await?;
         let pair = new.pair.clone().unwrap_or_else(KeyPair::generate);
         let policy = new.policy.clone().or_else(|| maker.policy.clone());
         let key = AccessKey {
@@ -218,7 +227,7 @@ impl Session {
 
     async fn check_within_caller(
         &self,
-        maker: &AccessKey,
+        maker: &KeyBounds,
         key: &AccessKey,
         owner: Option<&IamUser>,
     ) -> Result<()> {
@@ -233,12 +242,25 @@ impl Session {
         self.check_may_hold(key, owner).await
     }
 
-    /// The current row of the key that signed the call.
-    async fn signing_key(&self) -> Result<AccessKey> {
-        let key = self.metadata().key(&self.caller.access_key_id).await?;
-        key.filter(|key| !key.disabled).ok_or_else(|| {
-            IamError::AccessDenied("The key that signed this request has been revoked.".to_owned())
-        })
+    /// What a key that the caller creates inherits. Fails if the caller's own key has been revoked.
+    pub async fn key_bounds(&self) -> Result<KeyBounds> {
+        let mut bounds = KeyBounds::default();
+        if let Some(id) = self.caller.permanent_key() {
+            let key = self.metadata().key(id).await?;
+            let key = key
+                .filter(|key| !key.disabled)
+                .ok_or_else(IamError::revoked)?;
+            bounds.expires_ms = key.expires_ms;
+            bounds.policy = key.policy.filter(|_| !self.caller.is_assumed());
+        }
+        if let Some(own) = self
+            .own_session()
+            .await?
+            .filter(|_| !self.caller.is_assumed())
+        {
+            bounds.expires_ms = Some(own.expires_ms);
+        }
+        Ok(bounds)
     }
 
     /// Authorizes `action` on the owner of keys. A user can never name the account's root.
@@ -254,6 +276,10 @@ impl Session {
             .filter(|_| !self.is_in_other_account());
         match (user, own) {
             (Some(name), _) => self.find(action, name).await.map(Some),
+            (None, Some(_)) if self.caller.is_assumed() => Err(IamError::Validation(
+                "Name a user: a role or a signed-in person has no user and no access keys."
+                    .to_owned(),
+            )),
             (None, Some(own)) => {
                 let user = self.metadata().iam_by_id::<IamUser>(&own.id).await?;
                 let user = user.ok_or_else(|| IamError::not_found("user", &own.name))?;

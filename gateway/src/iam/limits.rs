@@ -2,7 +2,7 @@
 
 pub use holdfast_identity::limits::{
     ATTACHED_POLICIES, GROUP_INLINE_CHARS, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS,
-    POLICY_VERSIONS, USER_INLINE_CHARS, policy_chars,
+    POLICY_VERSIONS, ROLE_INLINE_CHARS, USER_INLINE_CHARS, policy_chars,
 };
 
 use super::error::{IamError, Result};
@@ -11,6 +11,16 @@ use super::error::{IamError, Result};
 pub const USERS_PER_ACCOUNT: usize = 5000;
 /// Groups in an account.
 pub const GROUPS_PER_ACCOUNT: usize = 500;
+/// Roles in an account.
+pub const ROLES_PER_ACCOUNT: usize = 1000;
+/// OpenID Connect providers in an account.
+pub const PROVIDERS_PER_ACCOUNT: usize = 100;
+/// Audiences, thumbprints and scopes of a provider, each.
+pub const ITEMS_PER_PROVIDER: usize = 100;
+/// Groups that a provider maps to policies.
+pub const GROUPS_PER_PROVIDER: usize = 500;
+/// Different policies that those groups have.
+pub const POLICIES_PER_PROVIDER: usize = 100;
 /// Managed policies in an account.
 pub const POLICIES_PER_ACCOUNT: usize = 5000;
 /// Root keys of an account.

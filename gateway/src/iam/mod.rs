@@ -1,4 +1,4 @@
-//! Accounts, users, groups, policies and access keys: one service behind the AWS IAM API and the
+//! Accounts, users, groups, roles, policies, access keys and sessions: one service behind the AWS IAM API and the
 //! admin API.
 //!
 //! A [`Session`] makes the calls of one caller. Each call validates its input, is authorized by its
@@ -20,11 +20,15 @@ mod names;
 mod page;
 mod pair;
 mod policies;
+mod providers;
 mod rights;
+mod roles;
+mod sessions;
 #[cfg(test)]
 mod tests;
 mod users;
 mod versions;
+mod web_identity;
 
 use std::sync::Arc;
 
@@ -37,13 +41,17 @@ pub use self::attachments::PolicyHolder;
 pub use self::error::IamError;
 use self::error::Result;
 pub use self::holders::Holder;
-pub use self::keys::{KeyInfo, KeyStatus, NewKey};
+pub use self::keys::{KeyBounds, KeyInfo, KeyStatus, NewKey};
 pub use self::names::Entity;
 pub use self::page::{Page, PageRequest};
 pub use self::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_description};
 pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
+pub use self::providers::provider_name;
 pub use self::rights::Connection;
+pub use self::roles::{NewRole, RoleUpdate, account_trust};
+pub use self::sessions::{AssumeRole, SessionSelector, TemporaryCredentials};
 pub use self::versions::{Activation, VersionInfo};
+use crate::oidc::Issuers;
 
 /// Each failed attempt means that another change committed. Terraform makes ten at a time.
 const MAX_ATTEMPTS: usize = 32;
@@ -54,6 +62,7 @@ pub struct Iam {
     metadata: Metadata,
     clock: Arc<dyn Clock>,
     root_key: Option<Arc<str>>,
+    issuers: Arc<Issuers>,
 }
 
 impl Iam {
@@ -64,6 +73,7 @@ impl Iam {
             metadata,
             clock,
             root_key: None,
+            issuers: Arc::default(),
         }
     }
 
@@ -71,6 +81,13 @@ impl Iam {
     #[must_use]
     pub fn with_root_key(mut self, access_key: impl AsRef<str>) -> Self {
         self.root_key = Some(access_key.as_ref().into());
+        self
+    }
+
+    /// Verifies tokens with these providers' keys.
+    #[must_use]
+    pub fn with_issuers(mut self, issuers: Issuers) -> Self {
+        self.issuers = Arc::new(issuers);
         self
     }
 
@@ -134,6 +151,9 @@ impl Session {
             match self.metadata().change_iam(version, changes).await {
                 Ok(()) => {
                     let caller = &*self.caller.access_key_id;
+                    self.connection
+                        .trail
+                        .detail(format!("{action} {target} in account {}", self.account));
                     tracing::info!(action, entity = target, account = %self.account, caller, "changed IAM records");
                     return Ok(result);
                 }

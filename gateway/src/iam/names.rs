@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_identity::AccountId;
-use holdfast_metadata::identity::{IamEntity, IamGroup, IamUser, ManagedPolicy};
+use holdfast_metadata::identity::{
+    IamEntity, IamGroup, IamRole, IamUser, ManagedPolicy, OidcProvider,
+};
 
 use super::error::{IamError, Result};
 use super::limits;
@@ -12,7 +14,7 @@ pub(super) const MAX_USER_NAME_LEN: usize = 64;
 pub(super) const MAX_NAME_LEN: usize = 128;
 const MAX_PATH_LEN: usize = 512;
 
-/// A user, group or managed policy.
+/// A user, group, role, provider or managed policy.
 pub trait Entity: IamEntity + Sync + 'static {
     /// Its name.
     fn name(&self) -> &str;
@@ -37,6 +39,26 @@ impl Entity for IamGroup {
 
     fn arn(&self) -> String {
         arn(self.account, Self::KIND, &self.path, &self.name)
+    }
+}
+
+impl Entity for IamRole {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn arn(&self) -> String {
+        arn(self.account, Self::KIND, &self.path, &self.name)
+    }
+}
+
+impl Entity for OidcProvider {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn arn(&self) -> String {
+        arn(self.account, Self::KIND, "/", &self.name)
     }
 }
 

@@ -165,7 +165,7 @@ impl Session {
             let policy = self.find_own_policy(ACTION, arn).await?;
             if self.metadata().attachment_count(self.account, arn).await? > 0 {
                 return Err(IamError::must_first(
-                    "detach the policy from all users and groups",
+                    "detach the policy from all users, groups, roles and providers",
                 ));
             }
             if self.metadata().policy_versions(&policy.id).await?.len() > 1 {

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use holdfast_identity::{
-    AccessPolicy, ConditionValues, Identity, NotCovered, PolicyErrorKind, PolicyKind, builtin,
-    covers, covers_change, covers_identity, covers_removal, evaluate_identity,
+    AccessPolicy, ConditionValues, Decision, Identity, NotCovered, PolicyErrorKind, PolicyKind,
+    User, UserKind, arn, builtin, covers, covers_change, covers_identity, covers_removal,
+    evaluate_identity,
 };
 use holdfast_metadata::identity::IamUser;
 use holdfast_metadata::model::AccessKey;
@@ -12,9 +13,10 @@ use holdfast_net::server::Scheme;
 use http::header::USER_AGENT;
 use http::request::Parts;
 
+use super::Session;
 use super::bucket_grants::Subject;
 use super::error::{IamError, Result};
-use super::{Entity, Session};
+use crate::audit::Trail;
 use crate::s3::time::Timestamp;
 
 /// How a call arrived, for the condition keys of policies.
@@ -26,6 +28,8 @@ pub struct Connection {
     pub is_secure: bool,
     /// `aws:UserAgent`.
     pub user_agent: Option<String>,
+    /// Takes the decisions for the audit log.
+    pub trail: Trail,
 }
 
 impl Connection {
@@ -40,7 +44,35 @@ impl Connection {
                 .map(|it| it.ip().to_canonical()),
             is_secure: head.extensions.get() == Some(&Scheme::Https),
             user_agent: user_agent.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned()),
+            trail: Trail::of(head),
         }
+    }
+
+    /// The condition keys of a call, with those of `own` that have a value.
+    pub(super) fn conditions(&self, now_ms: u64, own: &[(&str, Option<&str>)]) -> ConditionValues {
+        let now = Timestamp::from_ms(now_ms);
+        let values = [
+            ("aws:SourceIp", self.source.map(|it| it.to_string())),
+            ("aws:SecureTransport", Some(self.is_secure.to_string())),
+            ("aws:UserAgent", self.user_agent.clone()),
+            ("aws:CurrentTime", Some(now.iso8601())),
+            ("aws:EpochTime", Some(now.as_seconds().to_string())),
+        ];
+        let own = own
+            .iter()
+            .map(|(key, value)| (*key, value.map(str::to_owned)));
+        (values.into_iter().chain(own))
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect()
+    }
+
+    /// Records a decision, and returns whether it allows the call.
+    pub(super) fn passes(&self, decision: &Decision<'_>) -> bool {
+        self.trail.decision(decision);
+        if !decision.is_allowed() {
+            tracing::Span::current().record("reason", tracing::field::display(decision));
+        }
+        decision.is_allowed()
     }
 }
 
@@ -59,12 +91,13 @@ impl Session {
         if self.is_in_other_account() {
             return Ok(());
         }
-        let conditions = self.conditions(policy_arn);
+        let conditions = self
+            .connection
+            .conditions(self.now_ms(), &[("iam:PolicyARN", policy_arn)]);
         let decision = evaluate_identity(&self.caller, action, resource, &conditions);
-        if decision.is_allowed() {
+        if self.connection.passes(&decision) {
             return Ok(());
         }
-        tracing::Span::current().record("reason", tracing::field::display(&decision));
         Err(IamError::AccessDenied(decision.client_message()))
     }
 
@@ -88,7 +121,7 @@ impl Session {
         self.account != self.caller.account.id
     }
 
-    fn has_every_right(&self) -> bool {
+    pub(super) fn has_every_right(&self) -> bool {
         let everything = builtin::find("AdministratorAccess");
         everything.is_some_and(|it| covers(&self.caller, &it.document).is_ok())
     }
@@ -128,13 +161,22 @@ impl Session {
         let target = self.metadata().user_identity(&user.id).await?;
         let mut target = target.ok_or_else(|| IamError::not_found("user", &user.name))?;
         target.key_limit = key.limit();
-        covers_identity(&self.caller, &target)?;
-        if self.caller.user_id() == user.id || self.has_every_right() {
+        self.check_may_act_as(&target).await
+    }
+
+    /// The caller must have every right of a user or role, including those that resources give to it by name.
+    pub(super) async fn check_may_act_as(&self, target: &Identity) -> Result<()> {
+        if self.is_in_other_account() {
             return Ok(());
         }
-        let subject = Subject {
-            gained: vec![user.arn(), user.id.clone()],
-            shed: vec![self.caller.arn(), self.caller.user_id()],
+        covers_identity(&self.caller, target)?;
+        if self.caller.user_id() == target.user_id() || self.has_every_right() {
+            return Ok(());
+        }
+        let caller = &self.caller;
+        let mut subject = Subject {
+            gained: vec![target.principal_arn(), target.user_id()],
+            shed: vec![caller.arn(), caller.principal_arn(), caller.user_id()],
             keys: [
                 "aws:username",
                 "aws:userid",
@@ -144,17 +186,38 @@ impl Session {
             .map(str::to_owned)
             .into(),
         };
-        self.check_bucket_policies(&subject).await
+        if let Some(role) = target.user.as_ref().filter(|it| it.kind != UserKind::Iam) {
+            subject
+                .keys
+                .push(arn::assumed_role(self.account, &role.name, "").to_lowercase());
+        }
+        if caller.session.is_some() || target.is_assumed() {
+            subject
+                .keys
+                .extend(["aws:principaltype", "aws:tokenissuetime"].map(str::to_owned));
+        }
+        self.check_resource_policies(&subject).await
     }
 
     /// A new name, path or tag changes the meaning of the policies that refer to it. The caller
     /// must have the rights that those policies allow or deny for any value.
-    pub(super) async fn check_may_relabel(&self, old: &IamUser, new: &IamUser) -> Result<()> {
-        let keys = changed_keys(old, new);
+    pub(super) async fn check_may_relabel(&self, old: User, new: User) -> Result<()> {
+        let arn = |user: &User| {
+            let user = Some(user.clone());
+            let mut identity = Identity {
+                user,
+                ..Identity::root(self.caller.account.clone(), "")
+            };
+            identity.account.id = self.account;
+            identity.principal_arn()
+        };
+        let (old_arn, new_arn) = (arn(&old), arn(&new));
+        let mut keys = changed_keys(&old, &new);
+        keys.extend((old_arn != new_arn).then(|| "aws:principalarn".to_owned()));
         if keys.is_empty() || self.has_every_right() {
             return Ok(());
         }
-        let mut documents = self.documents_of_user(old).await?;
+        let mut documents = self.documents_with_groups(&old.id).await?;
         let access_keys = self.metadata().keys_of(self.account, Some(&old.id)).await?;
         documents.extend(access_keys.into_iter().filter_map(|key| key.policy));
         for document in documents {
@@ -167,35 +230,13 @@ impl Session {
                 covers_removal(&self.caller, &policy)?;
             }
         }
-        let moved = |user: &IamUser| Vec::from_iter((old.arn() != new.arn()).then(|| user.arn()));
-        self.check_bucket_policies(&Subject {
-            gained: moved(new),
-            shed: moved(old),
+        let moved = |arn: &String| Vec::from_iter((old_arn != new_arn).then(|| arn.clone()));
+        self.check_resource_policies(&Subject {
+            gained: moved(&new_arn),
+            shed: moved(&old_arn),
             keys,
         })
         .await
-    }
-
-    fn conditions(&self, policy_arn: Option<&str>) -> ConditionValues {
-        let now = Timestamp::from_ms(self.now_ms());
-        let values = [
-            (
-                "aws:SourceIp",
-                self.connection.source.map(|it| it.to_string()),
-            ),
-            (
-                "aws:SecureTransport",
-                Some(self.connection.is_secure.to_string()),
-            ),
-            ("aws:UserAgent", self.connection.user_agent.clone()),
-            ("aws:CurrentTime", Some(now.iso8601())),
-            ("aws:EpochTime", Some(now.as_seconds().to_string())),
-            ("iam:PolicyARN", policy_arn.map(str::to_owned)),
-        ];
-        values
-            .into_iter()
-            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-            .collect()
     }
 }
 
@@ -207,7 +248,11 @@ impl From<NotCovered> for IamError {
 
 /// Checks a document that a client sent.
 pub(super) fn check_syntax(document: &str) -> Result<()> {
-    AccessPolicy::parse(document, PolicyKind::Identity)
+    check_syntax_as(document, PolicyKind::Identity)
+}
+
+pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
+    AccessPolicy::parse(document, kind)
         .map(drop)
         .map_err(|error| match error.kind {
             PolicyErrorKind::Malformed => IamError::MalformedPolicyDocument(error.to_string()),
@@ -220,14 +265,13 @@ fn stored(document: &str) -> AccessPolicy {
     AccessPolicy::parse_stored(document, PolicyKind::Identity)
 }
 
-/// The condition keys, in lower case, whose values differ between two states of a user.
-fn changed_keys(old: &IamUser, new: &IamUser) -> Vec<String> {
-    let tags = old.tags.keys().chain(new.tags.keys());
-    let tags = tags.filter(|key| old.tags.get(*key) != new.tags.get(*key));
+/// The condition keys of names and tags, in lower case, whose values differ between two states of a user or role.
+fn changed_keys(old: &User, new: &User) -> Vec<String> {
+    let tags = old.tags.iter().chain(&new.tags);
+    let tags = tags.filter(|tag| !old.tags.contains(tag) || !new.tags.contains(tag));
     let mut keys: Vec<_> = tags
-        .map(|key| format!("aws:principaltag/{}", key.to_lowercase()))
+        .map(|(key, _)| format!("aws:principaltag/{}", key.to_lowercase()))
         .collect();
     keys.extend((old.name != new.name).then(|| "aws:username".to_owned()));
-    keys.extend((old.arn() != new.arn()).then(|| "aws:principalarn".to_owned()));
     keys
 }

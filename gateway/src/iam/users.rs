@@ -70,7 +70,7 @@ impl Session {
             if !new.name.eq_ignore_ascii_case(&old.name) {
                 self.check_name_is_free::<IamUser>(&new.name).await?;
             }
-            self.check_may_relabel(&old, &new).await?;
+            self.check_may_relabel(old.user(), new.user()).await?;
             Ok(((), vec![IamChange::PutUser(new)]))
         })
         .await
@@ -131,7 +131,7 @@ impl Session {
                 tags: TagCase::Ignored.edit(&old.tags, added, removed)?,
                 ..old.clone()
             };
-            self.check_may_relabel(&old, &new).await?;
+            self.check_may_relabel(old.user(), new.user()).await?;
             Ok(((), vec![IamChange::PutUser(new)]))
         })
         .await

@@ -16,8 +16,8 @@ use holdfast_metadata::model::{
 use holdfast_metadata::regions::BytesOf;
 
 use super::Handler;
-use super::convert;
 use super::error::{Target, corrupt, unavailable};
+use super::{convert, kms};
 use crate::s3::checksum::{PartChecksum, composite, full_object, multipart_etag};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::op::{
@@ -51,7 +51,7 @@ impl Handler {
                         let state = self.metadata.group_state(&bucket.name, group).await;
                         state.map_err(|e| target.error(e))?;
                     }
-                    let encryption = shown(&input, &upload)?;
+                    let encryption = self.shown(&input, &upload).await?;
                     let expiration = self.expiration_again(&bucket, &upload, outcome).await;
                     return completed_before(input, outcome, encryption, expiration);
                 }
@@ -63,7 +63,7 @@ impl Handler {
                 .await?;
             let context = self.bucket_context(&input.bucket).await?;
             Self::check_stored_acl(&context, &upload.attributes)?;
-            let encryption = shown(&input, &upload)?;
+            let encryption = self.shown(&input, &upload).await?;
             let chosen = match Self::chosen_parts(&input, &upload, stored) {
                 Ok(chosen) => chosen,
                 // Another Complete or an Abort may have taken the parts since: look again.
@@ -116,6 +116,20 @@ impl Handler {
         Err(unavailable(
             "The upload's parts kept changing while it was completed. Please retry.",
         ))
+    }
+
+    /// How the object is encrypted. Nothing is encrypted here, so the key service is not called and the customer's key
+    /// need not be sent; one that is sent must be the right one.
+    async fn shown(
+        &self,
+        input: &CompleteMultipartUploadInput,
+        upload: &Upload,
+    ) -> Result<Option<AppliedEncryption>, S3Error> {
+        match (&upload.attributes.encryption, &input.customer_key) {
+            (Some(Encryption::CustomerKey { .. }), None) => Ok(None),
+            (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
+            (_, key) => Ok(self.encryption_of_part(upload, key.as_ref()).await?.shown()),
+        }
     }
 
     /// When lifecycle will remove what an upload became, as long as it is the current version.
@@ -391,18 +405,6 @@ fn completed(
         encryption,
         expiration: None,
     })
-}
-
-/// How the object is encrypted. Nothing is encrypted here, so the customer's key need not be sent;
-/// one that is sent must be the right one.
-fn shown(
-    input: &CompleteMultipartUploadInput,
-    upload: &Upload,
-) -> Result<Option<AppliedEncryption>, S3Error> {
-    match (&upload.attributes.encryption, &input.customer_key) {
-        (Some(Encryption::CustomerKey { .. }), None) => Ok(None),
-        (_, key) => Ok(Handler::encryption_of_part(upload, key.as_ref())?.shown()),
-    }
 }
 
 fn completed_before(

@@ -13,7 +13,7 @@ use holdfast_identity::ObjectAccess;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CopyObject, Published};
 use holdfast_metadata::destinations::Candidate;
-use holdfast_metadata::model::{Attributes, Bucket, Encryption, OpId, Version};
+use holdfast_metadata::model::{Attributes, Bucket, OpId, Version};
 use holdfast_metadata::regions::BytesOf;
 use holdfast_sealing::CustomerKey;
 
@@ -52,7 +52,7 @@ impl Handler {
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
-        let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
+        let chosen = self.encryption_of_write(&bucket, &input.encryption).await?;
         let target = Target::object(&input.bucket, &input.key, None);
         self.check_algorithm(input.checksum_algorithm, target)
             .await?;
@@ -66,9 +66,8 @@ impl Handler {
                 && input.source.key == input.key;
             // By a copy onto itself an object is encrypted as its bucket was told since; what is
             // encrypted is not written in the clear because nobody said anything.
-            let loses = chosen == Chosen::Plain && stored == Some(&Encryption::ServerKey);
-            let chosen = if loses && is_itself {
-                &Chosen::Server
+            let chosen = if chosen == Chosen::Plain && is_itself {
+                &self.kept_encryption(&found.version.attributes).await?
             } else {
                 &chosen
             };
@@ -289,8 +288,9 @@ impl Handler {
     ) -> Result<Option<ByteStream>, S3Error> {
         let target = Target::object(&source.bucket, &source.key, source.version_id.as_ref());
         let is_all = range == (0..found.version.size);
+        let key = self.key_of_read(&found.version.attributes, key).await?;
         let opened = self
-            .open(self.start_read(), &found.version, range, key)
+            .open(self.start_read(), &found.version, range, key.as_ref())
             .await;
         let Some(bytes) = opened.map_err(|failure| failure.of(&target))? else {
             return Ok(None);

@@ -43,7 +43,9 @@ impl Handler {
         let algorithm = convert::upload_checksum(upload.checksum.as_ref())?
             .map_or(ChecksumAlgorithm::Crc64Nvme, |(algorithm, _)| algorithm);
         self.check_region(&bucket)?;
-        let chosen = Self::encryption_of_part(&upload, input.customer_key.as_ref())?;
+        let chosen = self
+            .encryption_of_part(&upload, input.customer_key.as_ref())
+            .await?;
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
             let is_as = chosen.is_as(found.version.attributes.encryption.as_ref());

@@ -1,21 +1,22 @@
 //! How what is written is encrypted, and which key a read needs.
 //!
 //! What a write follows is chosen once, before its body is read: the request's own words, else its
-//! bucket's. A version keeps which of the two kinds it is; each blob keeps its own data key, wrapped.
+//! bucket's. A version keeps which kind it is; each blob keeps its own data key, wrapped.
 //! So copies that change nothing share the blobs with their keys, and a new master key changes no
 //! version.
 
 use holdfast_metadata::model::{
-    Attributes, Bucket, Encryption as StoredEncryption, OpId, Seal, Upload,
+    Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload,
 };
 use holdfast_sealing::{CustomerKey, DataKey, KeyVerifier, NoKey, NoWrappingKey, UnknownMasterKey};
 use holdfast_types::BlobId;
 
-use super::Handler;
 use super::error::{Target, corrupt, unavailable};
+use super::{Handler, kms};
+use crate::access::KeyUse;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::op::{
-    AppliedEncryption, BucketEncryption, BucketInput, ETag, PutBucketEncryptionInput,
+    AppliedEncryption, BucketEncryption, BucketInput, ETag, KmsRequest, PutBucketEncryptionInput,
     WriteEncryption,
 };
 
@@ -28,6 +29,8 @@ pub(super) enum Chosen {
     Server,
     /// By a data key that the customer's key wraps.
     Customer(CustomerKey),
+    /// By a data key that this key from the key service wraps.
+    Kms(Box<KmsEncryption>, CustomerKey),
 }
 
 impl Chosen {
@@ -36,6 +39,7 @@ impl Chosen {
         match self {
             Self::Plain => None,
             Self::Server => Some(StoredEncryption::ServerKey),
+            Self::Kms(stored, _) => Some(StoredEncryption::Kms(stored.clone())),
             Self::Customer(key) => {
                 let KeyVerifier { salt, code } = key.verifier();
                 Some(StoredEncryption::CustomerKey { salt, code })
@@ -48,6 +52,7 @@ impl Chosen {
         match self {
             Self::Plain => None,
             Self::Server => Some(AppliedEncryption::ServerKey),
+            Self::Kms(stored, _) => Some(kms::shown(stored)),
             Self::Customer(key) => Some(AppliedEncryption::by_customer(key)),
         }
     }
@@ -55,7 +60,7 @@ impl Chosen {
     /// The tag of what was written: its MD5, but where only the customer may know that.
     pub(super) fn etag(&self, write: OpId, md5: &[u8; 16]) -> ETag {
         match self {
-            Self::Plain | Self::Server => ETag::from_md5(md5),
+            Self::Plain | Self::Server | Self::Kms(..) => ETag::from_md5(md5),
             Self::Customer(key) => ETag::from_md5(&key.etag(write.0.as_bytes(), md5)),
         }
     }
@@ -72,7 +77,7 @@ impl Chosen {
     pub(super) fn data_key(&self) -> Option<DataKey> {
         match self {
             Self::Plain => None,
-            Self::Server | Self::Customer(_) => Some(DataKey::random()),
+            Self::Server | Self::Customer(_) | Self::Kms(..) => Some(DataKey::random()),
         }
     }
 }
@@ -81,13 +86,24 @@ impl Handler {
     /// What a write to a bucket follows.
     ///
     /// # Errors
-    /// `AccessDenied` where the bucket refuses customers' keys.
-    pub(super) fn encryption_of_write(
+    /// `AccessDenied` where the bucket refuses customers' keys; those of the key service.
+    pub(super) async fn encryption_of_write(
+        &self,
         bucket: &Bucket,
         asked: &WriteEncryption,
     ) -> Result<Chosen, S3Error> {
         let says = bucket_encryption(bucket)?;
+        let of_bucket = says.as_ref().and_then(|it| it.kms.as_ref());
+        let by_kms = |mut asked: KmsRequest| {
+            asked.key_id = asked.key_id.or_else(|| of_bucket?.key_id.clone());
+            Box::pin(self.new_kms_encryption(asked))
+        };
         match asked {
+            WriteEncryption::Kms(asked) => by_kms(asked.clone()).await,
+            // Backups and the audit log use a master key: recovery and requests must not depend on the key service.
+            WriteEncryption::BucketDefault if of_bucket.is_some() && !self.request.is_internal => {
+                by_kms(KmsRequest::default()).await
+            }
             WriteEncryption::ServerKey => Ok(Chosen::Server),
             WriteEncryption::CustomerKey(_)
                 if says
@@ -101,7 +117,7 @@ impl Handler {
                 ))
             }
             WriteEncryption::CustomerKey(key) => Ok(Chosen::Customer(key.clone())),
-            WriteEncryption::BucketDefault if says.is_some_and(|says| says.by_default) => {
+            WriteEncryption::BucketDefault if says.as_ref().is_some_and(|says| says.by_default) => {
                 Ok(Chosen::Server)
             }
             WriteEncryption::BucketDefault => Ok(Chosen::Plain),
@@ -113,11 +129,17 @@ impl Handler {
     /// # Errors
     /// `InvalidRequest` for another key than the upload's, for none, and for one that it has no use
     /// for.
-    pub(super) fn encryption_of_part(
+    pub(super) async fn encryption_of_part(
+        &self,
         upload: &Upload,
         key: Option<&CustomerKey>,
     ) -> Result<Chosen, S3Error> {
+        self.check_repeated_kms(kms_of(&upload.attributes))?;
         match (&upload.attributes.encryption, key) {
+            (Some(StoredEncryption::Kms(stored)), None) => {
+                let key = Box::pin(self.stored_kms_key(stored, KeyUse::Encrypt)).await?;
+                Ok(Chosen::Kms(stored.clone(), key))
+            }
             (None, None) => Ok(Chosen::Plain),
             (Some(StoredEncryption::ServerKey), None) => Ok(Chosen::Server),
             (None, Some(_)) => Err(S3Error::invalid_request(
@@ -134,10 +156,38 @@ impl Handler {
                 }
             }
             (Some(StoredEncryption::CustomerKey { .. }), None)
-            | (Some(StoredEncryption::ServerKey), Some(_)) => Err(S3Error::invalid_request(
-                "The multipart upload initiate requested encryption. Subsequent part requests must \
+            | (Some(StoredEncryption::ServerKey | StoredEncryption::Kms(_)), Some(_)) => {
+                Err(S3Error::invalid_request(
+                    "The multipart upload initiate requested encryption. Subsequent part requests must \
                  include the appropriate encryption parameters.",
-            )),
+                ))
+            }
+        }
+    }
+
+    /// The encryption that keeps an object encrypted as it is, when it is copied onto itself.
+    pub(super) async fn kept_encryption(&self, source: &Attributes) -> Result<Chosen, S3Error> {
+        match &source.encryption {
+            Some(StoredEncryption::ServerKey) => Ok(Chosen::Server),
+            Some(StoredEncryption::Kms(stored)) => {
+                let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
+                Box::pin(self.new_kms_encryption(KmsRequest { key_id, context })).await
+            }
+            None | Some(StoredEncryption::CustomerKey { .. }) => Ok(Chosen::Plain),
+        }
+    }
+
+    /// The key that a read of a version's content needs, other than a master key. `given` has been checked.
+    pub(super) async fn key_of_read(
+        &self,
+        version: &Attributes,
+        given: Option<&CustomerKey>,
+    ) -> Result<Option<CustomerKey>, S3Error> {
+        match kms_of(version) {
+            Some(stored) => Box::pin(self.stored_kms_key(stored, KeyUse::Decrypt))
+                .await
+                .map(Some),
+            None => Ok(given.cloned()),
         }
     }
 
@@ -145,7 +195,7 @@ impl Handler {
     pub(super) fn check_wrapping(&self, chosen: &Chosen) -> Result<(), S3Error> {
         match chosen {
             Chosen::Server => self.keyring.wrapping().map(drop).map_err(no_wrapping_key),
-            Chosen::Plain | Chosen::Customer(_) => Ok(()),
+            Chosen::Plain | Chosen::Customer(_) | Chosen::Kms(..) => Ok(()),
         }
     }
 
@@ -164,7 +214,7 @@ impl Handler {
                 let (id, wrapped) = wrapped.map_err(no_wrapping_key)?;
                 (Some(id.as_str().to_owned()), wrapped)
             }
-            Chosen::Customer(customer) => (None, customer.wrap(blob.as_bytes(), key)),
+            Chosen::Customer(by) | Chosen::Kms(_, by) => (None, by.wrap(blob.as_bytes(), key)),
         };
         Ok(Some(Seal {
             master_key,
@@ -193,6 +243,10 @@ impl Handler {
         &self,
         input: PutBucketEncryptionInput,
     ) -> Result<(), S3Error> {
+        if let Some(default) = &input.encryption.kms {
+            self.kms_key(default.key_id.as_deref())?;
+            self.require_kms_release().await?;
+        }
         let value = serde_json::to_string(&input.encryption).map_err(corrupt)?;
         let name = &input.bucket;
         let set = self
@@ -246,6 +300,13 @@ fn bucket_encryption(bucket: &Bucket) -> Result<Option<BucketEncryption>, S3Erro
         .transpose()
 }
 
+pub(super) fn kms_of(attributes: &Attributes) -> Option<&KmsEncryption> {
+    match &attributes.encryption {
+        Some(StoredEncryption::Kms(stored)) => Some(stored),
+        _ => None,
+    }
+}
+
 fn verifier(salt: &str, code: &str) -> KeyVerifier {
     KeyVerifier {
         salt: salt.to_owned(),
@@ -265,6 +326,7 @@ pub(super) fn check_key(
     match (&version.encryption, given) {
         (None, None) => Ok(None),
         (Some(StoredEncryption::ServerKey), None) => Ok(Some(AppliedEncryption::ServerKey)),
+        (Some(StoredEncryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
         (Some(StoredEncryption::CustomerKey { salt, code }), Some(key)) => {
             if key.is_of(&verifier(salt, code)) {
                 Ok(Some(AppliedEncryption::by_customer(key)))
@@ -280,8 +342,10 @@ pub(super) fn check_key(
             "The object was stored using a form of Server Side Encryption. The correct parameters \
              must be provided to retrieve the object.",
         )),
-        (None | Some(StoredEncryption::ServerKey), Some(_)) => Err(S3Error::invalid_request(
-            "The encryption parameters are not applicable to this object.",
-        )),
+        (None | Some(StoredEncryption::ServerKey | StoredEncryption::Kms(_)), Some(_)) => {
+            Err(S3Error::invalid_request(
+                "The encryption parameters are not applicable to this object.",
+            ))
+        }
     }
 }

@@ -220,7 +220,7 @@ pub(super) fn over_quota(over: OverQuota) -> S3Error {
 }
 
 /// 503 with a reason. Clients retry it by themselves.
-pub(super) fn unavailable(reason: &'static str) -> S3Error {
+pub(super) fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::message(ErrorCode::ServiceUnavailable, reason)
 }
 

@@ -1,7 +1,7 @@
 //! GetObjects: many objects in request order, with few queries and few calls to drives.
 //!
 //! Keys are looked up a window at a time, by one statement. Small objects are then read together, one call per drive.
-//! Everything else is an ordinary GetObject: larger objects, objects in other regions, and small objects that failed at
+//! Everything else is an ordinary GetObject: larger objects, objects in other regions or with SSE-KMS, and small objects that failed at
 //! the first try. So this file needs no retries of its own, and a row that has become stale does no harm: a blob's
 //! id is never used again, and GetObject looks the key up anew. Nothing is read ahead of the current window.
 //! In a past state or a fork, every object is an ordinary GetObject.
@@ -22,6 +22,7 @@ pub(super) use self::memory::BatchMemory;
 use self::memory::Window;
 use self::small::SmallRead;
 use super::Handler;
+use super::encryption::kms_of;
 use super::error::Target;
 use super::history::needs_history;
 use crate::access::{self, Object};
@@ -228,6 +229,7 @@ impl Batch {
                         .map_or(0..size, |it| it.resolve(size).unwrap_or(0..0));
                     let len = range.end - range.start;
                     SmallRead::new(row, range)
+                        .filter(|_| kms_of(&row.0.attributes).is_none())
                         .map_or(Plan::Get { len }, |it| Plan::Small(Box::new(it)))
                 }
             });

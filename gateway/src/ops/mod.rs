@@ -26,6 +26,7 @@ mod group;
 mod handler;
 mod history;
 mod inherit;
+mod kms;
 mod lifecycle;
 mod list;
 mod list_uploads;
@@ -57,6 +58,7 @@ mod write;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use holdfast_erasure::Blobs;
 use holdfast_identity::ObjectOwnership;
@@ -68,6 +70,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::handler::Handler;
+use crate::kms::Kms;
 use crate::metrics::Metrics;
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
@@ -88,6 +91,8 @@ pub struct Gateway {
     default_policy: Arc<str>,
     metrics: Metrics,
     keyring: Keyring,
+    kms: Option<Arc<Kms>>,
+    has_kms_release: Arc<AtomicBool>,
     tasks: TaskTracker,
     batch_memory: Arc<get_objects::BatchMemory>,
     read_counter: Arc<demand::ReadCounter>,
@@ -125,10 +130,19 @@ impl Gateway {
             default_policy: parts.default_policy.into(),
             metrics: parts.metrics,
             keyring: parts.keyring,
+            kms: None,
+            has_kms_release: Arc::default(),
             tasks: TaskTracker::new(),
             batch_memory: Arc::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
         }
+    }
+
+    /// Serves SSE-KMS with these keys.
+    #[must_use]
+    pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
+        self.kms = kms;
+        self
     }
 
     /// What it counts.

@@ -45,7 +45,9 @@ impl Handler {
             .await?;
         let wanted = convert::upload_checksum(upload.checksum.as_ref())?;
         let by_whom = who_computes(wanted, input.claims.checksum.algorithm())?;
-        let chosen = Self::encryption_of_part(&upload, input.customer_key.as_ref())?;
+        let chosen = self
+            .encryption_of_part(&upload, input.customer_key.as_ref())
+            .await?;
         let is_asked = !upload.lock.is_empty();
         self.check_digest(&bucket, is_asked, &input.claims, Carrier::Part)?;
         self.check_algorithm(input.claims.checksum.algorithm(), target)

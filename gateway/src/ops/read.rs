@@ -51,8 +51,9 @@ impl Handler {
             start.counted = bucket.and_then(|it| self.read_counter.for_bucket(it));
             let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
             let key = input.customer_key.as_ref();
+            let key = self.key_of_read(&found.version.attributes, key).await?;
             let opened = self
-                .open_located(start, &found.version, view.bytes(), key)
+                .open_located(start, &found.version, view.bytes(), key.as_ref())
                 .await;
             if let Some((body, region)) = opened.map_err(|failure| failure.of(&target))? {
                 let body = if view.bytes() == (0..found.version.size) {
@@ -81,7 +82,7 @@ impl Handler {
     }
 
     /// The bytes of a range, the first of them at hand; `None` if the version has gone away. `key`: the
-    /// customer's, which has been checked, where the version needs one.
+    /// customer's or the key service's, where the version needs one.
     pub(super) async fn open(
         &self,
         start: Start,

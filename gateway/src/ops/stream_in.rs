@@ -5,22 +5,27 @@
 //! quota and notifications hold for it too, and nobody sees it before it is whole. One part is held
 //! in memory at a time.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-
+use holdfast_identity::ObjectOwnership;
+use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
 
 use super::convert;
 use super::copy_bytes::digested;
 use super::error::Target;
 use super::{Gateway, Handler};
+use crate::request::Request;
 use crate::s3::checksum::ChecksumHasher;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
 use crate::s3::op::{
     AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumClaim,
-    CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, ObjectAttributes,
-    ObjectLock, RequestContext, S3Service, UploadPartInput, WriteCondition, WriteEncryption,
+    CompleteMultipartUploadInput, CompletedPart, CreateBucketInput, CreateMultipartUploadInput,
+    ObjectAttributes, ObjectLock, RequestContext, S3Service, TagSet, UploadPartInput,
+    WriteCondition, WriteEncryption,
 };
 
 /// Bytes of a part, and of memory: 10,000 of them are 156 GiB.
@@ -46,6 +51,41 @@ struct Parts<'a> {
 }
 
 impl Gateway {
+    /// A bucket of the first account, which is created if it is missing. `request` is an internal one.
+    ///
+    /// # Errors
+    /// `AccessDenied` if another account owns the bucket; those of CreateBucket.
+    pub async fn own_bucket(
+        &self,
+        request: &Request,
+        name: &BucketName,
+    ) -> Result<Arc<BucketContext>, S3Error> {
+        let mut found = self.load_context(None, Some(name)).await?.bucket;
+        if found.is_none() {
+            let create = CreateBucketInput {
+                bucket: name.clone(),
+                location_constraint: None,
+                object_lock: false,
+                tags: TagSet::default(),
+                acl: None,
+                ownership: Some(ObjectOwnership::BucketOwnerEnforced),
+            };
+            match S3Service::create_bucket(self, &Arc::new(request.clone()), create).await {
+                Err(error) if error.code() != ErrorCode::BucketAlreadyOwnedByYou => {
+                    return Err(error);
+                }
+                _ => found = self.load_context(None, Some(name)).await?.bucket,
+            }
+        }
+        let bucket = found.ok_or_else(|| S3Error::no_such_bucket(name))?;
+        if !bucket.access.owner.id.is_first() {
+            let message =
+                "The bucket belongs to another account. Choose a bucket of the first account.";
+            return Err(S3Error::message(ErrorCode::AccessDenied, message));
+        }
+        Ok(bucket)
+    }
+
     /// Makes an object of `chunks`, which replaces none. After an error nothing of it is visible,
     /// unless it is the last question that fails: what became of it.
     ///

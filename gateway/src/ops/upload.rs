@@ -28,7 +28,7 @@ impl Handler {
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
-        let chosen = Self::encryption_of_write(&bucket, &input.encryption)?;
+        let chosen = self.encryption_of_write(&bucket, &input.encryption).await?;
         let class = input.storage_class.as_ref();
         let command = CreateUpload {
             bucket: input.bucket.as_str().to_owned(),
@@ -96,7 +96,7 @@ impl Handler {
         upload: &Upload,
     ) -> Result<(), S3Error> {
         let context = self.bucket_context(bucket).await?;
-        // A key with a limit may have fewer rights than the key that began the upload.
+        // A key with a limit, or a session with a session policy, may have fewer rights than the key that began the upload.
         let caller = self.request.identity().filter(|it| it.key_limit.is_none());
         if caller.is_some()
             && owners::initiator(&context.access, caller) == upload.attributes.initiator

@@ -171,7 +171,7 @@ impl RateLimits {
         let limited = caller.filter(|_| !set.accounts.is_empty());
         Meters {
             account: limited.and_then(|it| set.accounts.get(&it.account.id.to_string()).cloned()),
-            ..set.meters(caller.map(|it| it.access_key_id.as_str()), bucket)
+            ..set.meters(caller.and_then(Identity::permanent_key), bucket)
         }
     }
 

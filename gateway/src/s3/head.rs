@@ -187,7 +187,9 @@ impl Headers {
         let message = if has_service && self.has(&header::CUSTOMER_ALGORITHM) {
             "Server Side Encryption with Customer provided key is incompatible with the encryption \
              method specified"
-        } else if !has_service && self.has(&KMS_KEY_ID) {
+        } else if !has_service
+            && (self.has(&header::KMS_KEY_ID) || self.has(&header::ENCRYPTION_CONTEXT))
+        {
             "Server Side Encryption with AWS KMS managed key requires HTTP header \
              x-amz-server-side-encryption : aws:kms"
         } else {
@@ -275,10 +277,6 @@ fn is_not_hoisted(name: &str) -> bool {
         || name == header::SDK_CHECKSUM_ALGORITHM.as_str()
 }
 
-/// A key of AWS's key service.
-const KMS_KEY_ID: HeaderName =
-    HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
-
 /// What is done about a header of AWS's.
 #[derive(Debug, Clone, Copy)]
 enum Rule {
@@ -345,6 +343,8 @@ const BY_NAME: &[(&str, Rule)] = &[
         },
     ),
     ("x-amz-server-side-encryption", Rule::Parsed),
+    ("x-amz-server-side-encryption-aws-kms-key-id", Rule::Parsed),
+    ("x-amz-server-side-encryption-context", Rule::Parsed),
     (
         "x-amz-server-side-encryption-bucket-key-enabled",
         Rule::Parsed,
@@ -426,7 +426,6 @@ mod tests {
     #[test]
     fn a_header_whose_feature_is_not_built_is_never_a_fake_success() {
         for (name, value) in [
-            ("x-amz-server-side-encryption-context", "e30="),
             ("x-amz-copy-source-server-side-encryption", "AES256"),
             ("x-amz-mfa", "serial 1"),
             ("x-amz-write-offset-bytes", "0"),
@@ -452,7 +451,7 @@ mod tests {
 
     #[test]
     fn encryption_that_contradicts_itself_is_invalid() {
-        let key_id = KMS_KEY_ID;
+        let key_id = header::KMS_KEY_ID;
         let method = "x-amz-server-side-encryption";
         let customer = "x-amz-server-side-encryption-customer-algorithm";
         for pairs in [
@@ -465,8 +464,7 @@ mod tests {
             assert_eq!(error.extra("ArgumentName"), Some(method));
         }
         let asked = [(key_id.as_str(), "k"), (method, "aws:kms")];
-        let error = headers("/b/k", &asked).unwrap_err();
-        assert_eq!(error.code(), ErrorCode::NotImplemented);
+        assert!(headers("/b/k", &asked).is_ok());
     }
 
     #[test]

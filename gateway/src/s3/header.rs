@@ -46,6 +46,8 @@ headers! {
     DELETE_MARKER "x-amz-delete-marker"
     DURABLE_IN "x-holdfast-durable-in"
     ENCRYPTION "x-amz-server-side-encryption"
+    ENCRYPTION_CONTEXT "x-amz-server-side-encryption-context"
+    KMS_KEY_ID "x-amz-server-side-encryption-aws-kms-key-id"
     ENCRYPTION_BUCKET_KEY "x-amz-server-side-encryption-bucket-key-enabled"
     EXPECTED_BUCKET_OWNER "x-amz-expected-bucket-owner"
     EXPIRATION "x-amz-expiration"

@@ -25,6 +25,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
+use percent_encoding::percent_decode;
 use tracing::Span;
 
 use self::cached::CopyBudget;
@@ -36,7 +37,8 @@ use super::header;
 use super::op::S3Service;
 use super::response::{self, ResponseBody};
 use super::route::Route;
-use super::sigv4::Verifier;
+use super::sigv4::{Verifier, claimed_access_key};
+use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
 use crate::iam::api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
@@ -71,6 +73,7 @@ pub struct Pipeline {
     local_store: Option<Arc<dyn LocalStore>>,
     copy_budget: CopyBudget,
     iam: Option<IamApi>,
+    audit: AuditLog,
     websites: Option<website::Websites>,
     console: Option<(Scheme, SocketAddr)>,
     verifier: Verifier,
@@ -91,6 +94,7 @@ impl Pipeline {
             local_store: None,
             copy_budget: CopyBudget::default(),
             iam: None,
+            audit: AuditLog::in_memory(String::new(), Arc::clone(&parts.clock)),
             websites: None,
             console: None,
             verifier: parts.verifier,
@@ -110,28 +114,70 @@ impl Pipeline {
         self
     }
 
+    /// Records its requests in `audit`.
+    #[must_use]
+    pub fn with_audit(mut self, audit: AuditLog) -> Self {
+        self.audit = audit;
+        self
+    }
+
     /// Answers one request, under the id that the server gave it.
     pub async fn serve<B>(&self, request: Request<B>) -> Response<ResponseBody>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
     {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let id = head
             .extensions
             .get::<RequestId>()
             .copied()
             .unwrap_or_else(RequestId::generate);
+        let entry = self.audit.begin(AuditService::S3, &mut head, id);
         let id = id.to_string();
-        if let Some(mut response) = self.website(&head, &id).await {
-            self.identify(&mut response, &id);
+        let Ok(entry) = entry else {
+            return self.refuse_unaudited(&head, &id);
+        };
+        let response = self.respond(&head, body, &id, entry.trail()).await;
+        match entry.finish(response.status(), response.headers()).await {
+            Ok(()) => response,
+            Err(AuditUnavailable) => self.refuse_unaudited(&head, &id),
+        }
+    }
+
+    fn refuse_unaudited(&self, head: &Parts, id: &str) -> Response<ResponseBody> {
+        if self.iam.is_some() && is_iam_request(head) {
+            return IamApi::refuse_unaudited(head, id);
+        }
+        let error = S3Error::message(ErrorCode::ServiceUnavailable, AuditUnavailable.to_string());
+        log(&error);
+        self.metrics.refused(UNROUTED, error.code().as_str());
+        let is_head = head.method == Method::HEAD;
+        let mut response = response::error(&error, is_head, head.uri.path(), id, &self.host_id);
+        response.extensions_mut().insert(AbortReason::Unavailable);
+        self.identify(&mut response, id);
+        response
+    }
+
+    async fn respond<B>(
+        &self,
+        head: &Parts,
+        body: B,
+        id: &str,
+        trail: &Trail,
+    ) -> Response<ResponseBody>
+    where
+        B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
+    {
+        if let Some(mut response) = self.website(head, id).await {
+            self.identify(&mut response, id);
             return response;
         }
-        if let Some(iam) = self.iam.as_ref().filter(|_| is_iam_request(&head)) {
-            return Box::pin(iam.serve(head, body, &id)).await;
+        if let Some(iam) = self.iam.as_ref().filter(|_| is_iam_request(head)) {
+            return Box::pin(iam.serve(head, body, id)).await;
         }
-        let (addressing, route, mut plan) = match self.addressing_of(&head).await {
+        let (addressing, route, mut plan) = match self.addressing_of(head).await {
             Ok((addressing, plan)) => {
-                let route = Route::of(&head, &addressing);
+                let route = Route::of(head, &addressing);
                 (addressing, route, plan)
             }
             Err(error) => (
@@ -147,7 +193,7 @@ impl Pipeline {
             Err(_) => UNROUTED,
         };
         let timer = self.metrics.request(operation);
-        let target = Target::of(&head, &addressing).ok();
+        let target = Target::of(head, &addressing).ok();
         let bucket = target.as_ref().and_then(Target::bucket);
         // The server's span: its fields are the request's one line in the log.
         let line = Span::current();
@@ -155,10 +201,14 @@ impl Pipeline {
         if let Some(bucket) = bucket {
             line.record("bucket", bucket.as_str());
         }
-        let answer = match plan.answer_locally(&head, &addressing, &id).await {
+        trail.operation(AuditService::S3, operation);
+        if let (true, Ok(route)) = (trail.is_recording(), &route) {
+            note_target(trail, head, route);
+        }
+        let answer = match plan.answer_locally(head, &addressing, id).await {
             Some(answer) => answer,
             None => {
-                self.answer_strongly(&head, &addressing, route, body, &id, &mut plan)
+                self.answer_strongly(head, &addressing, route, body, id, &mut plan)
                     .await
             }
         };
@@ -167,14 +217,14 @@ impl Pipeline {
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
                 line.record("reason", tracing::field::display(reason));
             }
+            note_error(trail, head, &addressing, &error);
             self.metrics.refused(operation, error.code().as_str());
             log(&error);
-            if let Some(page) = self.console_hint(&head, target.as_ref()) {
+            if let Some(page) = self.console_hint(head, target.as_ref()) {
                 return page;
             }
             let is_head = head.method == Method::HEAD;
-            let mut response =
-                response::error(&error, is_head, head.uri.path(), &id, &self.host_id);
+            let mut response = response::error(&error, is_head, head.uri.path(), id, &self.host_id);
             if let Some(reason) = error.abort_reason() {
                 response.extensions_mut().insert(reason);
             }
@@ -184,11 +234,11 @@ impl Pipeline {
         if !is_preflight {
             let pipeline = plan.local_pipeline().unwrap_or(self);
             pipeline
-                .let_page_read(&head, &addressing, plan.bucket.as_deref(), &mut response)
+                .let_page_read(head, &addressing, plan.bucket.as_deref(), &mut response)
                 .await;
         }
         // Of a bucket below `localhost` too that is not there: strangers learn of none whether it is.
-        if (bucket.is_some() || self.addressing.below_localhost(&head).is_some())
+        if (bucket.is_some() || self.addressing.below_localhost(head).is_some())
             && let Ok(region) = HeaderValue::from_str(&self.region)
         {
             // Clients that were told no region sign for it after this, of errors too.
@@ -198,7 +248,7 @@ impl Pipeline {
             // There a connection is shared, and the header that would close it is an error.
             response.headers_mut().remove(CONNECTION);
         }
-        self.identify(&mut response, &id);
+        self.identify(&mut response, id);
         timer.finish(response.status().as_u16());
         response
     }
@@ -325,6 +375,57 @@ fn metered(answer: Response<ResponseBody>, meters: Meters) -> Response<ResponseB
         return answer;
     }
     answer.map(|body| Metered::new(body, meters).boxed_unsync())
+}
+
+fn note_target(trail: &Trail, head: &Parts, route: &Route) {
+    if head.method == Method::PUT
+        && let Some(source) =
+            (head.headers.get(header::COPY_SOURCE)).or(head.headers.get(header::RENAME_SOURCE))
+    {
+        trail.source(
+            percent_decode(source.as_bytes())
+                .decode_utf8_lossy()
+                .trim_start_matches('/'),
+        );
+    }
+    let (bucket, key) = (route.target.bucket(), route.target.key());
+    let version_id = route.query.get("versionId").ok().flatten();
+    trail.target(
+        bucket.map(|it| it.as_str()),
+        key.map(|it| it.as_str()),
+        version_id,
+    );
+    if let Some(alias) = bucket.filter(|it| it.point().is_some()) {
+        trail.detail(alias.addressed());
+    }
+}
+
+fn note_error(trail: &Trail, head: &Parts, addressing: &Addressing, error: &S3Error) {
+    let code = error.code();
+    trail.error(code.as_str());
+    let is_about_token = matches!(code, ErrorCode::InvalidToken | ErrorCode::ExpiredToken);
+    let is_refusal = is_about_token || code.status() == 403;
+    if !is_refusal && !trail.is_recording() {
+        return;
+    }
+    if let Some(access_key) = claimed_access_key(head) {
+        trail.claimed_key(access_key);
+    }
+    if let (false, Ok(route)) = (trail.is_recording(), Route::of(head, addressing)) {
+        note_target(trail, head, &route);
+    }
+    if is_refusal {
+        // The messages about a form repeat its fields, which include the signature and the token.
+        let text = match head.method {
+            Method::POST => code.message(),
+            _ => error.text(),
+        };
+        trail.refusal_unless_decided(|| {
+            error
+                .cause()
+                .map_or_else(|| text.to_owned(), ToString::to_string)
+        });
+    }
 }
 
 /// Once, here: below, errors are only passed on.

@@ -107,6 +107,7 @@ fn policy_documents() {
 fn user_with(policy: AccessPolicy) -> Identity {
     Identity {
         user: Some(User {
+            kind: holdfast_identity::UserKind::Iam,
             id: "AIDAFUZZ".to_owned(),
             name: "ann".to_owned(),
             path: "/".to_owned(),

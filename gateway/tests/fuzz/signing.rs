@@ -27,6 +27,7 @@ impl CredentialStore for Keys {
     async fn credential(
         &self,
         access_key: &str,
+        _: Option<&str>,
     ) -> Result<Option<Credential>, CredentialStoreError> {
         Ok((access_key == ACCESS_KEY).then(|| Credential {
             secret: SecretKey::new(SECRET),

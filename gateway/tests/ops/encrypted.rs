@@ -483,6 +483,7 @@ async fn parts_copied_between_encrypted_objects_share_their_bytes() {
 
 fn by_default() -> BucketEncryption {
     BucketEncryption {
+        kms: None,
         by_default: true,
         bucket_key: true,
         blocked: None,

@@ -1,9 +1,9 @@
 //! Finds the statement that allows or denies a request.
 
-use crate::AccessPolicy;
 use crate::conditions::Context;
 use crate::decision::{Cited, NearMiss, Reason};
 use crate::policy::{Effect, Named, Truth};
+use crate::{AccessPolicy, AccountId};
 
 /// A policy with its name for explanations.
 pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
@@ -12,6 +12,8 @@ pub(super) struct Search<'a> {
     pub(super) action: &'a str,
     pub(super) resource: &'a str,
     pub(super) context: Context<'a>,
+    /// The account and the name of the provider whose token the sender has, in place of an identity.
+    pub(super) provider: Option<(AccountId, &'a str)>,
 }
 
 impl<'a> Search<'a> {
@@ -67,7 +69,10 @@ impl<'a> Search<'a> {
                 })
         });
         statements
-            .filter(move |cited| cited.statement.names(self.context.identity) >= named)
+            .filter(move |cited| match self.provider {
+                Some((account, name)) => cited.statement.names_provider(account, name) >= named,
+                None => cited.statement.names(self.context.identity) >= named,
+            })
             .filter_map(|cited| {
                 let statement = cited.statement;
                 let is_about = statement.is_about(self.action, self.resource, &self.context);

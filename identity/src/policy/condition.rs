@@ -170,6 +170,16 @@ impl Condition {
         !self.test.is_negated && !self.test.holds_if_absent() && self.operands.iter().all(restricts)
     }
 
+    /// The patterns of which a value must match one. `None` if the condition can hold without such a value.
+    pub(super) fn required_patterns(&self) -> Option<Vec<&Pattern>> {
+        let patterns = self.operands.iter().map(|operand| match operand {
+            Operand::Text(pattern) => Some(pattern),
+            _ => None,
+        });
+        let is_required = !self.test.is_negated && !self.test.holds_if_absent();
+        patterns.collect::<Option<_>>().filter(|_| is_required)
+    }
+
     /// Whether it requires a value that no anonymous request has.
     pub(super) fn excludes_anonymous(&self) -> bool {
         self.key != "aws:sourceip" && self.excludes_the_public()

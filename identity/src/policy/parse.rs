@@ -5,7 +5,7 @@ use super::json::Json;
 use super::pattern::Syntax;
 use super::principals::Principals;
 use super::{Effect, Pattern, PatternSet, PolicyError, PolicyErrorKind, PolicyKind, Statement};
-use crate::evaluate::is_bucket_action;
+use crate::evaluate::{is_bucket_action, is_of_service};
 use crate::limits::{
     BUCKET_POLICY_BYTES, IDENTITY_POLICY_CHARS, POLICY_TEXT_BYTES, POLICY_VARIABLES, policy_chars,
 };
@@ -35,13 +35,16 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
         .collect::<Result<Vec<_>, _>>()?;
     let variables = statements.iter().flat_map(Statement::variables).count();
     check_limit(variables, POLICY_VARIABLES, "variables")?;
+    if kind == PolicyKind::Trust {
+        super::trust::check_subjects(&statements)?;
+    }
     Ok(statements)
 }
 
 fn check_size(text: &str, kind: PolicyKind) -> Result<(), PolicyError> {
     match kind {
         PolicyKind::Bucket => check_limit(text.len(), BUCKET_POLICY_BYTES, "bytes"),
-        PolicyKind::Identity => {
+        PolicyKind::Identity | PolicyKind::Trust => {
             check_limit(text.len(), POLICY_TEXT_BYTES, "bytes")?;
             let unit = "characters without white space";
             check_limit(policy_chars(text), IDENTITY_POLICY_CHARS, unit)
@@ -95,7 +98,17 @@ impl Parser {
         let effect = parse_effect(effect, place)?;
         let principals = self.principals([principal, not_principal], effect, place)?;
         let actions = Element::of("Action", [action, not_action], place)?;
-        let resources = Element::of("Resource", [resource, not_resource], place)?;
+        let any_resource = Json::Text("*".to_owned());
+        let resources = match [resource, not_resource] {
+            [None, None] if self.kind == PolicyKind::Trust => [Some(&any_resource), None],
+            _ if self.kind == PolicyKind::Trust => {
+                let cause =
+                    "a trust policy has no `Resource`, because it applies to its role; remove it";
+                return Err(PolicyError::malformed(place, cause));
+            }
+            forms => forms,
+        };
+        let resources = Element::of("Resource", resources, place)?;
         let conditions = condition
             .map(|it| Condition::parse_block(it, &format!("{place}.Condition"), self.variables));
         Ok(Statement {
@@ -122,6 +135,10 @@ impl Parser {
             };
         }
         let element = Element::of("Principal", forms, place)?;
+        if element.is_negated && self.kind == PolicyKind::Trust {
+            let cause = "a trust policy can't have `NotPrincipal`; use `Principal`";
+            return Err(PolicyError::malformed(&element.place, cause));
+        }
         if element.is_negated && effect == Effect::Allow {
             let cause = "`NotPrincipal` can be used only with Deny; use `Principal`";
             return Err(PolicyError::malformed(&element.place, cause));
@@ -140,6 +157,12 @@ impl Parser {
                 if self.kind == PolicyKind::Bucket && !is_bucket_action(text) {
                     return Err(format!(
                         "`{text}` does not apply to buckets; use actions that begin with `s3:` or `holdfast:`"
+                    ));
+                }
+                if self.kind == PolicyKind::Trust && !is_of_service(text, "sts") {
+                    return Err(format!(
+                        "`{text}` does not belong in a trust policy; use `sts:AssumeRole` or \
+                         `sts:AssumeRoleWithWebIdentity`, and attach the role's rights as policies"
                     ));
                 }
                 Ok(Pattern::action(text))

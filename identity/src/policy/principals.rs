@@ -1,9 +1,9 @@
-//! The `Principal` and `NotPrincipal` elements of a bucket policy.
+//! The `Principal` and `NotPrincipal` elements of a bucket policy or a trust policy.
 
 use super::PolicyError;
 use super::json::Json;
-use crate::arn::IAM_PREFIX;
-use crate::{AccountId, Identity};
+use crate::arn::{IAM_PREFIX, STS_PREFIX};
+use crate::{AccountId, Identity, UserKind};
 
 /// How a statement names the sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,13 @@ enum Entry {
     Account(AccountId),
     CanonicalId(String),
     User(AccountId, String),
-    /// A service, a role or another principal that can't send requests here.
+    /// All sessions of the role with this path and name.
+    Role(AccountId, String),
+    /// The ARN of one session.
+    Session(String),
+    /// An OpenID Connect provider. Without an account, it is in that of the role.
+    Provider(Option<AccountId>, String),
+    /// A service or another principal that can't send requests here.
     Other,
 }
 
@@ -67,6 +73,28 @@ impl Principals {
         }
     }
 
+    /// How it names the bearer of a provider's token. `*` counts for a Deny only.
+    pub(super) fn name_provider(&self, account: AccountId, name: &str) -> Named {
+        let named = self.entries.iter().map(|entry| match entry {
+            Entry::Provider(own_account, own)
+                if own_account.is_none_or(|it| it == account) && own.eq_ignore_ascii_case(name) =>
+            {
+                Named::Directly
+            }
+            Entry::Everyone => Named::ByAccount,
+            _ => Named::No,
+        });
+        named.max().unwrap_or(Named::No)
+    }
+
+    /// The names of the providers among them.
+    pub(super) fn providers(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().filter_map(|entry| match entry {
+            Entry::Provider(_, name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
     pub(super) fn include_everyone(&self) -> bool {
         self.is_negated || self.entries.contains(&Entry::Everyone)
     }
@@ -82,6 +110,13 @@ impl Entry {
             )),
             "AWS" => Self::parse_aws(text),
             "CanonicalUser" => Ok(Self::CanonicalId(text.to_owned())),
+            "Federated" => Ok(match split_iam_arn(text) {
+                Some((account, rest)) => (rest.strip_prefix("oidc-provider/"))
+                    .map_or(Self::Other, |name| {
+                        Self::Provider(Some(account), name.to_owned())
+                    }),
+                None => Self::Provider(None, text.to_owned()),
+            }),
             _ => Ok(Self::Other),
         }
     }
@@ -96,14 +131,15 @@ impl Entry {
                  `arn:aws:iam::ACCOUNT:user/NAME`"
             ));
         }
-        let parts = text
-            .strip_prefix(IAM_PREFIX)
-            .and_then(|it| it.split_once(':'));
-        match parts.and_then(|(account, name)| Some((AccountId::parse(account)?, name))) {
+        match split_iam_arn(text) {
             Some((account, "root")) => Ok(Self::Account(account)),
             Some((_, name)) if name.starts_with("group/") => Err(format!(
                 "`{text}` is a group, which can't be a principal; attach a policy to the group"
             )),
+            Some((account, name)) if name.starts_with("role/") => {
+                Ok(Self::Role(account, name["role".len()..].to_owned()))
+            }
+            None if text.starts_with(STS_PREFIX) => Ok(Self::Session(text.to_owned())),
             Some((account, name)) => Ok(name
                 .strip_prefix("user")
                 .map_or(Self::Other, |rest| Self::User(account, rest.to_owned()))),
@@ -112,7 +148,7 @@ impl Entry {
     }
 
     fn name(&self, identity: Option<&Identity>) -> Named {
-        let Some(Identity { account, user, .. }) = identity else {
+        let Some(identity @ Identity { account, user, .. }) = identity else {
             return match self {
                 Self::Everyone => Named::Directly,
                 _ => Named::No,
@@ -123,15 +159,26 @@ impl Entry {
             (Self::Everyone, _) => Named::Directly,
             (Self::Account(id), _) if *id == account.id => by_account,
             (Self::CanonicalId(id), _) if *id == account.canonical_id => by_account,
-            // User names are unique without regard to case, so a Deny must not depend on it.
-            (Self::User(id, path_and_name), Some(user))
+            // Names are unique without regard to case, so a Deny must not depend on it.
+            (Self::User(id, path_and_name) | Self::Role(id, path_and_name), Some(user))
                 if *id == account.id
+                    && matches!(
+                        (self, &user.kind),
+                        (Self::User(..), UserKind::Iam) | (Self::Role(..), UserKind::Role { .. })
+                    )
                     && (path_and_name.strip_prefix(&user.path))
                         .is_some_and(|name| name.eq_ignore_ascii_case(&user.name)) =>
             {
                 Named::Directly
             }
+            (Self::Session(arn), _) if *arn == identity.arn() => Named::Directly,
             _ => Named::No,
         }
     }
+}
+
+/// The account of an IAM ARN, and the text after it.
+fn split_iam_arn(text: &str) -> Option<(AccountId, &str)> {
+    let (account, rest) = text.strip_prefix(IAM_PREFIX)?.split_once(':')?;
+    Some((AccountId::parse(account)?, rest))
 }

@@ -4,7 +4,7 @@ use super::condition::Condition;
 use super::principals::Principals;
 use super::{Named, Pattern, Truth};
 use crate::evaluate::is_of_service;
-use crate::{Conditions, Identity};
+use crate::{AccountId, Conditions, Identity};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -50,6 +50,11 @@ impl Statement {
     pub(crate) fn names(&self, identity: Option<&Identity>) -> Named {
         let principals = self.principals.as_ref();
         principals.map_or(Named::Directly, |it| it.name(identity))
+    }
+
+    pub(crate) fn names_provider(&self, account: AccountId, name: &str) -> Named {
+        let principals = self.principals.as_ref();
+        principals.map_or(Named::No, |it| it.name_provider(account, name))
     }
 
     pub(super) fn has_action(&self, action: &str) -> bool {

@@ -59,12 +59,12 @@ fn statement() -> impl Strategy<Value = Value> {
     )
 }
 
-fn statements() -> impl Strategy<Value = Vec<Value>> {
+pub(super) fn statements() -> impl Strategy<Value = Vec<Value>> {
     vec(statement(), 1..4)
 }
 
 /// A bucket whose ACLs allow everyone everything.
-fn open_bucket(statements: Vec<Value>) -> BucketAccess {
+pub(super) fn open_bucket(statements: Vec<Value>) -> BucketAccess {
     let for_all = statements
         .into_iter()
         .map(|it| with(it, "Principal", json!("*")));
@@ -79,7 +79,7 @@ fn open_bucket(statements: Vec<Value>) -> BucketAccess {
 }
 
 /// Whether each request of the universe is allowed.
-fn rights(identity: Identity, bucket: &BucketAccess) -> Vec<bool> {
+pub(super) fn rights(identity: Identity, bucket: &BucketAccess) -> Vec<bool> {
     let principal = Principal::Signed(identity.into());
     let object = ObjectAccess {
         owner: bucket.owner.clone(),
@@ -108,7 +108,7 @@ fn rights(identity: Identity, bucket: &BucketAccess) -> Vec<bool> {
     rights
 }
 
-fn is_subset(inner: &[bool], outer: &[bool]) -> bool {
+pub(super) fn is_subset(inner: &[bool], outer: &[bool]) -> bool {
     inner.iter().zip(outer).all(|(inner, outer)| inner <= outer)
 }
 

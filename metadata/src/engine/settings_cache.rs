@@ -10,6 +10,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use crate::identity::{BucketContext, Caller, Generation};
 use crate::model::{Bucket, Policy};
 
+/// Rows of one kind. Sessions come and go without a change that would empty the cache.
+const MAX_ROWS: usize = 20_000;
+
 /// See the module.
 #[derive(Default)]
 pub(crate) struct SettingsCache(RwLock<State>);
@@ -74,7 +77,11 @@ impl SettingsCache {
     pub(crate) fn insert<T: Cached>(&self, miss: &Miss, name: &str, row: &T) {
         let mut state = self.state();
         if miss.generation == Some(state.generation) {
-            T::of_mut(&mut state.rows).insert(name.to_owned(), row.clone());
+            let rows = T::of_mut(&mut state.rows);
+            if rows.len() >= MAX_ROWS {
+                rows.clear();
+            }
+            rows.insert(name.to_owned(), row.clone());
         }
     }
 

@@ -2,14 +2,17 @@
 
 use holdfast_identity::AccountId;
 
-use super::{AccountRecord, IamGroup, IamUser, InlinePolicy, ManagedPolicy, PolicyVersion};
+use super::{
+    AccountRecord, IamGroup, IamRole, IamUser, InlinePolicy, ManagedPolicy, OidcProvider,
+    PolicyVersion,
+};
 use crate::model::AccessKey;
 
 /// Identifies one state of all accounts, IAM records and access keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IamVersion(pub(crate) String);
 
-/// One change. A holder is a user or a group.
+/// One change. A holder is a user, a group or a role.
 ///
 /// `Put…` creates a record or replaces the one with the same id. A name that is taken fails with `Exists`. A record
 /// that is referred to or deleted and does not exist, or is in another account, fails with `NotFound`.
@@ -27,6 +30,14 @@ pub enum IamChange {
     PutGroup(IamGroup),
     /// Deletes the group with this id, with its memberships, inline policies and attachments.
     DeleteGroup(String),
+    /// Creates or updates a role.
+    PutRole(IamRole),
+    /// Deletes the role with this id, with its sessions, inline policies and attachments.
+    DeleteRole(String),
+    /// Creates or updates a provider. The policies of its groups count as attached to it.
+    PutProvider(Box<OidcProvider>),
+    /// Deletes the provider with this id, with the sessions that its tokens were exchanged for.
+    DeleteProvider(String),
     /// Creates or updates a managed policy. Its default version must exist when all changes are applied.
     PutPolicy(ManagedPolicy),
     /// Deletes the managed policy with this id, with its versions and attachments.

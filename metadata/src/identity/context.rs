@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_identity::{BucketAccess, Identity, ObjectOwnership, PublicAccessBlock};
+use holdfast_sealing::SessionSalt;
 use uuid::Uuid;
 
 use super::backup_objects::TIMED_NAME;
@@ -65,12 +66,34 @@ impl Context {
 /// A valid access key and its rights.
 #[derive(Clone)]
 pub struct Caller {
-    /// The key's secret.
-    pub secret: String,
+    /// The key's secret. Use [`Caller::signing_secret`].
+    pub secret: CallerSecret,
     /// When the key expires.
     pub expires_ms: Option<u64>,
     /// Who signs with it.
     pub identity: Arc<Identity>,
+}
+
+/// What the metadata knows of a key's secret.
+#[derive(Clone)]
+pub enum CallerSecret {
+    /// The secret of a permanent key.
+    Permanent(String),
+    /// A session's secret follows from this and its token.
+    Session(SessionSalt),
+}
+
+impl Caller {
+    /// The secret that requests with this session token are signed with. `None` if the token is not the key's: a
+    /// session needs its own, and a permanent key has none.
+    #[must_use]
+    pub fn signing_secret(&self, token: Option<&str>) -> Option<String> {
+        match (&self.secret, token) {
+            (CallerSecret::Permanent(secret), None) => Some(secret.clone()),
+            (CallerSecret::Session(salt), Some(token)) => salt.secret(token),
+            _ => None,
+        }
+    }
 }
 
 impl std::fmt::Debug for Caller {

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_identity::{
-    AccessPolicy, Account, BucketAccess, GrantedPolicy, Identity, KeyLimit, PolicyKind, User,
-    builtin,
+    AccessPolicy, Account, BucketAccess, GrantedPolicy, Identity, KeyLimit, PolicyKind,
+    SessionFacts, User, UserKind, builtin,
 };
+use holdfast_sealing::SessionSalt;
 
 use super::backup_objects::place_prefix;
 use super::bucket_access::{self, Settings, access_setting_names};
@@ -18,7 +19,10 @@ use super::keys::key_is_enabled;
 use super::parsed::ParsedPolicies;
 use super::reads::account_id;
 use super::secrets::{Secrets, StoredSecret};
-use super::{AccountRecord, BucketContext, Caller, Context, Generation, IamGroup, IamUser};
+use super::{
+    AccountRecord, BucketContext, Caller, CallerSecret, Context, Generation, IamGroup, IamRole,
+    IamUser, OidcProvider, SESSION_KEY_PREFIX, SessionRecord, SessionRights, SessionSource,
+};
 use crate::commands::buckets::{self, bucket_columns};
 use crate::error::MetadataError;
 use crate::sql::{Row, Tx, values};
@@ -30,8 +34,9 @@ const PART_COLUMNS: usize = 6;
 
 /// `$caller` selects by $1 at most one row with the columns of [`BY_KEY`]'s selection. $2 is the
 /// bucket's name, and $3 the start of the places of backups in it. NULL in an account's place is the first account.
+/// `$more` adds parts.
 macro_rules! context {
-    ($caller:expr) => {
+    ($caller:expr $(, $more:literal)?) => {
         concat!(
             "WITH caller AS (", $caller, "), \
              holders AS (SELECT user_id AS holder_id FROM caller UNION ALL \
@@ -59,8 +64,9 @@ macro_rules! context {
              WHERE own.bucket_id = (SELECT bucket_id FROM buckets WHERE name = $2) \
              AND (own.name IN ('cors', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
              UNION ALL SELECT 'backup', substr(place, length($3) + 1), NULL, NULL, NULL, NULL FROM backups \
-             WHERE substr(place, 1, length($3)) = $3\
-             ) AS parts LEFT JOIN buckets ON part = 'bucket' AND buckets.name = $2"
+             WHERE substr(place, 1, length($3)) = $3",
+            $($more,)?
+            ") AS parts LEFT JOIN buckets ON part = 'bucket' AND buckets.name = $2"
         )
     };
 }
@@ -71,10 +77,25 @@ const BY_KEY: &str = context!(concat!(
     key_is_enabled!()
 ));
 
-const BY_USER: &str = context!(
+/// A session is valid while its key is enabled, and its role and provider exist.
+const BY_SESSION: &str = context!(
+    concat!(
+        "SELECT salt AS secret_key, CAST(NULL AS TEXT) AS sealed_secret, CAST(NULL AS TEXT) AS root_fingerprint, \
+         CASE WHEN holder_id IS NULL THEN COALESCE(key_limit, policy) END AS key_limit, owner_id AS account_id, \
+         COALESCE(holder_id, user_id) AS user_id, ends_ms AS expires_ms, detail AS session \
+         FROM iam_sessions LEFT JOIN access_keys ON access_key = parent_key WHERE session_key = $1 \
+         AND (holder_id IS NULL OR EXISTS (SELECT 1 FROM iam_entities WHERE entity_id = holder_id)) \
+         AND (EXISTS (SELECT 1 FROM iam_entities WHERE entity_id = provider_id) OR ",
+        key_is_enabled!(),
+        ")"
+    ),
+    " UNION ALL SELECT 'session', session, NULL, NULL, NULL, NULL FROM caller"
+);
+
+const BY_HOLDER: &str = context!(
     "SELECT CAST('' AS TEXT) AS secret_key, CAST(NULL AS TEXT) AS sealed_secret, CAST(NULL AS TEXT) AS root_fingerprint, \
      CAST(NULL AS TEXT) AS key_limit, account_id, entity_id AS user_id, \
-     CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind = 'user'"
+     CAST(NULL AS BIGINT) AS expires_ms FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'role')"
 );
 
 /// The context of a request. An expired key is still in it.
@@ -85,7 +106,14 @@ pub(crate) async fn context(
     parsed: &ParsedPolicies,
     secrets: &Secrets,
 ) -> Result<Context> {
-    let parts = Parts::fetch(tx, BY_KEY, access_key, bucket).await?;
+    let mut of_session = None;
+    if access_key.is_some_and(|key| key.starts_with(SESSION_KEY_PREFIX)) {
+        of_session = Some(Parts::fetch(tx, BY_SESSION, access_key, bucket).await?);
+    }
+    let parts = match of_session.filter(|parts| parts.session.is_some()) {
+        Some(parts) => parts,
+        None => Parts::fetch(tx, BY_KEY, access_key, bucket).await?,
+    };
     let missing = || MetadataError::Corrupt("meta.context_generation is missing".to_owned());
     Ok(Context {
         key_has_expired: false,
@@ -103,10 +131,29 @@ pub(crate) async fn user_identity(
     user_id: &str,
     parsed: &ParsedPolicies,
 ) -> Result<Option<Identity>> {
-    let parts = Parts::fetch(tx, BY_USER, Some(user_id), None).await?;
+    let parts = Parts::fetch(tx, BY_HOLDER, Some(user_id), None).await?;
     Ok(parts
         .caller("", parsed, &Secrets::default())?
         .map(|caller| Arc::unwrap_or_clone(caller.identity)))
+}
+
+/// The identity of a session of a role, without session policies.
+pub(crate) async fn role_identity(
+    tx: &mut Tx<'_>,
+    role_id: &str,
+    parsed: &ParsedPolicies,
+) -> Result<Option<Identity>> {
+    let parts = Parts::fetch(tx, BY_HOLDER, Some(role_id), None).await?;
+    let (Some(key), Some(account)) = (&parts.key, &parts.account) else {
+        return Ok(None);
+    };
+    // No client can choose this name, so the identity is never taken for the caller's own.
+    let user = key.json::<IamRole>(3)?.user("*");
+    Ok(Some(Identity {
+        policies: parts.policies(&user, parsed)?,
+        user: Some(user),
+        ..Identity::root(read_account(account)?, "")
+    }))
 }
 
 /// The statement's rows, each without its column `part`.
@@ -114,7 +161,8 @@ pub(crate) async fn user_identity(
 struct Parts {
     generation: Option<Generation>,
     secret: Option<StoredSecret>,
-    /// Nothing, key limit, user id, the user's record, expiry.
+    session: Option<SessionRecord>,
+    /// Nothing, key limit, the id and the record of the user, role or provider, expiry.
     key: Option<Row>,
     /// Id, canonical id, name.
     account: Option<Row>,
@@ -153,6 +201,7 @@ impl Parts {
         match part {
             "generation" => self.generation = Some(Generation::read(&row, 0)?),
             "secret" => self.secret = Some(StoredSecret::read(&row, 0)?),
+            "session" => self.session = Some(row.json(0)?),
             "key" => self.key = Some(row),
             "account" => self.account = Some(row),
             "inline" => self.inline.push(row),
@@ -189,46 +238,107 @@ impl Parts {
             MetadataError::Corrupt(format!("the {what} of access key {access_key} is missing"))
         };
         let account = read_account(self.account.as_ref().ok_or_else(|| orphan("account"))?)?;
-        let user: Option<IamUser> = key.optional_json(3)?;
-        // Without this check the key of a lost user would be a root key.
-        if user.is_none() && key.optional_text(2)?.is_some() {
-            return Err(orphan("user"));
-        }
-        let key_limit = key.optional_text(1)?.map(|stored| {
-            let (text, has_iam_limit) = super::keys::split_limit(&stored);
-            if has_iam_limit || user.is_some() {
-                KeyLimit::Policy(parsed.get(text, PolicyKind::Identity, access_key))
-            } else {
-                KeyLimit::of_root_key(text)
-            }
+        let mut identity = Identity::root(account, access_key);
+        identity.session = self.session.as_ref().map(|it| SessionFacts {
+            origin: it.source.origin(),
+            issued_ms: it.created_ms,
         });
-        let policies = self.policies(user.as_ref().map_or("", |user| &user.name), parsed)?;
-        let identity = Identity {
-            account,
-            user: user.map(|user| User {
-                id: user.id,
-                name: user.name,
-                path: user.path,
-                tags: user.tags.into_iter().collect(),
-            }),
-            access_key_id: access_key.into(),
-            policies,
-            key_limit,
-        };
+        match &self.session {
+            Some(session) if session.rights != SessionRights::Key => {
+                self.add_assumed(&mut identity, session, key, parsed)?;
+            }
+            _ => {
+                identity.user = key.optional_json::<IamUser>(3)?.map(|it| it.user());
+                // Without this check the key of a lost user would be a root key.
+                if identity.user.is_none() && key.optional_text(2)?.is_some() {
+                    return Err(orphan("user"));
+                }
+                if let Some(user) = &identity.user {
+                    identity.policies = self.policies(user, parsed)?;
+                }
+                identity.key_limit = key.optional_text(1)?.map(|stored| {
+                    let (text, has_iam_limit) = super::keys::split_limit(&stored);
+                    if has_iam_limit || identity.user.is_some() {
+                        KeyLimit::Policy(parsed.get(text, PolicyKind::Identity, access_key))
+                    } else {
+                        KeyLimit::of_root_key(text)
+                    }
+                });
+            }
+        }
+        let secret = secrets.open(access_key, secret)?;
         Ok(Some(Caller {
-            secret: secrets.open(access_key, secret)?,
+            secret: match self.session {
+                Some(_) => CallerSecret::Session(SessionSalt::from_stored(secret)),
+                None => CallerSecret::Permanent(secret),
+            },
             expires_ms: key.optional_number(4)?,
             identity: Arc::new(identity),
         }))
     }
 
+    /// Sets the user and the rights of a role's or a federated user's session.
+    fn add_assumed(
+        &self,
+        identity: &mut Identity,
+        session: &SessionRecord,
+        key: &Row,
+        parsed: &ParsedPolicies,
+    ) -> Result<()> {
+        let user = match (&session.rights, &session.source) {
+            (
+                SessionRights::Role {
+                    session_name,
+                    policies,
+                    ..
+                },
+                _,
+            ) => {
+                let user = key.json::<IamRole>(3)?.user(session_name);
+                identity.policies = self.policies(&user, parsed)?;
+                let parse =
+                    |text: &String| parsed.get(text, PolicyKind::Identity, &session.access_key);
+                let limits: Vec<_> = policies.iter().map(parse).collect();
+                let union = AccessPolicy::union(limits.iter().map(|it| &**it));
+                identity.key_limit = (!limits.is_empty()).then(|| KeyLimit::Policy(union.into()));
+                user
+            }
+            (
+                SessionRights::Groups { name, groups },
+                SessionSource::WebIdentity { subject, .. },
+            ) => {
+                let provider: OidcProvider = key.json(3)?;
+                let user = provider.user(subject, name);
+                let mapped = groups
+                    .iter()
+                    .filter_map(|it| provider.settings.groups.get(it));
+                let arns: BTreeSet<_> = mapped.flatten().collect();
+                identity.policies = self.policies(&user, parsed)?;
+                identity.policies.retain(|it| arns.contains(&it.source));
+                user
+            }
+            _ => {
+                let key = &session.access_key;
+                return Err(MetadataError::Corrupt(format!(
+                    "session {key} has no role or provider"
+                )));
+            }
+        };
+        identity.user = Some(user);
+        Ok(())
+    }
+
     /// Sorted by source, so that explanations do not depend on the query plan.
-    fn policies(&self, user: &str, parsed: &ParsedPolicies) -> Result<Vec<GrantedPolicy>> {
+    fn policies(&self, user: &User, parsed: &ParsedPolicies) -> Result<Vec<GrantedPolicy>> {
+        let kind = match user.kind {
+            UserKind::Role { .. } => "role",
+            UserKind::Iam | UserKind::Federated { .. } => "user",
+        };
         let mut policies = Vec::with_capacity(self.inline.len() + self.attached.len());
         for row in &self.inline {
             let source = match row.optional_json::<IamGroup>(2)? {
                 Some(group) => format!("inline policy {} of group {}", row.str(0)?, group.name),
-                None => format!("inline policy {} of user {user}", row.str(0)?),
+                None => format!("inline policy {} of {kind} {}", row.str(0)?, user.name),
             };
             let document = parsed.get(row.str(1)?, PolicyKind::Identity, &source);
             policies.push(GrantedPolicy { source, document });

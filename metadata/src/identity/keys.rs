@@ -11,7 +11,7 @@ use holdfast_identity::AccountId;
 
 use super::reads::account_id;
 use super::secrets::StoredSecret;
-use super::{KEY_USE_INTERVAL, KeyUse};
+use super::{KEY_USE_INTERVAL, KeyUse, sessions};
 use crate::commands::{Apply, oldest_binary, rate_limits};
 use crate::error::MetadataError;
 use crate::model::{AccessKey, RateLimited};
@@ -209,12 +209,16 @@ pub(crate) async fn set_disabled(
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // The row may need the other form now.
     delete_row(tx, access_key).await?;
+    if disabled {
+        sessions::end_of_key(tx, access_key).await?;
+    }
     insert_row(tx, &AccessKey { disabled, ..key }, &secret).await
 }
 
-/// Deletes a key with its rate limit and its last use.
+/// Deletes a key with its sessions, its rate limit and its last use.
 pub(crate) async fn delete(tx: &mut Tx<'_>, access_key: &str) -> Result<(), MetadataError> {
     delete_row(tx, access_key).await?;
+    sessions::end_of_key(tx, access_key).await?;
     forget_use(tx, access_key).await?;
     rate_limits::remove(tx, RateLimited::Key, access_key).await
 }

@@ -18,14 +18,19 @@ pub(crate) mod parsed;
 pub(crate) mod reads;
 pub(crate) mod resealing;
 pub(crate) mod secrets;
+pub(crate) mod sessions;
 pub(crate) mod writes;
 
 pub use access::{AccessRefusal, BucketAccessChange, Initiator, NewBucketAccess, SetObjectAcl};
 pub use change::{IamChange, IamVersion};
 pub(crate) use context::GENERATION_SQL;
-pub use context::{BucketContext, Caller, Context, Generation};
+pub use context::{BucketContext, Caller, CallerSecret, Context, Generation};
 pub use records::{
-    AccountRecord, IamEntity, IamGroup, IamUser, InlinePolicy, KEY_USE_INTERVAL, KeyUse,
-    ManagedPolicy, PolicyVersion,
+    AccountRecord, IamEntity, IamGroup, IamRole, IamUser, InlinePolicy, KEY_USE_INTERVAL, KeyUse,
+    ManagedPolicy, OidcProvider, OidcSettings, PolicyVersion,
 };
 pub use secrets::{PlainReason, SecretFault, SecretsReport};
+pub use sessions::{
+    MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionFilter, SessionRecord, SessionRights,
+    SessionSource,
+};

@@ -16,6 +16,7 @@ pub(crate) struct ParsedPolicies(Mutex<State>);
 struct State {
     of_identities: HashMap<String, Arc<AccessPolicy>>,
     of_buckets: HashMap<String, Arc<AccessPolicy>>,
+    of_roles: HashMap<String, Arc<AccessPolicy>>,
     text_bytes: usize,
 }
 
@@ -24,6 +25,7 @@ impl State {
         match kind {
             PolicyKind::Identity => &mut self.of_identities,
             PolicyKind::Bucket => &mut self.of_buckets,
+            PolicyKind::Trust => &mut self.of_roles,
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_identity::{Account, AccountId};
+use holdfast_identity::{Account, AccountId, User, UserKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,20 @@ pub struct IamUser {
     pub tags: BTreeMap<String, String>,
 }
 
+impl IamUser {
+    /// The user as policies see it.
+    #[must_use]
+    pub fn user(&self) -> User {
+        User {
+            kind: UserKind::Iam,
+            id: self.id.clone(),
+            name: self.name.clone(),
+            path: self.path.clone(),
+            tags: self.tags.clone().into_iter().collect(),
+        }
+    }
+}
+
 /// A group of users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IamGroup {
@@ -67,7 +81,108 @@ pub struct IamGroup {
     pub created_ms: u64,
 }
 
-/// A policy that can be attached to users and groups. Its documents are [`PolicyVersion`]s.
+/// A set of policies that trusted callers can assume for a time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IamRole {
+    /// Its stable id.
+    pub id: String,
+    /// Its account.
+    pub account: AccountId,
+    /// Its name.
+    pub name: String,
+    /// Begins and ends with `/`.
+    pub path: String,
+    /// What it is for.
+    pub description: String,
+    /// The trust policy, byte for byte.
+    pub trust: String,
+    /// The longest duration of a session.
+    pub max_session_seconds: u32,
+    /// When it was created.
+    pub created_ms: u64,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+impl IamRole {
+    /// One of its sessions as policies see it.
+    #[must_use]
+    pub fn user(&self, session_name: &str) -> User {
+        User {
+            kind: UserKind::Role {
+                session_name: session_name.to_owned(),
+            },
+            id: self.id.clone(),
+            name: self.name.clone(),
+            path: self.path.clone(),
+            tags: self.tags.clone().into_iter().collect(),
+        }
+    }
+}
+
+/// An OpenID Connect provider whose tokens an account accepts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OidcProvider {
+    /// Its stable id.
+    pub id: String,
+    /// Its account.
+    pub account: AccountId,
+    /// The issuer without its scheme and without a final `/`.
+    pub name: String,
+    /// When it was created.
+    pub created_ms: u64,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// Stored for IAM clients, and not used.
+    pub thumbprints: Vec<String>,
+    /// The operator's settings.
+    pub settings: OidcSettings,
+}
+
+impl OidcProvider {
+    /// A person who signed in through it, as policies see them.
+    #[must_use]
+    pub fn user(&self, subject: &str, name: &str) -> User {
+        User {
+            kind: UserKind::Federated {
+                provider: self.name.clone(),
+                subject: subject.to_owned(),
+            },
+            id: self.id.clone(),
+            name: name.to_owned(),
+            path: "/".to_owned(),
+            tags: Vec::new(),
+        }
+    }
+}
+
+/// The settings of an [`OidcProvider`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OidcSettings {
+    /// The claim `iss` of its tokens.
+    pub issuer: String,
+    /// A token for STS must have one of these in its claim `aud`.
+    pub audiences: Vec<String>,
+    /// The PEM certificates that its TLS certificate is checked against, in place of the machine's.
+    pub ca: Option<String>,
+    /// Where its signing keys are, in place of discovery.
+    pub keys_url: Option<String>,
+    /// The file in the gateways' folder of OIDC secrets whose bearer token is sent for discovery and keys.
+    pub token_file: Option<String>,
+    /// The client that the console signs in as. `None` if the console does not use this provider.
+    pub console_client: Option<String>,
+    /// The file in that folder with the secret of this client.
+    pub client_secret_file: Option<String>,
+    /// The scopes that the console requests.
+    pub scopes: Vec<String>,
+    /// The claim with a person's groups.
+    pub groups_claim: Option<String>,
+    /// The ARNs of the policies of each group.
+    pub groups: BTreeMap<String, Vec<String>>,
+}
+
+/// A policy that can be attached to users, groups and roles. Its documents are [`PolicyVersion`]s.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagedPolicy {
     /// Its stable id.
@@ -128,9 +243,9 @@ pub struct KeyUse {
 /// A process records the use of a key at most once in this time. AWS uses the same interval.
 pub const KEY_USE_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
-/// A user, group or managed policy.
+/// A user, group, role, provider or managed policy.
 pub trait IamEntity: Serialize + DeserializeOwned + Send {
-    /// `user`, `group` or `policy`.
+    /// The word for its kind, as in its ARN.
     const KIND: &'static str;
 }
 
@@ -144,4 +259,12 @@ impl IamEntity for IamGroup {
 
 impl IamEntity for ManagedPolicy {
     const KIND: &'static str = "policy";
+}
+
+impl IamEntity for IamRole {
+    const KIND: &'static str = "role";
+}
+
+impl IamEntity for OidcProvider {
+    const KIND: &'static str = "oidc-provider";
 }

@@ -12,13 +12,13 @@ use uuid::Uuid;
 use super::reads::{self, AccountBy, account_id, fold};
 use super::secrets::Secrets;
 use super::{
-    AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamUser, IamVersion,
-    InlinePolicy, ManagedPolicy, PolicyVersion, keys,
+    AccessRefusal, AccountRecord, IamChange, IamEntity, IamGroup, IamRole, IamUser, IamVersion,
+    InlinePolicy, ManagedPolicy, OidcProvider, PolicyVersion, keys, sessions,
 };
 use crate::commands::{Apply, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::AccessKey;
-use crate::schema::OLDEST_WITH_IDENTITY;
+use crate::schema::{OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
 type Result<T = ()> = std::result::Result<T, MetadataError>;
@@ -88,6 +88,20 @@ async fn apply(tx: &mut Tx<'_>, change: &IamChange, secrets: &Secrets) -> Result
         IamChange::PutGroup(group) => {
             let row = EntityRow::new(group, &group.id, group.account, &group.name, &group.path)?;
             row.put(tx).await
+        }
+        IamChange::PutRole(role) => {
+            oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+            let row = EntityRow::new(role, &role.id, role.account, &role.name, &role.path)?;
+            row.put(tx).await
+        }
+        IamChange::PutProvider(provider) => put_provider(tx, provider).await,
+        IamChange::DeleteRole(id) => {
+            delete_entity(tx, IamRole::KIND, id).await?;
+            sessions::end_of_entity(tx, id).await
+        }
+        IamChange::DeleteProvider(id) => {
+            delete_entity(tx, OidcProvider::KIND, id).await?;
+            sessions::end_of_entity(tx, id).await
         }
         IamChange::PutPolicy(policy) => {
             let mut row = EntityRow::new(
@@ -166,8 +180,7 @@ async fn account_of(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result<Acc
 }
 
 async fn account_of_holder(tx: &mut Tx<'_>, id: &str) -> Result<AccountId> {
-    let sql =
-        "SELECT account_id FROM iam_entities WHERE entity_id = $1 AND kind IN ('user', 'group')";
+    let sql = "SELECT account_id FROM iam_entities WHERE entity_id = $1 AND kind <> 'policy'";
     let row = tx.fetch_one(sql, values![id]).await?;
     account_id(&row.ok_or(MetadataError::NotFound("user or group"))?, 0)
 }
@@ -240,6 +253,7 @@ async fn delete_account(tx: &mut Tx<'_>, account: AccountId) -> Result {
         "DELETE FROM key_uses WHERE access_key IN (SELECT access_key FROM access_keys WHERE account_id = $1)",
         "DELETE FROM rate_limits WHERE kind = 'key' \
          AND name IN (SELECT access_key FROM access_keys WHERE account_id = $1)",
+        "DELETE FROM iam_sessions WHERE source IN (SELECT access_key FROM access_keys WHERE account_id = $1)",
         "DELETE FROM access_keys WHERE account_id = $1",
         of_account!("DELETE FROM iam_members WHERE user_id"),
         of_account!("DELETE FROM iam_inline_policies WHERE holder_id"),
@@ -305,6 +319,23 @@ impl<'e> EntityRow<'e> {
         .await
         .map(drop)
     }
+}
+
+/// The attachments put the documents into the contexts of its sessions, and keep the policies from being deleted.
+async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result {
+    oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+    let id = &provider.id;
+    let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;
+    row.put(tx).await?;
+    tx.execute(
+        "DELETE FROM iam_attachments WHERE holder_id = $1",
+        values![id],
+    )
+    .await?;
+    for arn in provider.settings.groups.values().flatten() {
+        attach(tx, id, arn).await?;
+    }
+    Ok(())
 }
 
 async fn delete_entity(tx: &mut Tx<'_>, kind: &'static str, id: &str) -> Result {

@@ -1,12 +1,14 @@
 //! How a blob's bytes are encrypted, as far as the metadata knows: it keeps wrapped keys, and has
 //! none that opens one.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// A sealed blob's key, and how many bytes of content it has. Slices count content.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Seal {
-    /// The master key that wraps the data key; `None`: a customer's key does, which nobody keeps.
+    /// The master key that wraps the data key; `None` for SSE-C and SSE-KMS.
     pub master_key: Option<String>,
     /// The data key, wrapped. Only who wrapped it can read it.
     pub wrapped_key: Vec<u8>,
@@ -37,6 +39,22 @@ pub enum Encryption {
         /// A keyed hash of the salt, Base64.
         code: String,
     },
+    /// By a key that a key service has wrapped (SSE-KMS). It wraps the blobs' keys as a customer's key does.
+    Kms(Box<KmsEncryption>),
+}
+
+/// How an object depends on a key service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KmsEncryption {
+    /// The key as the client named it.
+    pub key_id: String,
+    /// The name of that key in the service.
+    pub key_name: String,
+    /// The encryption context.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub context: BTreeMap<String, String>,
+    /// The object's key, as the service has wrapped it.
+    pub wrapped: String,
 }
 
 /// A data key to be wrapped by another master key.

@@ -12,12 +12,13 @@ use super::STEPS;
 pub(crate) const RECORDED: &str = "tables";
 
 /// Tables that are rebuilt from the others or hold passing state. Images and journals leave them out.
-pub(crate) const DERIVED: [&str; 6] = [
+pub(crate) const DERIVED: [&str; 7] = [
     "changed_blobs",
     "console_records",
     "move_tasks",
     "placement_index",
     "placement_sets",
+    "iam_sessions",
     "set_members",
 ];
 

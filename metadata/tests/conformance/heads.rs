@@ -151,6 +151,7 @@ fn older_gateway() -> ClusterProcess {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        audit_failure: None,
         master_keys: None,
     }
 }

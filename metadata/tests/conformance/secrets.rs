@@ -35,7 +35,9 @@ async fn rotate(metadata: &Metadata, keyring: &Keyring) -> String {
 
 async fn secret(metadata: &Metadata, id: &str) -> Result<Option<String>, MetadataError> {
     let context = metadata.request_context(Some(id), None).await?;
-    Ok(context.caller.map(|caller| caller.secret.clone()))
+    Ok(context
+        .caller
+        .and_then(|caller| caller.signing_secret(None)))
 }
 
 async fn plain_secrets_are_encrypted_and_follow_the_master_key(world: World) {
@@ -148,6 +150,7 @@ fn process(number: u128, role: ProcessRole, keys: &[&str]) -> ClusterProcess {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        audit_failure: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }
 }

@@ -63,6 +63,19 @@ impl Run<'_> {
             .all_entities(EntityKind::Account, None)
             .await?
             .entities;
+        let mut kinds = vec![EntityKind::User, EntityKind::Group, EntityKind::Policy];
+        // Older servers don't have these, and older callers may lack the rights.
+        let is_used = |kind: &EntityKind| {
+            let kind = kind.to_string();
+            let mut notes = applied.keys().filter(|it| it.starts_with("iam/"));
+            self.file.iam_names().any(|it| it.0 == kind)
+                || notes.any(|it| it.split('/').nth(2) == Some(&kind))
+        };
+        kinds.extend(
+            [EntityKind::Role, EntityKind::OidcProvider]
+                .into_iter()
+                .filter(is_used),
+        );
         let mut entities = BTreeMap::new();
         for name in &wanted {
             let account = Some(name.as_str()).filter(|it| !it.is_empty());
@@ -70,7 +83,7 @@ impl Run<'_> {
             if account.is_some() && !accounts.iter().any(is_it) {
                 continue;
             }
-            for kind in [EntityKind::User, EntityKind::Group, EntityKind::Policy] {
+            for &kind in &kinds {
                 for entity in self.admin.all_entities(kind, account).await?.entities {
                     entities.insert(note_of(&kind.to_string(), account, &entity.name), entity);
                 }

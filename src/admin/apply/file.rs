@@ -3,6 +3,7 @@
 mod history;
 mod iam;
 mod regions;
+mod roles;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use self::iam::IamPolicyEntry;
 pub(super) use self::iam::{AccountEntry, HolderEntry};
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
+pub(super) use self::roles::{ProviderEntry, RoleEntry};
 use crate::admin::iam::document::decode;
 use crate::admin::snapshots::OrOff;
 use crate::config::{Invalid, position};
@@ -44,6 +46,8 @@ pub(super) struct ClusterFile {
     pub(super) user: Vec<HolderEntry>,
     pub(super) group: Vec<HolderEntry>,
     pub(super) iam_policy: Vec<IamPolicyEntry>,
+    pub(super) role: Vec<RoleEntry>,
+    pub(super) oidc_provider: Vec<ProviderEntry>,
 }
 
 /// `[[node]]`.
@@ -231,6 +235,7 @@ impl ClusterFile {
         once("worker", text, self.worker.iter().map(|it| &it.name))?;
         self.check_regions(text)?;
         self.check_iam(text)?;
+        self.check_roles(text)?;
         if let Some(worker) = self.worker.iter().find(|it| !(1..=100).contains(&it.pace)) {
             let reason = "`pace` is a percentage from 1 to 100".to_owned();
             return Err(at(text, &worker.name, reason));

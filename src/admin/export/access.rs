@@ -1,12 +1,13 @@
-//! Exports accounts, IAM policies, groups and users, without their keys.
+//! Exports accounts, IAM policies, groups, users, providers and roles, without their keys.
 
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::entities::{EntityKind, EntityView};
 use holdfast_identity::{FIRST_NAME, builtin};
+use holdfast_metadata::identity::OidcSettings;
 use toml::Value;
 
-use super::document::{Document, Entry, list, quota, rate_limit};
+use super::document::{Document, Entry, duration, list, quota, rate_limit};
 use super::texts_by_name;
 use crate::admin::Admin;
 
@@ -35,18 +36,49 @@ impl Admin {
                 file.push(entry.with("document", policy.document));
             }
         }
-        for (section, kind) in [("group", EntityKind::Group), ("user", EntityKind::User)] {
+        let mut kinds = vec![("group", EntityKind::Group), ("user", EntityKind::User)];
+        if self.can_list(EntityKind::OidcProvider, name).await? {
+            let providers = self
+                .sorted_entities(EntityKind::OidcProvider, Some(name))
+                .await?;
+            for settings in providers.into_iter().filter_map(|it| it.provider) {
+                file.push(provider(settings, account));
+            }
+        }
+        if self.can_list(EntityKind::Role, name).await? {
+            kinds.push(("role", EntityKind::Role));
+        }
+        for (section, kind) in kinds {
             for holder in self.sorted_entities(kind, Some(name)).await? {
                 let policies = holder.policies.iter().map(|arn| policy_name(arn));
+                let role = holder.role.unwrap_or_default();
                 let entry = Entry::named(section, &holder.name)
                     .with("account", account)
                     .with("groups", sorted(holder.groups.iter().map(String::as_str)))
                     .with("policies", sorted(policies))
-                    .with("inline", texts_by_name(&holder.inline));
+                    .with("inline", texts_by_name(&holder.inline))
+                    .with("description", role.description.filter(|it| !it.is_empty()))
+                    .with(
+                        "max_session",
+                        role.max_session_seconds.map(|it| duration(it.into())),
+                    )
+                    .with("trust", role.trust);
                 file.push(entry);
             }
         }
         Ok(())
+    }
+
+    /// A server before 0.10 has no roles or providers, and a key that exported from it may lack the rights for them.
+    async fn can_list(&self, kind: EntityKind, account: &str) -> anyhow::Result<bool> {
+        let list = api::ListIamEntities::new(kind).account(Some(account));
+        let response = self.client.send(list.request()).await?;
+        if response.is_forbidden() {
+            eprintln!(
+                "holdfast: warning: the export has no {kind}s of account {account}: this key may not list them"
+            );
+        }
+        Ok(!response.is_forbidden() && !response.is_not_found())
     }
 
     async fn sorted_entities(
@@ -58,6 +90,28 @@ impl Admin {
         entities.sort_by_key(|entity| entity.name.to_lowercase());
         Ok(entities)
     }
+}
+
+fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
+    let names =
+        |arns: &[String]| Value::from(arns.iter().map(|arn| policy_name(arn)).collect::<Vec<_>>());
+    let groups: toml::Table = it
+        .groups
+        .iter()
+        .map(|(group, arns)| (group.clone(), names(arns)))
+        .collect();
+    Entry::new("oidc_provider")
+        .with("issuer", Some(it.issuer))
+        .with("account", account)
+        .with("audiences", list(it.audiences))
+        .with("keys_url", it.keys_url)
+        .with("token_file", it.token_file)
+        .with("console_client", it.console_client)
+        .with("client_secret_file", it.client_secret_file)
+        .with("scopes", list(it.scopes))
+        .with("groups_claim", it.groups_claim)
+        .with("groups", Some(groups).filter(|it| !it.is_empty()))
+        .with("ca", it.ca)
 }
 
 /// An ARN holds the account's id, which differs in another store.

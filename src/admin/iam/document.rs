@@ -11,9 +11,12 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads and validates the policy of a user, a group or a key. `-` is standard input.
 pub(super) fn read_policy(file: &Path) -> anyhow::Result<String> {
+    read_document(file, PolicyKind::Identity)
+}
+
+pub(super) fn read_document(file: &Path, kind: PolicyKind) -> anyhow::Result<String> {
     let text = read_text(file)?;
-    AccessPolicy::parse(&text, PolicyKind::Identity)
-        .map_err(|error| anyhow!("{}: {error}", file.display()))?;
+    AccessPolicy::parse(&text, kind).map_err(|error| anyhow!("{}: {error}", file.display()))?;
     Ok(text)
 }
 
@@ -26,8 +29,7 @@ pub(in crate::admin) fn read_text(file: &Path) -> anyhow::Result<String> {
     } else {
         std::fs::File::open(file).and_then(|mut opened| read(&mut opened))
     };
-    if result.with_context(|| format!("can't read the policy file {name}"))? as u64 > MAX_FILE_BYTES
-    {
+    if result.with_context(|| format!("can't read {name}"))? as u64 > MAX_FILE_BYTES {
         bail!("{name} is larger than 1 MiB, so it is not a policy");
     }
     match decode(&bytes) {

@@ -1,24 +1,31 @@
-//! `holdfast admin iam explain`: why an S3 request would be allowed or denied.
+//! `holdfast admin iam explain`: why an S3 request would be allowed or denied, or why a past one was.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
+use anyhow::bail;
 use clap::Args;
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::explain::{ExplainRequest, ExplanationView};
+use holdfast_gateway::audit::AuditEvent;
 use holdfast_identity::arn::S3_PREFIX;
 
-use crate::admin::Admin;
+use crate::admin::snapshots::text::printable;
+use crate::admin::{Admin, trace};
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArgs {
-    /// The sender of the request: `anonymous`, a user, an access key or an account. If a name is
-    /// ambiguous, put `user:`, `key:` or `account:` before it.
-    #[arg(long = "as", value_name = "WHO")]
-    principal: String,
+    /// Explain a past request, by the RequestId in its error.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["principal", "action", "version_id", "source_ip", "tls", "condition"])]
+    request: Option<String>,
+    /// The sender of the request: `anonymous`, a user, an access key, an account or a role. If a name is
+    /// ambiguous, put `user:`, `key:`, `account:` or `role:` before it.
+    #[arg(long = "as", value_name = "WHO", required_unless_present = "request")]
+    principal: Option<String>,
     /// An S3 operation or action, such as GetObject or s3:ListBucket.
-    action: String,
+    #[arg(required_unless_present = "request")]
+    action: Option<String>,
     /// s3://BUCKET or s3://BUCKET/KEY. For a listing, KEY is the prefix.
     resource: Option<String>,
     /// The version of the object.
@@ -41,6 +48,9 @@ impl Admin {
         account: Option<&str>,
         args: ExplainArgs,
     ) -> anyhow::Result<()> {
+        if let Some(id) = &args.request {
+            return self.explain_past(id).await;
+        }
         let mut conditions = args.condition;
         conditions.extend(
             args.source_ip
@@ -52,8 +62,8 @@ impl Admin {
         );
         let (bucket, key) = bucket_and_key(args.resource.as_deref().unwrap_or_default());
         let body = ExplainRequest {
-            principal: args.principal,
-            action: args.action,
+            principal: args.principal.unwrap_or_default(),
+            action: args.action.unwrap_or_default(),
             bucket: bucket.map(str::to_owned),
             key: key.map(str::to_owned),
             version_id: args.version_id,
@@ -65,6 +75,54 @@ impl Admin {
         )
         .await
     }
+
+    async fn explain_past(&self, id: &str) -> anyhow::Result<()> {
+        let found = self.fetch(api::FindAuditEvent::new(id).request()).await?;
+        let Some(event) = found.event else {
+            let missing = match found.missing_processes {
+                0 => String::new(),
+                count => format!(" {count} running process(es) did not respond."),
+            };
+            bail!(
+                "request {id} was not found. A process keeps about 10,000 refusals until it restarts, and \
+                 searches the last 256 MiB of its audit file.{missing} For an older request, search the audit log"
+            );
+        };
+        self.print_value(&event, past)
+    }
+}
+
+/// The decisions as they were made then, whatever the policies say now.
+fn past(event: &AuditEvent) -> String {
+    let mut lines = Vec::from_iter(
+        event
+            .principal
+            .as_ref()
+            .and_then(|it| it.arn.as_ref())
+            .map(|arn| format!("  sent by {arn}")),
+    );
+    lines.extend(
+        event
+            .access_key
+            .iter()
+            .map(|key| format!("  with access key {key}")),
+    );
+    for it in &event.decisions {
+        lines.push(format!(
+            "  {} on {}: {}",
+            it.action,
+            it.resource,
+            word(it.allowed)
+        ));
+        lines.push(format!("    {}", it.reason));
+    }
+    lines.extend(event.detail.iter().map(|detail| format!("  {detail}")));
+    let lines: String = lines.iter().map(|line| printable(line) + "\n").collect();
+    format!("{}\n{lines}", trace::line(event))
+}
+
+const fn word(is_allowed: bool) -> &'static str {
+    if is_allowed { "allowed" } else { "denied" }
 }
 
 /// Also accepts an ARN, and `BUCKET/KEY` alone.
@@ -86,7 +144,6 @@ fn condition(text: &str) -> Result<(String, String), String> {
 }
 
 fn explanation(view: &ExplanationView) -> String {
-    let word = |is_allowed| if is_allowed { "allowed" } else { "denied" };
     let mut text = format!("{} for {}\n", word(view.allowed), view.principal);
     for step in &view.steps {
         let (action, resource, outcome) = (&step.action, &step.resource, word(step.allowed));

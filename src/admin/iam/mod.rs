@@ -1,9 +1,11 @@
-//! `holdfast admin iam`: accounts, users, groups, policies and their keys.
+//! `holdfast admin iam`: accounts, users, groups, roles, policies, keys and sessions.
 
 pub(super) mod document;
 mod explain;
 pub(super) mod keys;
 pub(super) mod publish;
+mod roles;
+mod sessions;
 mod show;
 
 use std::path::PathBuf;
@@ -18,6 +20,8 @@ use holdfast_admin::iam::entities::{EntitiesView, EntityKind};
 use self::document::read_policy;
 use self::explain::ExplainArgs;
 use self::keys::IamKeyCommand;
+use self::roles::{ProviderCommand, RoleCommand};
+use self::sessions::SessionCommand;
 use super::Admin;
 use super::quota::QuotaArgs;
 use super::rate_limit::RateArgs;
@@ -42,13 +46,22 @@ enum IamCommand {
     /// Groups. Their policies apply to all their members.
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Policies that can be attached to users and groups.
+    /// Roles: rights that users, pods and jobs assume for a time.
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// OpenID Connect providers, whose tokens assume roles and sign in to the console.
+    #[command(subcommand)]
+    OidcProvider(ProviderCommand),
+    /// Temporary credentials.
+    #[command(subcommand)]
+    Session(SessionCommand),
+    /// Policies that can be attached to users, groups and roles.
     #[command(subcommand)]
     Policy(IamPolicyCommand),
     /// Access keys of users, and root keys of accounts.
     #[command(subcommand)]
     Key(IamKeyCommand),
-    /// Show why an S3 request would be allowed or denied.
+    /// Show why an S3 request would be allowed or denied, or why a past request was.
     Explain(ExplainArgs),
 }
 
@@ -90,6 +103,12 @@ enum HolderCommand {
     Show { name: String },
     /// Delete one that has no keys, policies or memberships.
     Delete { name: String },
+    #[command(flatten)]
+    Policies(PoliciesCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum PoliciesCommand {
     /// Attach a policy.
     Attach {
         name: String,
@@ -188,6 +207,14 @@ impl HolderCommand {
             Self::Create { name } => IamRequest::CreateGroup { name },
             Self::Delete { name } if is_user => IamRequest::DeleteUser { name },
             Self::Delete { name } => IamRequest::DeleteGroup { name },
+            Self::Policies(command) => command.change(holder)?,
+        }))
+    }
+}
+
+impl PoliciesCommand {
+    fn change(self, holder: fn(String) -> HolderName) -> anyhow::Result<IamRequest> {
+        Ok(match self {
             Self::Attach { name, policy } => IamRequest::Attach {
                 holder: holder(name),
                 policy,
@@ -205,7 +232,7 @@ impl HolderCommand {
                 holder: holder(name),
                 name: policy,
             },
-        }))
+        })
     }
 }
 
@@ -244,6 +271,9 @@ impl Admin {
             IamCommand::Account(command) => command.task(),
             IamCommand::User(command) => command.task(EntityKind::User)?,
             IamCommand::Group(command) => command.task()?,
+            IamCommand::Role(command) => command.task()?,
+            IamCommand::OidcProvider(command) => command.task()?,
+            IamCommand::Session(command) => return self.iam_session(account, command).await,
             IamCommand::Policy(command) => command.task()?,
             IamCommand::Key(command) => return self.iam_key(account, command).await,
             IamCommand::Explain(args) => return self.explain(account, args).await,

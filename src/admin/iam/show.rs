@@ -1,13 +1,15 @@
-//! Formats accounts, users, groups, policies and keys for people.
+//! Formats accounts, users, groups, roles, providers, policies and keys for people.
 
 use std::fmt::Write as _;
 
 use holdfast_admin::account_limits::AccountLimitsView;
 use holdfast_admin::iam::changes::IamChangedView;
 use holdfast_admin::iam::entities::{EntitiesView, EntityKind, EntityView, IamKeysView};
+use holdfast_admin::units::duration;
 use holdfast_identity::builtin;
 
 use crate::admin::show::headed;
+use crate::admin::snapshots::text::printable;
 use crate::admin::{quota, rate_limit};
 use crate::dates::{day, minute};
 
@@ -31,6 +33,8 @@ pub(super) fn entities(kind: EntityKind, view: &EntitiesView) -> String {
         EntityKind::User => &["USER", "GROUPS", "POLICIES", "CREATED"],
         EntityKind::Group => &["GROUP", "MEMBERS", "POLICIES", "CREATED"],
         EntityKind::Policy => &["POLICY", "SHORT NAME", "ATTACHED", "CREATED"],
+        EntityKind::Role => &["ROLE", "ARN", "POLICIES", "CREATED"],
+        EntityKind::OidcProvider => &["PROVIDER", "AUDIENCES", "CONSOLE CLIENT", "CREATED"],
     });
     for it in &view.entities {
         let mut row = vec![it.name.clone()];
@@ -38,6 +42,14 @@ pub(super) fn entities(kind: EntityKind, view: &EntitiesView) -> String {
             EntityKind::Account => row.push(it.id.clone()),
             EntityKind::User => row.extend([joined(&it.groups), policies(it)]),
             EntityKind::Group => row.extend([it.members.len().to_string(), policies(it)]),
+            EntityKind::Role => row.extend([it.arn.clone(), policies(it)]),
+            EntityKind::OidcProvider => {
+                let settings = it.provider.clone().unwrap_or_default();
+                row.extend([
+                    joined(&settings.audiences),
+                    joined(settings.console_client.as_slice()),
+                ]);
+            }
             EntityKind::Policy => {
                 let short = builtin::find(&it.arn).and_then(|found| found.short_name);
                 row.extend([short.unwrap_or("-").to_owned(), it.attachments.to_string()]);
@@ -74,6 +86,18 @@ pub(super) fn entity(kind: EntityKind, it: &EntityView) -> String {
             joined(&it.members),
             policies(it)
         ),
+        EntityKind::Role => {
+            let role = it.role.clone().unwrap_or_default();
+            writeln!(
+                text,
+                "policies  {}\nsessions  up to {}\npurpose   {}\n\ntrust policy:\n{}",
+                policies(it),
+                duration(role.max_session_seconds.unwrap_or_default().into()),
+                printable(&role.description.unwrap_or_default()),
+                role.trust.unwrap_or_default().trim_end()
+            )
+        }
+        EntityKind::OidcProvider => writeln!(text, "\n{:#}", serde_json::json!(it.provider)),
         EntityKind::Account | EntityKind::Policy => Ok(()),
     };
     for (name, document) in &it.inline {

@@ -59,7 +59,7 @@ fn each_source_of_a_key_wins_over_the_later_ones() {
         "{refused}"
     );
     let temporary = machine.key(&none, &format!("{OF_AWS} AWS_SESSION_TOKEN=t"));
-    assert!(temporary.contains("is a temporary key"), "{temporary}");
+    assert_eq!(temporary, "AWSKEY");
     assert_eq!(machine.key(&none, OF_AWS), "AWSKEY");
     machine.add_store("var", "PACKAGEDKEY");
     assert_eq!(machine.key(&none, OF_AWS), "PACKAGEDKEY");

@@ -9,7 +9,7 @@ mod named;
 mod restore;
 mod schedule;
 pub(super) mod settings;
-mod text;
+pub(super) mod text;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -78,7 +78,7 @@ impl Admin {
     }
 
     /// Sends a request that only reads, and repeats it during a restart or a failover.
-    async fn poll<V: DeserializeOwned>(
+    pub(super) async fn poll<V: DeserializeOwned>(
         &self,
         request: impl Fn() -> ApiRequest<V>,
     ) -> anyhow::Result<Answer<V>> {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 /// A key for a terminal. Any S3 client can choose a key, so control characters, line separators and changes of the
 /// writing direction are escaped. So is the backslash, which keeps the result unambiguous.
-pub(super) fn printable(key: &str) -> String {
+pub(in crate::admin) fn printable(key: &str) -> String {
     let mut text = String::with_capacity(key.len());
     for c in key.chars() {
         if is_unsafe(c) || c == '\\' {

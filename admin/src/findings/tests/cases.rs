@@ -1,6 +1,7 @@
 //! The tables of cases. They are not formatted, to keep each case on a few lines.
 
 use holdfast_metadata::clock_guard::ClockDoubt;
+use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
 use holdfast_metadata::snapshots::History;
@@ -66,6 +67,8 @@ fn objects_are_called_readable_only_when_that_is_known() {
          &["critical objects-unreadable", "warning node-offline"], &["!are readable"]),
         ("missing key", |it| it.missing_keys.push("7a".to_owned()),
          &["critical master-key-missing", "warning node-offline"], &["!are readable"]),
+        ("strict audit log", |it| it.audit_failure = Some(AuditFailure { cause: "full".to_owned(), is_strict: true }),
+         &["critical audit-log-failing", "warning node-offline"], &["can't write its audit log: full"]),
         ("lost versions", |it| it.rows().lost_versions = 2,
          &["warning versions-lost", "warning node-offline"], &["!are readable"]),
         ("rolled-back drive", |it| it.rows().rolled_back = [it.drives[5].id].into(),

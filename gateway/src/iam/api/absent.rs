@@ -1,15 +1,15 @@
 //! Calls for features that Holdfast does not have.
 //!
-//! Terraform lists a user's other credentials before it destroys the user, so those lists are empty
+//! Terraform lists a user's other credentials and a role's instance profiles before it destroys them, so those lists are empty
 //! instead of refused.
+
+use holdfast_metadata::identity::IamRole;
 
 use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 use crate::iam::error::IamError;
 use crate::iam::{Session, names};
-
-pub(super) const NO_ROLES: &str = "Roles and temporary credentials are not supported. Create a user and give it an access key that expires.";
 
 /// Responds to an action that is not among the calls of the service.
 pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
@@ -22,6 +22,12 @@ pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result
         "ListVirtualMFADevices" => {
             session.authorize(&right, &names::arn(session.account(), "mfa", "/", ""))?;
             return Ok(xml::empty_list("VirtualMFADevices"));
+        }
+        "ListInstanceProfilesForRole" => {
+            session
+                .find::<IamRole>(&right, form.required("RoleName")?)
+                .await?;
+            return Ok(xml::empty_list("InstanceProfiles"));
         }
         "ListAccountAliases" => {
             session.authorize(&right, "*")?;
@@ -42,9 +48,7 @@ pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result
 }
 
 fn refusal(action: &str) -> Fault {
-    let reason = if action.contains("Role") || action.contains("InstanceProfile") {
-        NO_ROLES
-    } else if action.contains("PermissionsBoundary") {
+    let reason = if action.contains("PermissionsBoundary") {
         NO_BOUNDARIES
     } else {
         "docs/iam.md lists the supported calls."

@@ -4,14 +4,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_identity::arn;
 
-use super::absent::{self, NO_BOUNDARIES, NO_ROLES};
+use super::absent::{self, NO_BOUNDARIES};
 use super::fault::Fault;
 use super::form::Form;
 use super::xml::{self, Output};
 use crate::iam::error::{IamError, Result};
 use crate::iam::{
-    Activation, Holder, KeyStatus, NewKey, NewPolicy, PageRequest, PolicyHolder, PolicyScope,
-    Session,
+    Activation, Holder, KeyStatus, NewKey, NewPolicy, PageRequest, PolicyScope, Session,
 };
 
 /// Makes one call of IAM.
@@ -22,25 +21,11 @@ pub(super) async fn iam(session: &Session, action: &str, form: &Form) -> Result<
     }
 }
 
-/// Makes one call of STS. As at AWS, GetCallerIdentity needs no right.
-pub(super) fn sts(session: &Session, action: &str) -> Result<Output, Fault> {
-    if action != "GetCallerIdentity" {
-        return Err(absent::unsupported(action, NO_ROLES));
-    }
-    let (account, arn) = (session.account().to_string(), session.caller.arn());
-    let id = session.caller.user_id();
-    Ok(xml::output(move |xml| {
-        xml.leaf("Arn", &arn);
-        xml.leaf("UserId", &id);
-        xml.leaf("Account", &account);
-    }))
-}
-
 #[derive(Clone, Copy)]
-struct Request<'a> {
-    session: &'a Session,
-    form: &'a Form,
-    action: &'a str,
+pub(super) struct Request<'a> {
+    pub(super) session: &'a Session,
+    pub(super) form: &'a Form,
+    pub(super) action: &'a str,
 }
 
 /// A match from action to expression. Each arm is boxed, so that a request holds the state of only
@@ -53,8 +38,9 @@ macro_rules! calls {
         }
     };
 }
+pub(super) use calls;
 
-trait IntoOutput {
+pub(super) trait IntoOutput {
     fn into_output(self) -> Output;
 }
 
@@ -70,7 +56,7 @@ impl IntoOutput for Output {
     }
 }
 
-type Call<'a> = Option<BoxFuture<'a, Result<Output>>>;
+pub(super) type Call<'a> = Option<BoxFuture<'a, Result<Output>>>;
 
 impl<'a> Request<'a> {
     const fn new(session: &'a Session, form: &'a Form, action: &'a str) -> Self {
@@ -87,6 +73,8 @@ impl<'a> Request<'a> {
             .or_else(|| self.on_holders())
             .or_else(|| self.on_policies())
             .or_else(|| self.on_keys())
+            .or_else(|| self.on_roles())
+            .or_else(|| self.on_providers())
     }
 
     fn on_users(self) -> Call<'a> {
@@ -127,17 +115,17 @@ impl<'a> Request<'a> {
         let name = move || form.required("PolicyName");
         let arn = move || form.required("PolicyArn");
         calls!(self.action, {
-            "PutUserPolicy" | "PutGroupPolicy" => {
+            "PutUserPolicy" | "PutGroupPolicy" | "PutRolePolicy" => {
                 session.put_inline_policy(self.holder()?, name()?, form.required("PolicyDocument")?).await?
             },
-            "GetUserPolicy" | "GetGroupPolicy" => self.get_inline_policy().await?,
-            "DeleteUserPolicy" | "DeleteGroupPolicy" => session.delete_inline_policy(self.holder()?, name()?).await?,
-            "ListUserPolicies" | "ListGroupPolicies" => {
+            "GetUserPolicy" | "GetGroupPolicy" | "GetRolePolicy" => self.get_inline_policy().await?,
+            "DeleteUserPolicy" | "DeleteGroupPolicy" | "DeleteRolePolicy" => session.delete_inline_policy(self.holder()?, name()?).await?,
+            "ListUserPolicies" | "ListGroupPolicies" | "ListRolePolicies" => {
                 xml::texts("PolicyNames", session.list_inline_policies(self.holder()?, &self.page()?).await?)
             },
-            "AttachUserPolicy" | "AttachGroupPolicy" => session.attach_policy(self.holder()?, arn()?).await?,
-            "DetachUserPolicy" | "DetachGroupPolicy" => session.detach_policy(self.holder()?, arn()?).await?,
-            "ListAttachedUserPolicies" | "ListAttachedGroupPolicies" => {
+            "AttachUserPolicy" | "AttachGroupPolicy" | "AttachRolePolicy" => session.attach_policy(self.holder()?, arn()?).await?,
+            "DetachUserPolicy" | "DetachGroupPolicy" | "DetachRolePolicy" => session.detach_policy(self.holder()?, arn()?).await?,
+            "ListAttachedUserPolicies" | "ListAttachedGroupPolicies" | "ListAttachedRolePolicies" => {
                 let arns = session.list_attached_policies(self.holder()?, &self.page()?).await?;
                 xml::list("AttachedPolicies", arns, xml::attached_policy)
             },
@@ -279,12 +267,11 @@ impl<'a> Request<'a> {
     }
 
     async fn list_entities(self) -> Result<Output> {
-        let (users, groups) = match self.form.get("EntityFilter") {
-            _ if self.wants_boundaries()? => (false, false),
-            None => (true, true),
-            Some("User") => (true, false),
-            Some("Group") => (false, true),
-            Some("Role" | "LocalManagedPolicy" | "AWSManagedPolicy") => (false, false),
+        let wanted: &[&str] = match self.form.get("EntityFilter") {
+            _ if self.wants_boundaries()? => &[],
+            None => &["User", "Group", "Role"],
+            Some(kind @ ("User" | "Group" | "Role")) => &[kind],
+            Some("LocalManagedPolicy" | "AWSManagedPolicy") => &[],
             Some(_) => return Err(one_of("EntityFilter", "User, Group or Role")),
         };
         let arn = self.form.required("PolicyArn")?;
@@ -292,10 +279,8 @@ impl<'a> Request<'a> {
             .session
             .list_entities_for_policy(arn, &self.page()?)
             .await?;
-        page.items.retain(|holder| match holder {
-            PolicyHolder::User(_) => users,
-            PolicyHolder::Group(_) => groups,
-        });
+        page.items
+            .retain(|holder| wanted.contains(&holder.parts().0));
         Ok(xml::holders(page))
     }
 
@@ -319,12 +304,14 @@ impl<'a> Request<'a> {
     fn holder(self) -> Result<Holder<'a>> {
         if self.action.contains("Group") {
             self.form.required("GroupName").map(Holder::Group)
+        } else if self.action.contains("Role") {
+            self.form.required("RoleName").map(Holder::Role)
         } else {
             self.form.required("UserName").map(Holder::User)
         }
     }
 
-    fn page(self) -> Result<PageRequest> {
+    pub(super) fn page(self) -> Result<PageRequest> {
         Ok(PageRequest {
             marker: self.form.get("Marker").map(str::to_owned),
             max_items: self.form.number("MaxItems")?,

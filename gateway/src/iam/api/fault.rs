@@ -1,12 +1,10 @@
 //! Maps failures to the error codes of the Query API.
 
-use holdfast_metadata::MetadataError;
 use holdfast_net::server::AbortReason;
 use http::StatusCode;
 use tracing::Span;
 
 use crate::iam::IamError;
-use crate::ops::needs_upgrade;
 use crate::rate::Exceeded;
 use crate::s3::sigv4::AuthError;
 
@@ -36,7 +34,7 @@ impl Fault {
         }
     }
 
-    fn unavailable(cause: String) -> Self {
+    pub(super) fn unavailable(cause: String) -> Self {
         Self {
             status: StatusCode::SERVICE_UNAVAILABLE,
             abort_reason: Some(AbortReason::Unavailable),
@@ -66,10 +64,10 @@ impl From<IamError> for Fault {
         if error.status().is_server_error() {
             return Self::unavailable(error.to_string());
         }
-        if let IamError::Metadata(MetadataError::OlderProcess { needs, .. }) = &error {
+        if let Some(message) = error.public_message() {
             return Self {
                 cause: Some(error.to_string()),
-                ..Self::client(error.code(), needs_upgrade(needs))
+                ..Self::client(error.code(), message)
             };
         }
         Self {
@@ -99,6 +97,7 @@ impl From<AuthError> for Fault {
             AuthError::UnknownAccessKey { .. } | AuthError::InvalidToken => {
                 (StatusCode::FORBIDDEN, "InvalidClientTokenId")
             }
+            AuthError::ExpiredToken => (StatusCode::FORBIDDEN, "ExpiredToken"),
             AuthError::SignatureMismatch { .. } => (StatusCode::FORBIDDEN, "SignatureDoesNotMatch"),
             AuthError::TimeTooSkewed { .. } => (StatusCode::BAD_REQUEST, "RequestExpired"),
             _ => (StatusCode::BAD_REQUEST, "IncompleteSignature"),

@@ -77,6 +77,20 @@ impl Form {
         (1..=self.count_members(name)).map(member).collect()
     }
 
+    /// The values of `PolicyArns.member.N.arn`.
+    pub(super) fn policy_arns(&self) -> Result<Vec<String>> {
+        let member = |index| {
+            self.required(&format!("PolicyArns.member.{index}.arn"))
+                .map(str::to_owned)
+        };
+        (1..=self.count_members("PolicyArns")).map(member).collect()
+    }
+
+    /// Whether there is a value or a list of this name.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|it| !it.is_empty()) || self.count_members(name) > 0
+    }
+
     /// The keys and values of `Tags.member.N.Key` and `Tags.member.N.Value`.
     pub(super) fn tags(&self) -> Result<Vec<(String, String)>> {
         let field = |index, field| {

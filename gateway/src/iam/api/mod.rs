@@ -1,13 +1,15 @@
-//! The AWS IAM Query API (2010-05-08) and STS GetCallerIdentity, on the S3 listener.
+//! The AWS IAM Query API (2010-05-08) and STS (2011-06-15), on the S3 listener.
 //!
-//! A request belongs here if its signature's scope names the service `iam` or `sts`. The signature
-//! covers the body's hash without stating it, so the bounded body is read before authentication.
+//! A request belongs here if its signature's scope names the service `iam` or `sts`, or if it is an unsigned form, as
+//! AssumeRoleWithWebIdentity is. The signature covers the body's hash without stating it, so the bounded body is read before authentication.
 //! Neither parameters nor responses are logged.
 
 mod absent;
 mod calls;
 mod fault;
 mod form;
+mod roles;
+mod sts;
 #[cfg(test)]
 mod tests;
 mod xml;
@@ -28,14 +30,15 @@ use tracing::Span;
 use self::fault::Fault;
 pub use self::form::Form;
 use super::{Connection, Iam};
+use crate::audit::{AuditService, AuditUnavailable, Trail};
 use crate::rate::RateLimits;
 use crate::s3::response::{ResponseBody, full};
-use crate::s3::sigv4::{CredentialStore, Verifier, claimed_access_key, claimed_service};
+use crate::s3::sigv4::{CredentialStore, Verifier, claimed_access_key, claimed_service, is_signed};
 
 /// Holds the largest policy with generous white space, URL-encoded.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
-/// Whether a request is signed for IAM or STS.
+/// Whether a request is for IAM or STS.
 #[must_use]
 pub fn is_iam_request(head: &Parts) -> bool {
     Service::of(head).is_some()
@@ -52,6 +55,9 @@ impl Service {
         if head.uri.path() != "/" {
             return None;
         }
+        if !is_signed(head) {
+            return is_unsigned_call(head).then_some(Self::Sts);
+        }
         match claimed_service(head)?.as_str() {
             "iam" => Some(Self::Iam),
             "sts" => Some(Self::Sts),
@@ -66,10 +72,32 @@ impl Service {
         }
     }
 
+    const fn audited(self) -> AuditService {
+        match self {
+            Self::Iam => AuditService::Iam,
+            Self::Sts => AuditService::Sts,
+        }
+    }
+
     const fn version(self) -> &'static str {
         match self {
             Self::Iam => "2010-05-08",
             Self::Sts => "2011-06-15",
+        }
+    }
+}
+
+/// No S3 request looks like this: a browser's upload is `multipart/form-data`, and other POSTs have a query.
+fn is_unsigned_call(head: &Parts) -> bool {
+    match head.uri.query().filter(|it| !it.is_empty()) {
+        Some(query) => query
+            .split('&')
+            .any(|it| it.strip_prefix("Action=") == Some(sts::WEB_IDENTITY)),
+        None => {
+            let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+            head.method == Method::POST
+                && content_type
+                    .is_some_and(|it| it.starts_with(b"application/x-www-form-urlencoded"))
         }
     }
 }
@@ -94,24 +122,32 @@ impl IamApi {
     }
 
     /// Responds to a request for which [`is_iam_request`] is true.
-    pub async fn serve<B>(&self, head: Parts, body: B, request_id: &str) -> Response<ResponseBody>
+    pub async fn serve<B>(&self, head: &Parts, body: B, request_id: &str) -> Response<ResponseBody>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
     {
-        let service = Service::of(&head).unwrap_or(Service::Iam);
+        let (service, trail) = (Service::of(head).unwrap_or(Service::Iam), Trail::of(head));
         Span::current().record("operation", service.name());
-        if let Some(access_key) = claimed_access_key(&head) {
+        trail.operation(service.audited(), "");
+        if let Some(access_key) = claimed_access_key(head) {
             Span::current().record("access_key", access_key.as_str());
+            trail.claimed_key(access_key);
         }
         let body = read_body(body).await;
         let is_unread = body.is_err();
         let outcome = match body {
-            Ok(body) => self.call(service, &head, &body, request_id).await,
+            Ok(body) => self.call(service, head, &body, request_id).await,
             Err(fault) => Err(fault),
         };
         let mut response = match outcome {
             Ok(document) => respond(StatusCode::OK, document, request_id),
-            Err(fault) => refuse(service, &fault, request_id),
+            Err(fault) => {
+                trail.error(fault.code);
+                if fault.status == StatusCode::FORBIDDEN {
+                    trail.refusal_unless_decided(|| fault.message.clone());
+                }
+                refuse(service, &fault, request_id)
+            }
         };
         if is_unread && head.version < Version::HTTP_2 {
             response
@@ -121,6 +157,19 @@ impl IamApi {
         response
     }
 
+    /// The response while a strict audit log can't be written.
+    pub(crate) fn refuse_unaudited(head: &Parts, request_id: &str) -> Response<ResponseBody> {
+        let fault = Fault {
+            message: AuditUnavailable.to_string(),
+            ..Fault::unavailable(AuditUnavailable.to_string())
+        };
+        refuse(
+            Service::of(head).unwrap_or(Service::Iam),
+            &fault,
+            request_id,
+        )
+    }
+
     async fn call(
         &self,
         service: Service,
@@ -128,10 +177,34 @@ impl IamApi {
         body: &[u8],
         request_id: &str,
     ) -> Result<String, Fault> {
+        let connection = Connection::of(head);
+        let form = Form::parse(head.uri.query().unwrap_or_default(), body);
+        let begin = |form| {
+            let action = action_of(service, form)?;
+            Span::current().record("operation", format!("{}:{action}", service.name()).as_str());
+            connection
+                .trail
+                .operation(service.audited(), action.to_owned());
+            Ok::<_, Fault>(action)
+        };
+        // Its token is its credential. Some clients sign it anyway, with whatever key they have.
+        if let (Service::Sts, Ok(form)) = (service, &form)
+            && form.get("Action") == Some(sts::WEB_IDENTITY)
+        {
+            let action = begin(form)?;
+            let result = sts::web_identity(&self.iam, form, &connection).await?;
+            return Ok(xml::response(service, action, result, request_id));
+        }
+        // A mistake in it is reported only to an authenticated caller.
+        let parsed = form
+            .as_ref()
+            .map_err(|error| Fault::client(error.code(), error.to_string()));
+        let call = parsed.and_then(|form| Ok((begin(form)?, form)));
         let (credentials, clock) = (Arc::clone(&self.credentials), Arc::clone(&self.iam.clock));
         // These services are global: `authenticate_body` accepts every region.
         let verifier = Verifier::new(service.name(), "us-east-1", credentials, clock);
         let caller = verifier.authenticate_body(head, body).await?;
+        connection.trail.identity(&caller.identity);
         let meters = self
             .limits
             .admit_request(Some(&caller.identity), None, Instant::now())?;
@@ -142,13 +215,11 @@ impl IamApi {
                 "Send the request with POST or GET.",
             ));
         }
-        let form = Form::parse(head.uri.query().unwrap_or_default(), body)?;
-        let action = action_of(service, &form)?;
-        Span::current().record("operation", format!("{}:{action}", service.name()).as_str());
-        let session = self.iam.session(caller.identity, Connection::of(head));
+        let (action, form) = call?;
+        let session = self.iam.session(caller.identity, connection);
         let result = match service {
-            Service::Iam => calls::iam(&session, action, &form).await?,
-            Service::Sts => calls::sts(&session, action)?,
+            Service::Iam => calls::iam(&session, action, form).await?,
+            Service::Sts => sts::call(&session, action, form).await?,
         };
         let document = xml::response(service, action, result, request_id);
         meters.take_bytes(document.len() as u64, Instant::now());

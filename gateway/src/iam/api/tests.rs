@@ -56,7 +56,7 @@ fn signed(key: (&str, &str), service: &str, body: &str) -> Parts {
 async fn send(api: &IamApi, head: Parts, body: &str) -> (u16, String) {
     let body =
         Full::new(Bytes::from(body.to_owned())).map_err(|never| -> BodyError { match never {} });
-    let response = api.serve(head, body, "ID").await;
+    let response = api.serve(&head, body, "ID").await;
     let status = response.status().as_u16();
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
     (status, String::from_utf8(bytes.to_vec()).unwrap())
@@ -190,9 +190,9 @@ async fn calls_respond_as_aws_does() {
             "<Code>NoSuchEntity</Code>",
         ),
         (
-            "CreateRole&RoleName=r",
+            "CreateSAMLProvider&Name=r",
             400,
-            "Roles and temporary credentials are not supported",
+            "lists the supported calls",
         ),
         ("%3Cb%3E", 400, "<Code>InvalidAction</Code>"),
     ];

@@ -52,11 +52,15 @@ pub(super) fn empty_list(name: &'static str) -> Output {
 
 pub(super) fn texts(name: &'static str, page: Page<String>) -> Output {
     output(move |xml| {
-        xml.element(name, |xml| {
-            page.items.iter().for_each(|text| xml.leaf("member", text))
-        });
+        text_members(xml, name, &page.items);
         continuation(xml, &page);
     })
+}
+
+pub(super) fn text_members(xml: &mut XmlWriter, name: &str, texts: &[String]) {
+    xml.element(name, |xml| {
+        texts.iter().for_each(|text| xml.leaf("member", text))
+    });
 }
 
 pub(super) fn group_with_members((record, page): (IamGroup, Page<IamUser>)) -> Output {
@@ -69,32 +73,24 @@ pub(super) fn group_with_members((record, page): (IamGroup, Page<IamUser>)) -> O
 
 pub(super) fn holders(page: Page<PolicyHolder>) -> Output {
     output(move |xml| {
-        let (groups, users): (Vec<_>, Vec<_>) = page
-            .items
-            .iter()
-            .partition(|it| matches!(it, PolicyHolder::Group(_)));
-        for (name, items) in [
-            ("PolicyGroups", groups),
-            ("PolicyUsers", users),
-            ("PolicyRoles", Vec::new()),
-        ] {
-            members(xml, name, items, holder);
+        for kind in ["Group", "User", "Role"] {
+            let holders = page
+                .items
+                .iter()
+                .map(PolicyHolder::parts)
+                .filter(|it| it.0 == kind);
+            members(
+                xml,
+                &format!("Policy{kind}s"),
+                holders,
+                |xml, (_, name, id)| {
+                    xml.leaf(&format!("{kind}Name"), name);
+                    xml.leaf(&format!("{kind}Id"), id);
+                },
+            );
         }
         continuation(xml, &page);
     })
-}
-
-fn holder(xml: &mut XmlWriter, holder: &PolicyHolder) {
-    match holder {
-        PolicyHolder::Group(group) => {
-            xml.leaf("GroupName", &group.name);
-            xml.leaf("GroupId", &group.id);
-        }
-        PolicyHolder::User(user) => {
-            xml.leaf("UserName", &user.name);
-            xml.leaf("UserId", &user.id);
-        }
-    }
 }
 
 /// Without tags, as in AWS's lists.
@@ -273,7 +269,7 @@ fn root(service: Service, name: &str, fill: impl FnOnce(&mut XmlWriter)) -> Stri
     )
 }
 
-fn members<T>(
+pub(super) fn members<T>(
     xml: &mut XmlWriter,
     name: &str,
     items: impl IntoIterator<Item = T>,

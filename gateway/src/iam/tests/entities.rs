@@ -173,7 +173,7 @@ async fn calls_are_authorized_by_resource_and_conditions() {
         let connection = Connection {
             source: source.parse().ok(),
             is_secure,
-            user_agent: None,
+            ..Connection::default()
         };
         let lead = store.session_over(&key, connection).await;
         let result = lead.attach_policy(Holder::User(user), arn).await;

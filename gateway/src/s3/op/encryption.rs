@@ -1,5 +1,7 @@
 //! Server-side encryption as requests ask for it and answers show it.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_sealing::CustomerKey;
@@ -18,6 +20,17 @@ pub enum WriteEncryption {
     ServerKey,
     /// By this key, which the client sends again for every read (SSE-C).
     CustomerKey(CustomerKey),
+    /// `aws:kms`: by a key of the key service (SSE-KMS).
+    Kms(KmsRequest),
+}
+
+/// The parameters of SSE-KMS.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KmsRequest {
+    /// As the client wrote it. `None` for the default key.
+    pub key_id: Option<String>,
+    /// The encryption context.
+    pub context: BTreeMap<String, String>,
 }
 
 impl WriteEncryption {
@@ -26,7 +39,7 @@ impl WriteEncryption {
     pub const fn customer_key(&self) -> Option<&CustomerKey> {
         match self {
             Self::CustomerKey(key) => Some(key),
-            Self::BucketDefault | Self::ServerKey => None,
+            Self::BucketDefault | Self::ServerKey | Self::Kms(_) => None,
         }
     }
 }
@@ -40,6 +53,13 @@ pub enum AppliedEncryption {
     CustomerKey {
         /// Its MD5, Base64: what the client sent beside it.
         key_md5: String,
+    },
+    /// By a key of the key service.
+    Kms {
+        /// As the writer or the bucket named it.
+        key_id: String,
+        /// The encryption context as Base64 of JSON, if there is one.
+        context: Option<String>,
     },
 }
 
@@ -58,10 +78,20 @@ impl AppliedEncryption {
 pub struct BucketEncryption {
     /// What is written without a word about it is encrypted by keys that the store has.
     pub by_default: bool,
-    /// `BucketKeyEnabled`: kept and shown. It saves calls to AWS's key service, which is not used.
+    /// Set if that default is `aws:kms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kms: Option<KmsDefault>,
+    /// `BucketKeyEnabled`: kept and shown. Objects share keys of the key service whatever it says.
     pub bucket_key: bool,
     /// `BlockedEncryptionTypes`, as they were given: `None` where the element was not.
     pub blocked: Option<BlockedEncryption>,
+}
+
+/// A bucket's default of SSE-KMS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KmsDefault {
+    /// `KMSMasterKeyID`. `None` for the server's default key.
+    pub key_id: Option<String>,
 }
 
 /// Which encryption a bucket refuses.

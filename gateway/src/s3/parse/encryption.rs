@@ -3,6 +3,8 @@
 //! A customer's key is three headers or none: algorithm, key and the key's MD5. Nothing of a key
 //! gets into an error.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_sealing::CustomerKey;
@@ -12,32 +14,37 @@ use md5::{Digest, Md5};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::head::Headers;
 use crate::s3::header;
-use crate::s3::op::WriteEncryption;
+use crate::s3::op::{KmsRequest, OperationKind, WriteEncryption};
 
 /// Of a write that makes an object, or begins one.
 pub(super) fn of_write(headers: &Headers) -> Result<WriteEncryption, S3Error> {
-    let by_server = by_server(headers)?;
-    match (by_server, customer_key(headers)?) {
-        (true, Some(_)) => Err(S3Error::invalid_argument(
+    match (by_server(headers)?, customer_key(headers)?) {
+        (WriteEncryption::BucketDefault, Some(key)) => Ok(WriteEncryption::CustomerKey(key)),
+        (_, Some(_)) => Err(S3Error::invalid_argument(
             "Server Side Encryption with Customer provided key is incompatible with the encryption \
              method specified",
             header::ENCRYPTION.as_str(),
             "AES256",
         )),
-        (true, None) => Ok(WriteEncryption::ServerKey),
-        (false, Some(key)) => Ok(WriteEncryption::CustomerKey(key)),
-        (false, None) => Ok(WriteEncryption::BucketDefault),
+        (by_server, None) => Ok(by_server),
     }
 }
 
-fn by_server(headers: &Headers) -> Result<bool, S3Error> {
+fn by_server(headers: &Headers) -> Result<WriteEncryption, S3Error> {
     let name = header::ENCRYPTION;
     check_bucket_key(headers)?;
     match headers.get(&name)? {
-        None => Ok(false),
-        Some("AES256") => Ok(true),
-        Some(kms @ ("aws:kms" | "aws:kms:dsse" | "aws:fsx")) => {
-            Err(S3Error::header_not_implemented(name.as_str(), kms))
+        None => Ok(WriteEncryption::BucketDefault),
+        Some("AES256") => Ok(WriteEncryption::ServerKey),
+        Some("aws:kms") => Ok(WriteEncryption::Kms(KmsRequest {
+            key_id: (headers
+                .get(&header::KMS_KEY_ID)?
+                .filter(|it| !it.is_empty()))
+            .map(str::to_owned),
+            context: context(headers)?,
+        })),
+        Some(other @ ("aws:kms:dsse" | "aws:fsx")) => {
+            Err(S3Error::header_not_implemented(name.as_str(), other))
         }
         Some(other) => Err(S3Error::invalid_argument(
             "The encryption method specified is not supported",
@@ -45,6 +52,24 @@ fn by_server(headers: &Headers) -> Result<bool, S3Error> {
             other,
         )),
     }
+}
+
+/// Each version stores its context.
+const MAX_CONTEXT_LEN: usize = 4096;
+
+fn context(headers: &Headers) -> Result<BTreeMap<String, String>, S3Error> {
+    let name = header::ENCRYPTION_CONTEXT;
+    let Some(text) = headers.get(&name)?.filter(|it| !it.is_empty()) else {
+        return Ok(BTreeMap::new());
+    };
+    let json = STANDARD
+        .decode(text)
+        .ok()
+        .filter(|it| it.len() <= MAX_CONTEXT_LEN);
+    json.and_then(|it| serde_json::from_slice(&it).ok()).ok_or_else(|| {
+        let message = "The encryption context must be the Base64 of a JSON object whose values are strings, of at most 4 KiB.";
+        S3Error::invalid_argument(message, name.as_str(), "")
+    })
 }
 
 /// It means something for AWS's key service only.
@@ -128,10 +153,15 @@ fn missing(header: &HeaderName, what: &str) -> S3Error {
     S3Error::invalid_argument(message, header.as_str(), "null")
 }
 
-/// Refuses the wish for encryption where nothing is written, as AWS does.
-pub(super) fn refuse_on_reads(headers: &Headers) -> Result<(), S3Error> {
+/// Refuses the wish for encryption where nothing is written, as AWS does. A part may repeat that of SSE-KMS.
+pub(super) fn refuse_on_reads(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> {
+    let is_part = matches!(
+        kind,
+        OperationKind::UploadPart | OperationKind::UploadPartCopy
+    );
     match headers.get(&header::ENCRYPTION)? {
         None => Ok(()),
+        Some("aws:kms") if is_part => Ok(()),
         Some(value) => Err(S3Error::invalid_argument(
             "x-amz-server-side-encryption header is not supported for this operation.",
             header::ENCRYPTION.as_str(),
@@ -191,14 +221,22 @@ mod tests {
         let (key, md5) = (("-customer-key", KEY), ("-customer-key-md5", MD5));
         type Case<'a> = (&'a [(&'a str, &'a str)], ErrorCode, &'a str);
         let cases: &[Case<'_>] = &[
-            (&[("", "aws:kms")], NotImplemented, ""),
+            (
+                &[("", "aws:kms"), ("-context", "WzFd")],
+                InvalidArgument,
+                "a JSON object",
+            ),
             (&[("", "aws:kms:dsse")], NotImplemented, ""),
             (
                 &[("-aws-kms-key-id", "k")],
                 InvalidArgument,
                 "requires HTTP header",
             ),
-            (&[("-context", "e30=")], NotImplemented, ""),
+            (
+                &[("-context", "e30=")],
+                InvalidArgument,
+                "requires HTTP header",
+            ),
             (
                 &[("", "aes256")],
                 InvalidArgument,
@@ -263,7 +301,7 @@ mod tests {
             assert!(!message.contains(KEY));
         }
         let both_twice = headers(&[("", "AES256")]).unwrap();
-        let error = refuse_on_reads(&both_twice).unwrap_err();
+        let error = refuse_on_reads(OperationKind::UploadPart, &both_twice).unwrap_err();
         assert_eq!(error.code(), InvalidArgument);
     }
 }

@@ -159,7 +159,7 @@ fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> 
         OperationKind::PutObject | OperationKind::CopyObject | OperationKind::CreateMultipartUpload
     );
     if !makes_an_object {
-        encryption::refuse_on_reads(headers)?;
+        encryption::refuse_on_reads(kind, headers)?;
     }
     acl::refuse_unused_headers(kind, headers)?;
     if kind != OperationKind::RenameObject {

@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::Pipeline;
 use super::read_modes::ReadPlan;
 use super::rewind::Recorder;
+use crate::audit::Trail;
 use crate::ops::metadata_failure;
 use crate::s3::address::Addressing;
 use crate::s3::error::{ErrorCode, S3Error};
@@ -115,6 +116,7 @@ impl Pipeline {
         };
         drop(first);
         plan.forget_authorization();
+        Trail::of(head).restart();
         match (error, recorder.rewind()) {
             (MetadataError::StaleContext, Some(body)) => {
                 let route = Route::of(head, addressing);

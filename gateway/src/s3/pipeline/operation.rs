@@ -22,6 +22,7 @@ use tracing::Span;
 use super::read_modes::ReadPlan;
 use super::{Pipeline, metered};
 use crate::access::{self, Facts};
+use crate::audit::Trail;
 use crate::credentials::usable;
 use crate::rate::{Metered, Meters};
 use crate::request::Request;
@@ -39,7 +40,8 @@ use crate::s3::query::Query;
 use crate::s3::response::ResponseBody;
 use crate::s3::route::{Route, is_bare_bucket};
 use crate::s3::sigv4::{
-    AuthError, Payload, SHARE_PARAMETER, claimed_access_key, encode_query_component, is_signed,
+    AuthError, Payload, SHARE_PARAMETER, claimed_access_key, claimed_token, encode_query_component,
+    is_signed,
 };
 use crate::s3::time::Timestamp;
 
@@ -116,6 +118,15 @@ impl Pipeline {
             request.source_bucket = self.load(None, Some(source)).await?.bucket;
         }
         request.facts.add_document(&operation);
+        match &operation {
+            Operation::DeleteObjects(it) => request
+                .trail
+                .keys(it.objects.iter().map(|it| it.key.as_str())),
+            Operation::GetObjects(it) => request
+                .trail
+                .keys(it.objects.iter().map(|it| it.key.as_str())),
+            _ => {}
+        }
         access::authorize_parsed(&request, &route.target, &operation, so_far)?;
 
         let location = location(head, &route);
@@ -166,7 +177,11 @@ impl Pipeline {
             Some(route) if route.kind == OperationKind::GetBucketLocation => &regions[..],
             _ => &regions[..1],
         };
-        let mut credential = usable(&context, self.clock.now_ms());
+        let mut credential = usable(
+            &context,
+            claimed_token(head).as_deref(),
+            self.clock.now_ms(),
+        );
         let share = route.map_or(Ok(None), |route| route.query.get(SHARE_PARAMETER))?;
         if let (Some(credential), Some(id)) = (&mut credential, share) {
             credential.secret = credential.secret.for_share(id);
@@ -192,8 +207,12 @@ impl Pipeline {
         context: &Context,
         facts: Facts,
     ) -> Request {
-        let client = head.extensions.get::<SocketAddr>();
+        let (client, trail) = (head.extensions.get::<SocketAddr>(), Trail::of(head));
+        if let Principal::Signed(identity) = &principal {
+            trail.identity(identity);
+        }
         Request {
+            trail,
             id: id.into(),
             principal,
             bucket: context.bucket.clone(),
@@ -277,18 +296,23 @@ impl Pipeline {
         let access_key = claim.access_key();
         if let Some(access_key) = &access_key {
             Span::current().record("access_key", access_key);
+            Trail::of(head).claimed_key(access_key.clone());
         }
         let context = self.load(access_key.as_deref(), Some(bucket)).await?;
         plan.bucket.clone_from(&context.bucket);
         let principal = if claim.is_signed() {
-            let credential = usable(&context, self.clock.now_ms());
+            let credential = usable(&context, claim.session_token, self.clock.now_ms());
             Principal::Signed(self.verifier.verify_form(claim, credential.as_ref())?)
         } else {
             Principal::Anonymous
         };
         let facts = Facts::of_form(head, form)?;
         let mut request = self.request(head, id, principal, &context, facts);
-        let target = Target::Object(bucket.clone(), form.key()?);
+        let key = form.key()?;
+        request
+            .trail
+            .target(Some(bucket.as_str()), Some(key.as_str()), None);
+        let target = Target::Object(bucket.clone(), key);
         access::authorize(&request, &target)?;
         let meters = self.admit(&request.principal, request.bucket.as_deref(), false)?;
         read_own_headers(head, &mut request)?;

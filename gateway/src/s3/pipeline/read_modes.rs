@@ -102,7 +102,7 @@ impl ReadPlan {
     }
 
     /// The local server's answer, or `None` if the leader is to be asked. That includes local failures: the
-    /// server may have gone, or a stale row may name bytes that were moved or swept.
+    /// server may have gone, a stale row may name bytes that were moved or swept, or a new session may not have arrived.
     pub(super) async fn answer_locally(
         &mut self,
         head: &Parts,
@@ -117,7 +117,9 @@ impl ReadPlan {
             Err(error)
                 if matches!(
                     error.code(),
-                    ErrorCode::ServiceUnavailable | ErrorCode::InternalError
+                    ErrorCode::ServiceUnavailable
+                        | ErrorCode::InternalError
+                        | ErrorCode::InvalidToken
                 ) =>
             {
                 tracing::debug!(%error, "a local read failed: retrying on the leader");

@@ -41,7 +41,11 @@ struct NoKeys;
 
 #[async_trait]
 impl CredentialStore for NoKeys {
-    async fn credential(&self, _: &str) -> Result<Option<Credential>, CredentialStoreError> {
+    async fn credential(
+        &self,
+        _: &str,
+        _: Option<&str>,
+    ) -> Result<Option<Credential>, CredentialStoreError> {
         Ok(None)
     }
 }
@@ -341,7 +345,7 @@ async fn what_is_not_built_is_501_and_touches_nothing() {
         (
             "PUT",
             "/bucket/k",
-            &[("x-amz-server-side-encryption", "aws:kms")],
+            &[("x-amz-server-side-encryption", "aws:kms:dsse")],
         ),
         ("PUT", "/bucket?acl", &[("x-amz-tagging", "a=b")]),
         (

@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Method, Response};
 use tracing::Span;
 
 use super::{Pipeline, log, metered};
+use crate::audit::{AuditService, Trail};
 use crate::ops::{stored_cors_rules, stored_website};
 use crate::s3::address::Target;
 use crate::s3::cors::{self, Preflight};
@@ -55,6 +56,9 @@ impl Pipeline {
     async fn serve_website(&self, head: &Parts, id: &str, bucket: &str) -> Response<ResponseBody> {
         let timer = self.metrics.request(OPERATION);
         Span::current().record("operation", OPERATION);
+        let trail = Trail::of(head);
+        trail.operation(AuditService::Website, OPERATION);
+        trail.target(Some(bucket), None, None);
         let response = match self.site(head, id, bucket).await {
             Ok(site) => site.respond().await,
             Err(error) => self.website_error(&error, head, id),
@@ -88,6 +92,7 @@ impl Pipeline {
 
     fn website_error(&self, error: &S3Error, head: &Parts, id: &str) -> Response<ResponseBody> {
         self.report_website_error(error);
+        Trail::of(head).error(error.code().as_str());
         let mut response = error_page(error, &head.method, id);
         if let Some(reason) = error.abort_reason() {
             response.extensions_mut().insert(reason);

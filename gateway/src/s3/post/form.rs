@@ -85,7 +85,7 @@ impl Form {
             credential: self.get("x-amz-credential"),
             date: self.get("x-amz-date"),
             signature: self.get("x-amz-signature"),
-            has_session_token: self.get("x-amz-security-token").is_some(),
+            session_token: self.get("x-amz-security-token"),
             access_key_v2: self.get("awsaccesskeyid"),
             signature_v2: self.get("signature"),
         }

@@ -40,6 +40,11 @@ pub(super) trait HeadersExt {
                 self.put(header::CUSTOMER_ALGORITHM, "AES256");
                 self.put(header::CUSTOMER_KEY_MD5, key_md5);
             }
+            Some(AppliedEncryption::Kms { key_id, context }) => {
+                self.put(header::ENCRYPTION, "aws:kms");
+                self.put(header::KMS_KEY_ID, key_id);
+                self.put_if(header::ENCRYPTION_CONTEXT, context.as_deref());
+            }
         }
     }
 

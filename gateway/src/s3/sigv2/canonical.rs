@@ -139,9 +139,6 @@ fn amz_headers(
             values.push(value);
         }
     }
-    if headers.contains_key("x-amz-security-token") {
-        return Err(AuthError::InvalidToken);
-    }
     Ok(headers)
 }
 

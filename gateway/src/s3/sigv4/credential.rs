@@ -56,13 +56,14 @@ pub struct CredentialStoreError {
 /// Knows the secrets.
 #[async_trait]
 pub trait CredentialStore: Send + Sync + 'static {
-    /// The credential of `access_key`; `None` where there is no such key or it is disabled.
+    /// The credential of `access_key`; `None` if there is no such key, it is disabled, or `token` is not its session token.
     ///
     /// # Errors
     /// If it can't be known now.
     async fn credential(
         &self,
         access_key: &str,
+        token: Option<&str>,
     ) -> Result<Option<Credential>, CredentialStoreError>;
 
     /// Called after a signature of `access_key` was found valid. It must not block.

@@ -124,9 +124,15 @@ pub enum AuthError {
         /// The key it claims.
         access_key: String,
     },
-    /// Session tokens are not issued here.
-    #[error("The provided token is malformed or otherwise invalid.")]
+    /// The token does not belong to the access key, or the session was revoked.
+    #[error(
+        "The provided token is malformed or otherwise invalid. Its session may have been revoked; \
+         a permanent key takes no token."
+    )]
     InvalidToken,
+    /// The session has expired.
+    #[error("The provided token has expired.")]
+    ExpiredToken,
     /// `x-amz-content-sha256` is not there.
     #[error("Missing required header for this request: x-amz-content-sha256")]
     ContentSha256Missing,
@@ -228,6 +234,7 @@ fn code(error: &AuthError) -> ErrorCode {
         AuthError::UnknownAccessKey { .. } => ErrorCode::InvalidAccessKeyId,
         AuthError::SignatureMismatch { .. } => ErrorCode::SignatureDoesNotMatch,
         AuthError::InvalidToken => ErrorCode::InvalidToken,
+        AuthError::ExpiredToken => ErrorCode::ExpiredToken,
         AuthError::Store(_) => ErrorCode::ServiceUnavailable,
     }
 }

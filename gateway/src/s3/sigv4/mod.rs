@@ -25,6 +25,7 @@ mod scope;
 mod signer;
 #[cfg(test)]
 pub(super) mod tests;
+mod token;
 mod verify;
 
 pub use canonical::{decode_query, encode_path, encode_query_component};
@@ -37,4 +38,5 @@ pub use payload::{Payload, PayloadMode};
 pub use policy::PolicyClaim;
 pub use scope::{AmzDate, CredentialScope};
 pub use signer::{SHARE_PARAMETER, Signer};
+pub use token::{claimed_token, session_token};
 pub use verify::{AuthMethod, Authenticated, MAX_CLOCK_SKEW_SECS, MAX_PRESIGN_SECS, Verifier};

@@ -25,8 +25,8 @@ pub struct PolicyClaim<'f> {
     pub date: Option<&'f str>,
     /// `x-amz-signature`.
     pub signature: Option<&'f str>,
-    /// Whether there is `x-amz-security-token`.
-    pub has_session_token: bool,
+    /// `x-amz-security-token`.
+    pub session_token: Option<&'f str>,
     /// `AWSAccessKeyId`, of Signature Version 2.
     pub access_key_v2: Option<&'f str>,
     /// `signature`, of Signature Version 2.
@@ -51,9 +51,7 @@ impl Verifier {
         if form.is_version_2() && !self.accepts_version_2() {
             return Err(AuthError::SignatureV2);
         }
-        if form.has_session_token {
-            return Err(AuthError::InvalidToken);
-        }
+        self.check_token(form.session_token, credential)?;
         let policy = required("policy", form.policy)?;
         if form.is_version_2() {
             let access_key = required("AWSAccessKeyId", form.access_key_v2)?;

@@ -50,9 +50,6 @@ pub(super) fn parse(parameters: &Parameters) -> Result<Presigned, AuthError> {
         }
         None => return Err(incomplete()),
     }
-    if optional(parameters, "X-Amz-Security-Token")?.is_some() {
-        return Err(AuthError::InvalidToken);
-    }
     let (access_key, scope) = parse_credential(&required(parameters, "X-Amz-Credential")?)
         .map_err(|reason| {
             malformed(&format!(

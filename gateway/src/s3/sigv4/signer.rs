@@ -7,6 +7,7 @@ use super::canonical::{canonical_query, canonical_request, decode_query};
 use super::credential::SecretKey;
 use super::key::{ALGORITHM, SigningKey, sha256_hex, string_to_sign};
 use super::scope::{AmzDate, CredentialScope};
+use crate::s3::header::SECURITY_TOKEN;
 
 /// The query parameter with the id of a share link.
 pub const SHARE_PARAMETER: &str = "x-holdfast-share";
@@ -20,6 +21,8 @@ pub struct Signer<'a> {
     pub access_key: &'a str,
     /// Its secret.
     pub secret: &'a SecretKey,
+    /// The session token of temporary credentials.
+    pub token: Option<&'a str>,
     /// The service of the credential scope.
     pub service: &'a str,
     /// The region of the credential scope.
@@ -42,6 +45,9 @@ impl Signer<'_> {
         let headers = &mut head.headers;
         headers.insert("x-amz-content-sha256", HeaderValue::try_from(&hash)?);
         headers.insert("x-amz-date", self.date().to_string().try_into()?);
+        if let Some(token) = self.token {
+            headers.insert(SECURITY_TOKEN, token.try_into()?);
+        }
         let mut names: Vec<String> = headers.keys().map(ToString::to_string).collect();
         names.sort_unstable();
         let parameters = decode_query(head.uri.query().unwrap_or_default());
@@ -81,7 +87,8 @@ impl Signer<'_> {
         ];
         let bytes =
             |(name, value): &(&str, &str)| (name.as_bytes().to_vec(), value.as_bytes().to_vec());
-        let parameters: Vec<_> = own.iter().chain(more).map(bytes).collect();
+        let token = self.token.map(|token| ("X-Amz-Security-Token", token));
+        let parameters: Vec<_> = own.iter().chain(&token).chain(more).map(bytes).collect();
         let headers = HeaderMap::from_iter([(HOST, HeaderValue::try_from(host)?)]);
         let names = [HOST.to_string()];
         let canonical =

@@ -40,6 +40,7 @@ impl CredentialStore for OneKey {
     async fn credential(
         &self,
         access_key: &str,
+        _: Option<&str>,
     ) -> Result<Option<Credential>, CredentialStoreError> {
         match access_key {
             ACCESS_KEY => Ok(Some(credential())),

@@ -17,6 +17,7 @@ use super::header::{self, Claim};
 use super::key::{SigningContext, SigningKey, sha256_hex, string_to_sign};
 use super::payload::{PayloadMode, declared_hash};
 use super::query::{self, Parameters, Presigned};
+use super::token::{self, claimed_token};
 use crate::s3::address::Addressing;
 use crate::s3::sigv2;
 
@@ -119,15 +120,15 @@ impl Verifier {
             return Err(AuthError::Anonymous);
         }
         let claim = header::parse(&head.headers)?;
-        self.check_header_claim(head, &claim, &[&claim.scope.region])?;
+        self.check_header_claim(&claim, &[&claim.scope.region])?;
         let request = Unverified::new(&head.headers, claim, AuthMethod::Header, &sha256_hex(body))?;
         let parameters = decode_query(head.uri.query().unwrap_or_default());
         self.look_up_and_check(head, &parameters, request).await
     }
 
     /// Checks an S3 request that may be signed for any of `regions`. `credential` is that of
-    /// [`claimed_access_key`](super::claimed_access_key), or `None` if that key is unknown,
-    /// disabled or expired.
+    /// [`claimed_access_key`](super::claimed_access_key) with [`claimed_token`], or `None` if that
+    /// key is unknown, disabled or expired.
     ///
     /// # Errors
     /// As [`Self::authenticate`].
@@ -139,6 +140,7 @@ impl Verifier {
         credential: Option<&Credential>,
     ) -> Result<Authenticated, AuthError> {
         let parameters = decode_query(head.uri.query().unwrap_or_default());
+        self.check_token(claimed_token(head).as_deref(), credential)?;
         let authenticated = match self.parse(head, &parameters, regions) {
             Err(AuthError::SignatureV2) if self.version_2 => {
                 sigv2::verify(head, addressing, credential, self.clock.now_ms())
@@ -166,24 +168,18 @@ impl Verifier {
 
     fn parse_header(&self, head: &Parts, regions: &[&str]) -> Result<Unverified, AuthError> {
         let claim = header::parse(&head.headers)?;
-        self.check_header_claim(head, &claim, regions)?;
+        self.check_header_claim(&claim, regions)?;
         let hash = declared_hash(&head.headers)?.ok_or(AuthError::ContentSha256Missing)?;
         Unverified::new(&head.headers, claim, AuthMethod::Header, hash)
     }
 
-    fn check_header_claim(
-        &self,
-        head: &Parts,
-        claim: &Claim,
-        regions: &[&str],
-    ) -> Result<(), AuthError> {
+    fn check_header_claim(&self, claim: &Claim, regions: &[&str]) -> Result<(), AuthError> {
         self.check_scope(claim, regions)
             .map_err(|mismatch| AuthError::HeaderMalformed {
                 reason: mismatch.reason,
                 expected_region: mismatch.expected_region,
             })?;
-        self.check_skew(claim)?;
-        refuse_session_token(&head.headers)
+        self.check_skew(claim)
     }
 
     fn parse_query(
@@ -206,7 +202,6 @@ impl Verifier {
                 expected_region: mismatch.expected_region,
             })?;
         self.check_expiry(&claim, expires_secs)?;
-        refuse_session_token(&head.headers)?;
         let hash = match (declared_hash(&head.headers)?, &content_sha256) {
             (Some(header), Some(query)) if header != query => {
                 return Err(AuthError::ContentSha256Invalid);
@@ -301,13 +296,23 @@ impl Verifier {
         parameters: &Parameters,
         request: Unverified,
     ) -> Result<Authenticated, AuthError> {
+        let token = claimed_token(head);
         let credential = self
             .credentials
-            .credential(&request.claim.access_key)
+            .credential(&request.claim.access_key, token.as_deref())
             .await?;
+        self.check_token(token.as_deref(), credential.as_ref())?;
         let authenticated = request.check(head, parameters, credential.as_ref())?;
         self.record_use(&authenticated.access_key);
         Ok(authenticated)
+    }
+
+    pub(super) fn check_token(
+        &self,
+        token: Option<&str>,
+        found: Option<&Credential>,
+    ) -> Result<(), AuthError> {
+        token::check(token, found, self.clock.now_ms())
     }
 
     pub(super) fn record_use(&self, access_key: &str) {
@@ -421,13 +426,6 @@ fn check_signed_headers(
     Err(AuthError::HeadersNotSigned {
         headers: unsigned.join(", "),
     })
-}
-
-fn refuse_session_token(headers: &HeaderMap) -> Result<(), AuthError> {
-    if headers.contains_key("x-amz-security-token") {
-        return Err(AuthError::InvalidToken);
-    }
-    Ok(())
 }
 
 /// AWS's own SDKs send these with a presigned request and never sign them there. The first only adds

@@ -3,7 +3,7 @@
 use super::reader::Element;
 use super::writer::XmlWriter;
 use crate::s3::error::S3Error;
-use crate::s3::op::{BlockedEncryption, BucketEncryption, PutBucketEncryptionInput};
+use crate::s3::op::{BlockedEncryption, BucketEncryption, KmsDefault, PutBucketEncryptionInput};
 use crate::s3::parse::{BodyUse, FromRequest, Request};
 
 impl FromRequest for PutBucketEncryptionInput {
@@ -20,7 +20,7 @@ impl FromRequest for PutBucketEncryptionInput {
 /// Reads a ServerSideEncryptionConfiguration, which has one rule.
 ///
 /// # Errors
-/// `MalformedXML`; `NotImplemented` for AWS's key service; `InvalidArgument` for its key.
+/// `MalformedXML`; `NotImplemented` for two layers of encryption; `InvalidArgument` for a key with `AES256`.
 pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let mut root = Element::parse(body, "ServerSideEncryptionConfiguration")?;
     let mut rule = root.require("Rule")?;
@@ -35,20 +35,23 @@ pub fn encryption_configuration(body: &[u8]) -> Result<BucketEncryption, S3Error
     if by_default.is_none() && blocked.is_none() {
         return Err(rule.missing("ApplyServerSideEncryptionByDefault"));
     }
+    let by_default = by_default.map(algorithm).transpose()?;
     Ok(BucketEncryption {
-        by_default: by_default.map(algorithm).transpose()?.is_some(),
+        by_default: by_default.is_some(),
+        kms: by_default.flatten(),
         bucket_key: bucket_key.unwrap_or(false),
         blocked: blocked.map(blocked_types).transpose()?,
     })
 }
 
-fn algorithm(mut element: Element) -> Result<(), S3Error> {
+/// `None` for `AES256`.
+fn algorithm(mut element: Element) -> Result<Option<KmsDefault>, S3Error> {
     let algorithm = element.require_text("SSEAlgorithm")?;
     let kms_key = element.take_text("KMSMasterKeyID")?;
     element.finish()?;
     match algorithm.as_str() {
         "AES256" => match kms_key {
-            None => Ok(()),
+            None => Ok(None),
             Some(key) => Err(S3Error::invalid_argument(
                 "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or \
                  aws:kms:dsse",
@@ -56,11 +59,14 @@ fn algorithm(mut element: Element) -> Result<(), S3Error> {
                 &key,
             )),
         },
-        "aws:kms" | "aws:kms:dsse" | "aws:fsx" => Err(S3Error::not_implemented(
-            "Only AES256 is implemented: there is no key management service",
+        "aws:kms" => Ok(Some(KmsDefault {
+            key_id: kms_key.filter(|it| !it.is_empty()),
+        })),
+        "aws:kms:dsse" | "aws:fsx" => Err(S3Error::not_implemented(
+            "Only AES256 and aws:kms are implemented",
         )
         .with("SSEAlgorithm", algorithm)),
-        other => Err(element.invalid_value("SSEAlgorithm", other, "AES256")),
+        other => Err(element.invalid_value("SSEAlgorithm", other, "AES256 or aws:kms")),
     }
 }
 
@@ -81,7 +87,9 @@ pub fn encryption_document(encryption: &BucketEncryption) -> String {
         xml.element("Rule", |xml| {
             if encryption.by_default {
                 xml.element("ApplyServerSideEncryptionByDefault", |xml| {
-                    xml.leaf("SSEAlgorithm", "AES256");
+                    let kms = encryption.kms.as_ref();
+                    xml.leaf("SSEAlgorithm", kms.map_or("AES256", |_| "aws:kms"));
+                    xml.leaf_if("KMSMasterKeyID", kms.and_then(|it| it.key_id.as_deref()));
                 });
             }
             let bucket_key = if encryption.bucket_key {
@@ -133,6 +141,7 @@ mod tests {
                 ] {
                     let encryption = BucketEncryption {
                         by_default,
+                        kms: None,
                         bucket_key,
                         blocked,
                     };
@@ -155,7 +164,6 @@ mod tests {
         let with_key = "<SSEAlgorithm>AES256</SSEAlgorithm><KMSMasterKeyID>k</KMSMasterKeyID>";
         let two = format!("{0}{0}", algorithm("AES256"));
         for (rule, code) in [
-            (algorithm("aws:kms"), ErrorCode::NotImplemented),
             (algorithm("aws:kms:dsse"), ErrorCode::NotImplemented),
             (by_default(with_key), ErrorCode::InvalidArgument),
             (algorithm("aes256"), ErrorCode::MalformedXML),

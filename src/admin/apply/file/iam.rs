@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
+use holdfast_gateway::iam::provider_name;
 use holdfast_identity::{AccessPolicy, PolicyKind, builtin};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -14,6 +15,9 @@ use toml::Spanned;
 use super::{ClusterFile, at};
 use crate::admin::iam::document::read_text;
 use crate::config::Invalid;
+
+/// The kind of an OpenID Connect provider, whose name is its issuer.
+const PROVIDER: &str = "oidc-provider";
 
 /// `[[account]]`.
 #[derive(Debug, Clone, Deserialize)]
@@ -49,7 +53,7 @@ pub(in crate::admin::apply) struct IamPolicyEntry {
 }
 
 impl ClusterFile {
-    /// Whether it names an account, a user, a group or an IAM policy.
+    /// Whether it names an account, a user, a group, a role, a provider or an IAM policy.
     pub(in crate::admin::apply) fn has_iam(&self) -> bool {
         self.iam_names().next().is_some()
     }
@@ -71,7 +75,20 @@ impl ClusterFile {
             .iam_policy
             .iter()
             .map(|it| ("policy", it.account.as_deref(), &it.name));
-        accounts.chain(users).chain(groups).chain(policies)
+        let roles = self
+            .role
+            .iter()
+            .map(|it| ("role", it.account.as_deref(), &it.name));
+        let providers = self
+            .oidc_provider
+            .iter()
+            .map(|it| (PROVIDER, it.account.as_deref(), &it.issuer));
+        accounts
+            .chain(users)
+            .chain(groups)
+            .chain(policies)
+            .chain(roles)
+            .chain(providers)
     }
 
     pub(super) fn check_iam(&self, text: &str) -> Result<(), Invalid> {
@@ -81,8 +98,12 @@ impl ClusterFile {
         };
         let mut seen = BTreeSet::new();
         for (kind, account, place) in self.iam_names() {
-            let name = place.get_ref();
-            let reason = if let Some(bad) = [name.as_str()]
+            let name = match kind {
+                PROVIDER => provider_name(place.get_ref()),
+                _ => place.get_ref(),
+            };
+            let reason = if let Some(bad) = (kind != PROVIDER)
+                .then_some(name)
                 .into_iter()
                 .chain(account)
                 .find(|it| !is_name(it))
@@ -113,13 +134,20 @@ impl ClusterFile {
             load(&mut policy.document, folder, PolicyKind::Identity)
                 .with_context(|| format!("IAM policy {}", policy.name.get_ref()))?;
         }
-        for holder in self.user.iter_mut().chain(&mut self.group) {
-            for (name, document) in holder.inline.iter_mut().flatten() {
-                load(document, folder, PolicyKind::Identity).with_context(|| {
-                    format!("inline policy {name} of {}", holder.name.get_ref())
-                })?;
+        let holders = self
+            .user
+            .iter_mut()
+            .chain(&mut self.group)
+            .map(|it| (&it.name, &mut it.inline));
+        for (holder, inline) in
+            holders.chain(self.role.iter_mut().map(|it| (&it.name, &mut it.inline)))
+        {
+            for (name, document) in inline.iter_mut().flatten() {
+                load(document, folder, PolicyKind::Identity)
+                    .with_context(|| format!("inline policy {name} of {}", holder.get_ref()))?;
             }
         }
+        self.load_trust(folder)?;
         for bucket in &mut self.bucket {
             let name = bucket.name.get_ref();
             if let Some(document) = bucket.access_policy.as_mut().filter(|it| !it.is_empty()) {
@@ -137,7 +165,11 @@ impl ClusterFile {
 }
 
 /// A text that begins with `{` is the document itself. Any other is a path, relative to `folder`.
-fn load(document: &mut String, folder: &Path, kind: PolicyKind) -> anyhow::Result<AccessPolicy> {
+pub(super) fn load(
+    document: &mut String,
+    folder: &Path,
+    kind: PolicyKind,
+) -> anyhow::Result<AccessPolicy> {
     if !document
         .trim_start_matches('\u{feff}')
         .trim_start()

@@ -1,7 +1,9 @@
-//! Accounts, users, groups and IAM policies. None is ever deleted, but memberships and policies are taken away.
+//! Accounts, users, groups, roles, providers and IAM policies. None is ever deleted, but memberships and policies are taken away.
 //!
 //! Each membership, attachment and inline policy is a setting of its own, because each is changed by its own
 //! request. A run that is interrupted between two of them is then not mistaken for a change by hand.
+
+mod roles;
 
 use std::collections::BTreeMap;
 
@@ -9,6 +11,7 @@ use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest};
 use holdfast_admin::iam::entities::EntityView;
+use holdfast_gateway::iam::provider_name;
 use holdfast_identity::builtin;
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
@@ -19,6 +22,8 @@ const ABSENT: &str = "absent";
 
 /// The name of an entity in notes and in [`Cluster::iam`]. The first account's name is empty.
 pub(in crate::admin::apply) fn note_of(kind: &str, account: Option<&str>, name: &str) -> String {
+    // Only the name of a provider has slashes.
+    let name = provider_name(name).replace('/', "|");
     format!("iam/{}/{kind}/{name}", account.unwrap_or_default()).to_lowercase()
 }
 
@@ -35,9 +40,9 @@ pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
 }
 
 /// An entry of the file.
-struct Wanted<'a> {
+struct Wanted {
     note: String,
-    account: Option<&'a str>,
+    account: Option<String>,
     create: IamRequest,
     /// Each with the request that makes it as wanted, if it is not.
     settings: Vec<(Setting, Option<IamRequest>)>,
@@ -47,10 +52,13 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
     for entry in wanted(file, cluster) {
         let place = entry
             .account
+            .as_ref()
             .map(|it| format!(" in account {it}"))
             .unwrap_or_default();
         let planned = |stage, request: &IamRequest| {
-            let call = api::ChangeIam::new().account(entry.account).with(request);
+            let call = api::ChangeIam::new()
+                .account(entry.account.as_ref())
+                .with(request);
             change(stage, format!("{request}{place}"), call)
         };
         let what = describe(&entry.note);
@@ -106,14 +114,15 @@ pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
 }
 
 fn describe(note: &str) -> String {
-    match note.split('/').collect::<Vec<_>>()[..] {
+    let text = match note.split('/').collect::<Vec<_>>()[..] {
         [_, "", kind, name] => format!("IAM {kind} {name}"),
         [_, account, kind, name] => format!("IAM {kind} {name} in account {account}"),
         _ => note.to_owned(),
-    }
+    };
+    text.replace('|', "/")
 }
 
-fn wanted<'a>(file: &'a ClusterFile, cluster: &Cluster) -> Vec<Wanted<'a>> {
+fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
     let mut all = Vec::new();
     for entry in &file.account {
         let name = entry.name.get_ref().clone();
@@ -144,7 +153,7 @@ fn wanted<'a>(file: &'a ClusterFile, cluster: &Cluster) -> Vec<Wanted<'a>> {
         let create = IamRequest::CreatePolicy { name, document };
         all.push(Wanted {
             note,
-            account,
+            account: entry.account.clone(),
             create,
             settings: setting.into_iter().collect(),
         });
@@ -159,6 +168,12 @@ fn wanted<'a>(file: &'a ClusterFile, cluster: &Cluster) -> Vec<Wanted<'a>> {
             .iter()
             .map(|it| holder(it, HolderName::User, cluster)),
     );
+    all.extend(
+        file.oidc_provider
+            .iter()
+            .map(|it| roles::provider(it, cluster)),
+    );
+    all.extend(file.role.iter().map(|it| roles::role(it, cluster)));
     all
 }
 
@@ -166,11 +181,7 @@ fn wanted<'a>(file: &'a ClusterFile, cluster: &Cluster) -> Vec<Wanted<'a>> {
 /// cluster).
 type Item = (String, IamRequest);
 
-fn holder<'a>(
-    entry: &'a HolderEntry,
-    kind: fn(String) -> HolderName,
-    cluster: &Cluster,
-) -> Wanted<'a> {
+fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> Wanted {
     let (name, account) = (entry.name.get_ref(), entry.account.as_deref());
     let holder = || kind(name.clone());
     let (note, create) = match holder() {
@@ -181,6 +192,13 @@ fn holder<'a>(
         HolderName::Group(name) => (
             note_of("group", account, &name),
             IamRequest::CreateGroup { name },
+        ),
+        HolderName::Role(name) => (
+            note_of("role", account, &name),
+            IamRequest::CreateRole {
+                name,
+                settings: Default::default(),
+            },
         ),
     };
     let new = EntityView::default();
@@ -256,7 +274,7 @@ fn holder<'a>(
     }
     Wanted {
         note,
-        account,
+        account: entry.account.clone(),
         create,
         settings,
     }

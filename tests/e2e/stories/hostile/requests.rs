@@ -318,7 +318,6 @@ fn header_cases(client: &Client) -> Vec<Case> {
     for (header, value) in [
         ("x-amz-server-side-encryption", "aws:kms"),
         ("x-amz-server-side-encryption", "aws:kms:dsse"),
-        ("x-amz-server-side-encryption-context", "e30="),
     ] {
         let name = format!("{header}: {value}");
         let call = put().header(header, value);

@@ -24,6 +24,12 @@ struct Stage {
     root: Client,
     /// The user whose policy changes.
     ann: User,
+    /// Temporary credentials of that user.
+    ann_session: Client,
+    /// The ARN of a role that allows everything.
+    wide_role: String,
+    /// A session whose policy allows everything, of a role without a policy.
+    idle_session: Client,
     /// A user of the same account without a policy.
     bob: User,
     /// The root of another account.
@@ -65,8 +71,12 @@ impl Stage {
         let (root, guest) = (server.client(), server.create_account("guest"));
         let guest_admin = guest.create_user("admin");
         guest.put_user_policy("admin", &allow_both_services());
+        let ann = root.create_user("ann");
         Self {
-            ann: root.create_user("ann"),
+            ann_session: ann.client.session("GetSessionToken", &[]),
+            ann,
+            wide_role: root.create_role("wide", &allow_both_services()),
+            idle_session: root.assume_role(&root.create_role("idle", &[]), &allow_both_services()),
             bob: root.create_user("bob"),
             guest_canonical_id: guest.canonical_id(),
             guest_admin,

@@ -60,6 +60,7 @@ pub(super) fn run(stage: &Stage, row: &Row, bucket: String) -> Vec<String> {
     }
     trial.without_policies();
     trial.with_user_policies();
+    trial.with_session_policies();
     if row.given != Given::Nothing {
         trial.with_bucket_policies();
     }
@@ -70,6 +71,12 @@ impl Trial<'_> {
     fn without_policies(&mut self) {
         let stage = self.stage;
         self.expect(Denied, &stage.ann.client, "a user without a policy");
+        self.expect(Denied, &stage.ann_session, "that user's session");
+        self.expect(
+            Denied,
+            &stage.idle_session,
+            "a session of a role without a policy",
+        );
         self.expect(Denied, &stage.anonymous, "anonymous");
         if self.row.given != Given::Nothing {
             self.expect(Denied, &stage.guest, "another account");
@@ -81,6 +88,7 @@ impl Trial<'_> {
     fn with_user_policies(&mut self) {
         let stage = self.stage;
         self.as_ann(Allowed, &self.each_need(allow), "exactly these actions");
+        self.expect(Allowed, &stage.ann_session, "that user's session");
         self.expect(Denied, &stage.bob.client, "another user");
         for (action, resource) in self.needs.clone() {
             let all_else = [
@@ -99,6 +107,24 @@ impl Trial<'_> {
             self.as_ann(decision, &statements, &format!("the condition {operator}"));
         }
         stage.root.delete_user_policy("ann");
+    }
+
+    fn with_session_policies(&mut self) {
+        let stage = self.stage;
+        let session = |statements: &[Value]| stage.root.assume_role(&stage.wide_role, statements);
+        self.expect(
+            Allowed,
+            &session(&self.each_need(allow)),
+            "a session policy with exactly these actions",
+        );
+        for (action, _) in self.needs.clone() {
+            let all_else = json!({"Effect": "Allow", "NotAction": action, "Resource": "*"});
+            self.expect(
+                Denied,
+                &session(&[all_else]),
+                &format!("a session policy without {action}"),
+            );
+        }
     }
 
     fn with_bucket_policies(&mut self) {
@@ -126,6 +152,14 @@ impl Trial<'_> {
             outsider,
             &stage.anonymous,
             "anonymous, with everyone allowed",
+        );
+        let narrow = stage
+            .root
+            .assume_role(&stage.wide_role, &[allow("iam:GetUser", "*")]);
+        self.expect(
+            Denied,
+            &narrow,
+            "a session policy without these actions, with everyone allowed",
         );
         self.set_bucket_policy(deny, &json!("*"));
         self.expect(denied_root, &stage.root, "the root, with everyone denied");

@@ -563,8 +563,8 @@ async fn a_form_that_its_policy_does_not_allow_is_refused_whole() {
             "InvalidArgument",
         ),
         (
-            "encryption by a key service",
-            |f| f.covered("x-amz-server-side-encryption", "aws:kms"),
+            "dual-layer encryption",
+            |f| f.covered("x-amz-server-side-encryption", "aws:kms:dsse"),
             501,
             "NotImplemented",
         ),
@@ -765,7 +765,7 @@ async fn the_published_example_is_signed_as_published() {
         credential: Some("AKIAIOSFODNN7EXAMPLE/20151229/us-east-1/s3/aws4_request"),
         date: Some("20151229T000000Z"),
         signature: Some(signature),
-        has_session_token: false,
+        session_token: None,
         access_key_v2: None,
         signature_v2: None,
     };

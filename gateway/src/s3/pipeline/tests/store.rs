@@ -42,7 +42,7 @@ fn caller(key: &str) -> Option<Arc<Caller>> {
         _ => return None,
     };
     Some(Arc::new(Caller {
-        secret: SECRET.to_owned(),
+        secret: holdfast_metadata::identity::CallerSecret::Permanent(SECRET.to_owned()),
         expires_ms: None,
         identity: Arc::new(Identity {
             key_limit: limit.map(|limit| KeyLimit::Released(Arc::new(limit))),

@@ -346,7 +346,7 @@ async fn the_hash_of_the_body_must_be_given_and_meant() {
 }
 
 #[tokio::test]
-async fn session_tokens_are_not_issued_here() {
+async fn a_permanent_key_takes_no_session_token() {
     let client = Client {
         signed: &[
             "host",

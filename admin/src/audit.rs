@@ -1,0 +1,218 @@
+//! Reads audit events: of live requests, and of one past request.
+//!
+//! A process knows only its own events. A gateway adds those of the other gateways and the workers (see `front`).
+
+use std::collections::BTreeSet;
+
+use holdfast_gateway::audit::AuditEvent;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::JsonObject;
+use crate::endpoint::{Endpoint as _, endpoints};
+use crate::error::AdminError;
+use crate::route::{Call, Reply};
+use crate::{Catalog, api};
+
+endpoints! {
+    on Catalog;
+    /// Returns the events of the requests since `cursor`. Repeat it within ten seconds to follow them.
+    TraceRequests(; cursor, bucket, key, access_key, status): GET "/admin/v1/trace",
+        () => TraceView, trace;
+    /// Finds the event of a request among the recent refusals, and near the end of the audit files.
+    FindAuditEvent(request): GET "/admin/v1/audit/{request}",
+        () => FoundEventView, find;
+}
+
+/// A cursor keeps the positions of so many processes.
+const MAX_POSITIONS: usize = 256;
+
+/// One page of live requests.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TraceView {
+    /// The events that the filters select. `docs/audit.md` describes their fields.
+    #[schemars(with = "Vec<JsonObject>")]
+    pub events: Vec<AuditEvent>,
+    /// The value of `cursor` for the next page.
+    pub cursor: String,
+    /// Whether the next page has events already.
+    pub has_more: bool,
+    /// The events that were dropped before they were fetched, whether the filters select them or not.
+    pub missed: u64,
+    /// An id for each process that is included.
+    pub sources: BTreeSet<String>,
+    /// The number of running processes that did not respond.
+    pub missing_processes: u64,
+}
+
+/// The result of a search for a request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FoundEventView {
+    /// Its event; `null` if no process has it.
+    #[schemars(with = "Option<JsonObject>")]
+    pub event: Option<AuditEvent>,
+    /// The number of running processes that did not respond.
+    pub missing_processes: u64,
+}
+
+impl TraceView {
+    /// Adds the page of another process. One that is included already was reached under another's address.
+    pub(crate) fn add(&mut self, other: Option<Self>) {
+        let Some(other) = other.filter(|it| it.sources.is_disjoint(&self.sources)) else {
+            self.missing_processes += 1;
+            return;
+        };
+        self.cursor = advanced(
+            &self.cursor,
+            other.cursor.split('.').next().unwrap_or_default(),
+        );
+        self.events.extend(other.events);
+        self.events.sort_by(|a, b| a.time.cmp(&b.time));
+        self.has_more |= other.has_more;
+        self.missed += other.missed;
+        self.sources.extend(other.sources);
+    }
+}
+
+impl FoundEventView {
+    pub(crate) fn add(&mut self, other: Option<Self>) {
+        match other {
+            Some(other) => self.event = self.event.take().or(other.event),
+            None => self.missing_processes += 1,
+        }
+    }
+}
+
+/// The cursor with one process's new position in front. The others stay, so a process that misses a page resumes.
+fn advanced(cursor: &str, position: &str) -> String {
+    let others = cursor
+        .split('.')
+        .filter(|it| !it.is_empty() && process_of(it) != process_of(position));
+    let all: Vec<&str> = [position]
+        .into_iter()
+        .chain(others)
+        .take(MAX_POSITIONS)
+        .collect();
+    all.join(".")
+}
+
+fn process_of(position: &str) -> &str {
+    position.split('-').next().unwrap_or_default()
+}
+
+async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<TraceView> {
+    let asked = &call.params;
+    let statuses = asked.status.as_deref().map(status_patterns).transpose()?;
+    let is_wanted = |event: &AuditEvent| {
+        let source_key = event
+            .principal
+            .as_ref()
+            .and_then(|it| it.source_key.as_ref());
+        let is_of = |key: &String| [event.access_key.as_ref(), source_key].contains(&Some(key));
+        let is_selected = |bucket: Option<&str>, keys: &[&str]| {
+            let has_key = |prefix: &String| keys.iter().any(|it| it.starts_with(prefix));
+            asked.bucket.as_deref().is_none_or(|it| bucket == Some(it))
+                && asked.key.as_ref().is_none_or(has_key)
+        };
+        let keys: Vec<&str> = event
+            .key
+            .iter()
+            .chain(&event.keys)
+            .map(String::as_str)
+            .collect();
+        let source = event.source.as_deref().and_then(|it| it.split_once('/'));
+        event.operation != api::TraceRequests::ACTION.trim_start_matches("admin:")
+            && (is_selected(event.bucket.as_deref(), &keys)
+                || source.is_some_and(|(bucket, key)| is_selected(Some(bucket), &[key])))
+            && asked.access_key.as_ref().is_none_or(is_of)
+            && statuses
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|it| matches(it, event.status)))
+    };
+    let cursor = asked.cursor.as_deref().unwrap_or_default();
+    let page = catalog.audit.trace(cursor, is_wanted);
+    Ok(TraceView {
+        events: page.events,
+        cursor: advanced(cursor, &page.cursor),
+        has_more: page.has_more,
+        missed: page.missed,
+        sources: [process_of(&page.cursor).to_owned()].into(),
+        missing_processes: 0,
+    })
+}
+
+/// Parses a list such as `403,5xx`.
+fn status_patterns(text: &str) -> Reply<Vec<String>> {
+    let patterns: Vec<String> = text
+        .split(',')
+        .map(|it| it.trim().to_ascii_lowercase())
+        .collect();
+    let is_valid = |it: &String| {
+        matches!(
+            it.as_bytes(),
+            [b'1'..=b'5', b'0'..=b'9' | b'x', b'0'..=b'9' | b'x']
+        )
+    };
+    match patterns.iter().all(is_valid) {
+        true => Ok(patterns),
+        false => Err(AdminError::invalid(
+            "`status` is a list of HTTP statuses, such as 403 or 403,5xx",
+        )),
+    }
+}
+
+fn matches(pattern: &str, status: Option<u16>) -> bool {
+    let fits = |(wanted, digit)| wanted == b'x' || wanted == digit;
+    status.is_some_and(|it| pattern.bytes().zip(it.to_string().into_bytes()).all(fits))
+}
+
+async fn find(catalog: &Catalog, call: &Call<api::FindAuditEvent>) -> Reply<FoundEventView> {
+    let id = call.params.request.trim().to_ascii_uppercase();
+    if id.len() != 16 || !id.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return Err(AdminError::invalid(
+            "a request id has 16 hexadecimal digits: see RequestId in the error, or the header x-amz-request-id",
+        ));
+    }
+    Ok(FoundEventView {
+        event: catalog.audit.find(&id).await,
+        missing_processes: 0,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_filter_takes_numbers_and_classes() {
+        let patterns = status_patterns("403, 5XX").unwrap();
+        let selected = |status| patterns.iter().any(|it| matches(it, status));
+        assert_eq!(
+            [Some(403), Some(503), Some(404), None].map(selected),
+            [true, true, false, false]
+        );
+        for bad in ["", "40", "denied", "403,"] {
+            assert!(status_patterns(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_process_that_misses_a_page_keeps_its_position() {
+        let page = |position: &str| TraceView {
+            events: Vec::new(),
+            cursor: advanced("a-1.b-1.c-1", position),
+            has_more: false,
+            missed: 0,
+            sources: [process_of(position).to_owned()].into(),
+            missing_processes: 0,
+        };
+        let mut all = page("a-2");
+        for other in [Some(page("b-7")), None, Some(page("b-8"))] {
+            all.add(other);
+        }
+        assert_eq!(
+            (all.cursor.as_str(), all.missing_processes),
+            ("b-7.a-2.c-1", 2)
+        );
+    }
+}

@@ -1,0 +1,108 @@
+//! Requests whose response combines those of many processes: traffic, traces and the search for an audit event.
+
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use bytes::Bytes;
+use holdfast_metadata::cluster::ProcessRole;
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{GatewayFront, LIVES_MS, ask};
+use crate::api::{FindAuditEvent, GetTraffic, TraceRequests};
+use crate::audit::{FoundEventView, TraceView};
+use crate::endpoint::Endpoint as _;
+use crate::error::AdminError;
+use crate::origin::name_client;
+use crate::route::{Reply, Route, json};
+use crate::traffic::TrafficView;
+
+/// A chart or a trace does not wait for a process that hangs.
+const LIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A search reads the end of a file.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
+/// An event with 5,000 keys fits.
+const MAX_VIEW_LEN: usize = 8 << 20;
+
+const GATEWAYS: &[ProcessRole] = &[ProcessRole::Gateway];
+const ALL: &[ProcessRole] = &[ProcessRole::Gateway, ProcessRole::Worker];
+
+impl GatewayFront {
+    /// The combined response, or `None` for another route.
+    pub(super) async fn gathered(
+        &self,
+        route: &Route,
+        head: &Parts,
+    ) -> Option<Reply<Response<Body>>> {
+        Some(match route.action {
+            GetTraffic::ACTION => {
+                self.gather(head, (GATEWAYS, LIVE_TIMEOUT), TrafficView::add)
+                    .await
+            }
+            TraceRequests::ACTION => self.gather(head, (ALL, LIVE_TIMEOUT), TraceView::add).await,
+            FindAuditEvent::ACTION => {
+                self.gather(head, (ALL, SEARCH_TIMEOUT), FoundEventView::add)
+                    .await
+            }
+            _ => return None,
+        })
+    }
+
+    /// Asks the others only after this process has authorized the request. `add` gets `None` for each that fails.
+    async fn gather<V: Serialize + DeserializeOwned>(
+        &self,
+        head: &Parts,
+        (roles, timeout): (&[ProcessRole], Duration),
+        add: fn(&mut V, Option<V>),
+    ) -> Reply<Response<Body>> {
+        let own = self
+            .catalog
+            .handle(Request::from_parts(head.clone(), Body::empty()))
+            .await;
+        if !own.status().is_success() {
+            return Ok(own);
+        }
+        let own = view_of(own).await;
+        let mut all =
+            own.ok_or_else(|| AdminError::internal("this gateway's response can't be read"))?;
+        let mut head = head.clone();
+        name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
+        let addresses = self.other_listeners(roles).await?;
+        let views = addresses.iter().map(|address| async {
+            let view = async { view_of(ask(address, &head, Bytes::new()).await.ok()?).await };
+            tokio::time::timeout(timeout, view).await.ok()?
+        });
+        for view in futures::future::join_all(views).await {
+            add(&mut all, view);
+        }
+        Ok(json(StatusCode::OK, &all).map(Body::new))
+    }
+
+    /// The admin listeners of the other live processes. One with two roles has two rows and one listener.
+    async fn other_listeners(&self, roles: &[ProcessRole]) -> Reply<Vec<String>> {
+        let own = [self.id, self.worker.as_ref().map(|it| it.id)];
+        let mut others = self.metadata.processes().await?;
+        others.retain(|it| {
+            roles.contains(&it.process.role)
+                && it.seen_ms_ago <= LIVES_MS
+                && !own.contains(&Some(it.process.id))
+        });
+        let mut listeners: Vec<_> = others
+            .into_iter()
+            .map(|it| (it.process.name, it.process.admin_address))
+            .collect();
+        listeners.sort();
+        listeners.dedup();
+        Ok(listeners.into_iter().map(|(_, address)| address).collect())
+    }
+}
+
+async fn view_of<V: DeserializeOwned>(response: Response<Body>) -> Option<V> {
+    let body = response
+        .status()
+        .is_success()
+        .then(|| response.into_body())?;
+    serde_json::from_slice(&to_bytes(body, MAX_VIEW_LEN).await.ok()?).ok()
+}

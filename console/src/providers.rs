@@ -1,0 +1,79 @@
+//! Sign-in through an OpenID Connect provider.
+
+use axum::body::Body;
+use holdfast_gateway::iam::{Connection, IamError};
+use holdfast_gateway::oidc::{AuthorizationCode, OidcError};
+use holdfast_net::server::Scheme;
+use serde::Deserialize;
+
+use crate::Console;
+use crate::error::{ConsoleError, Reply, json};
+use crate::request::{ApiRequest, read_json};
+use crate::session::SESSION_SECONDS;
+use crate::user::User;
+
+#[derive(Deserialize)]
+struct Start {
+    provider: String,
+    redirect_uri: String,
+}
+
+impl Console {
+    /// The names of the providers, for the sign-in page.
+    pub(crate) async fn providers(&self) -> Reply {
+        Ok(json(&self.parts.iam.console_providers().await?))
+    }
+
+    pub(crate) async fn begin_sign_in(&self, body: Body) -> Reply {
+        let Start {
+            provider,
+            redirect_uri,
+        } = read_json(body).await?;
+        Ok(json(
+            &self
+                .parts
+                .iam
+                .begin_sign_in(&provider, &redirect_uri)
+                .await?,
+        ))
+    }
+
+    /// Creates temporary credentials whose session token is made from `seed`.
+    pub(crate) async fn user_of_provider(
+        &self,
+        (provider, code): (&str, &AuthorizationCode),
+        seed: &str,
+        request: &ApiRequest,
+    ) -> Reply<User> {
+        let connection = Connection {
+            source: Some(request.client.address.ip().to_canonical()),
+            is_secure: request.client.scheme() == Scheme::Https,
+            ..Connection::of(&request.head)
+        };
+        let issued = self
+            .parts
+            .iam
+            .finish_sign_in(provider, code, (seed, SESSION_SECONDS), &connection)
+            .await?;
+        let user = self
+            .user(&issued.session.access_key, Some(seed), request.client)
+            .await?;
+        user.ok_or_else(|| ConsoleError::signed_out("Your session was revoked. Sign in again."))
+    }
+}
+
+impl From<IamError> for ConsoleError {
+    fn from(error: IamError) -> Self {
+        if let Some(message) = error.public_message() {
+            tracing::warn!("can't sign in through a provider: {error}");
+            return Self::new(error.status(), error.code(), message);
+        }
+        match error {
+            IamError::Metadata(error) => error.into(),
+            IamError::WebIdentity(OidcError::Invalid(_) | OidcError::Expired) => {
+                Self::signed_out(error.to_string())
+            }
+            _ => Self::new(error.status(), error.code(), error.to_string()),
+        }
+    }
+}

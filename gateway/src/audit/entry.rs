@@ -1,0 +1,406 @@
+//! The notes on one request, from its head until they become an event.
+
+use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use holdfast_identity::{Decision, Identity, Outcome};
+use holdfast_net::server::{RequestId, Scheme};
+use http::header::{CONTENT_LENGTH, USER_AGENT};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+
+use super::{AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditUnavailable};
+use crate::s3::header;
+use crate::s3::time::Timestamp;
+
+/// Of the decisions on the keys of one request, so many allowed ones are kept, and so many in all.
+const MAX_ALLOWED: usize = 16;
+const MAX_DECISIONS: usize = 100;
+/// A path with the longest key, percent-encoded, fits.
+const MAX_PATH_CHARS: usize = 4096;
+const MAX_USER_AGENT_LEN: usize = 512;
+
+/// An extension of the requests that the console sends for its user.
+#[derive(Debug, Clone, Copy)]
+pub struct ViaConsole;
+
+/// Takes notes on one request. Cheap to clone. The default one discards them.
+#[derive(Clone, Default)]
+pub struct Trail {
+    notes: Option<Arc<Mutex<Notes>>>,
+    is_recording: bool,
+}
+
+#[derive(Default)]
+struct Notes {
+    service: AuditService,
+    operation: Cow<'static, str>,
+    bucket: Option<String>,
+    key: Option<String>,
+    version_id: Option<String>,
+    keys: Vec<String>,
+    source: Option<String>,
+    detail: Option<String>,
+    claimed_key: Option<String>,
+    identity: Option<Arc<Identity>>,
+    web_identity: Option<(String, String)>,
+    client: Option<(IpAddr, bool)>,
+    error: Option<Cow<'static, str>>,
+    decisions: Vec<AuditDecision>,
+    /// Set once the event of a request with several keys is recorded.
+    late: Option<LateRefusals>,
+}
+
+/// GetObjects decides on most keys while it responds. Its refusals become a second event when it ends.
+struct LateRefusals {
+    log: AuditLog,
+    event: AuditEvent,
+}
+
+impl Drop for LateRefusals {
+    fn drop(&mut self) {
+        if !self.event.decisions.is_empty() {
+            self.log.record(&self.event);
+        }
+    }
+}
+
+impl Trail {
+    /// The trail of a request for which an entry is open.
+    #[must_use]
+    pub fn of(head: &Parts) -> Self {
+        head.extensions.get().cloned().unwrap_or_default()
+    }
+
+    /// False if an event is built only for a refusal. Notes that cost time can then wait until it is refused.
+    #[must_use]
+    pub const fn is_recording(&self) -> bool {
+        self.is_recording
+    }
+
+    fn note(&self, note: impl FnOnce(&mut Notes)) {
+        if let Some(notes) = &self.notes {
+            note(&mut notes.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    /// What the request asks for.
+    pub fn operation(&self, service: AuditService, name: impl Into<Cow<'static, str>>) {
+        self.note(|it| (it.service, it.operation) = (service, name.into()));
+    }
+
+    /// The bucket, key and version that it names.
+    pub fn target(&self, bucket: Option<&str>, key: Option<&str>, version_id: Option<&str>) {
+        let [bucket, key, version_id] = [bucket, key, version_id].map(|it| it.map(str::to_owned));
+        self.note(|it| (it.bucket, it.key, it.version_id) = (bucket, key, version_id));
+    }
+
+    /// The keys that its document lists.
+    pub fn keys<'k>(&self, keys: impl Iterator<Item = &'k str>) {
+        if self.is_recording {
+            self.note(|it| it.keys = keys.map(str::to_owned).collect());
+        }
+    }
+
+    /// The `BUCKET/KEY` that it copies or renames.
+    pub fn source(&self, source: &str) {
+        self.note(|it| it.source = Some(source.to_owned()));
+    }
+
+    /// What it changed or obtained. Must not hold a secret.
+    pub fn detail(&self, text: impl Into<String>) {
+        self.note(|it| it.detail = Some(text.into()));
+    }
+
+    /// The access key that it names, before the signature is checked.
+    pub fn claimed_key(&self, access_key: String) {
+        self.note(|it| it.claimed_key = Some(access_key));
+    }
+
+    /// Its authenticated sender.
+    pub fn identity(&self, identity: &Arc<Identity>) {
+        self.note(|it| it.identity = Some(Arc::clone(identity)));
+    }
+
+    /// The provider and the subject of its verified token.
+    pub fn web_identity(&self, provider: &str, subject: &str) {
+        self.note(|it| it.web_identity = Some((provider.to_owned(), subject.to_owned())));
+    }
+
+    /// Its client, if that is not the peer of its connection.
+    pub fn client(&self, address: IpAddr, is_tls: bool) {
+        self.note(|it| it.client = Some((address.to_canonical(), is_tls)));
+    }
+
+    /// The code of its error.
+    pub fn error(&self, code: impl Into<Cow<'static, str>>) {
+        self.note(|it| it.error = Some(code.into()));
+    }
+
+    /// The result of an evaluation. One that waits for the object is left out.
+    pub fn decision(&self, decision: &Decision<'_>) {
+        let is_wanted = match decision.outcome {
+            Outcome::Allowed => self.is_recording,
+            Outcome::Denied => true,
+            Outcome::DependsOnObject => false,
+        };
+        if is_wanted {
+            let (action, resource) = (decision.action(), decision.resource());
+            self.decided(
+                action,
+                resource,
+                decision.is_allowed(),
+                decision.explanation(),
+            );
+        }
+    }
+
+    /// A refusal by a rule other than a policy.
+    pub fn refusal(&self, action: &str, resource: &str, reason: String) {
+        self.decided(action, resource, false, reason);
+    }
+
+    /// A later decision on the same action and resource replaces the earlier one.
+    fn decided(&self, action: &str, resource: &str, allowed: bool, reason: String) {
+        self.note(|notes| {
+            let all = match &mut notes.late {
+                Some(_) if allowed => return,
+                Some(late) => &mut late.event.decisions,
+                None => &mut notes.decisions,
+            };
+            if let Some(same) = all
+                .iter_mut()
+                .find(|it| it.action == action && it.resource == resource)
+            {
+                (same.allowed, same.reason) = (allowed, reason);
+            } else if all.len() < if allowed { MAX_ALLOWED } else { MAX_DECISIONS } {
+                all.push(AuditDecision {
+                    action: action.to_owned(),
+                    resource: resource.to_owned(),
+                    allowed,
+                    reason,
+                });
+            }
+        });
+    }
+
+    /// The reason of a 403 for which no decision was noted.
+    pub fn refusal_unless_decided(&self, reason: impl FnOnce() -> String) {
+        self.note(|notes| {
+            if notes.decisions.iter().all(|it| it.allowed) {
+                notes.detail = Some(reason());
+            }
+        });
+    }
+
+    /// Discards the sender and the decisions, because the request runs again.
+    pub fn restart(&self) {
+        self.note(|it| (it.identity, it.decisions) = (None, Vec::new()));
+    }
+}
+
+impl std::fmt::Debug for Trail {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Trail").finish_non_exhaustive()
+    }
+}
+
+/// The open entry of one request. If it is dropped, its event has no status.
+#[must_use]
+pub struct AuditEntry<'l> {
+    log: &'l AuditLog,
+    trail: Trail,
+    id: RequestId,
+    received_ms: u64,
+    began: Instant,
+    method: Method,
+    uri: Uri,
+    peer: Option<(IpAddr, bool)>,
+    user_agent: Option<HeaderValue>,
+    request_bytes: Option<u64>,
+    via_console: bool,
+    is_open: bool,
+}
+
+impl AuditLog {
+    /// Opens the entry of a request, and puts its [`Trail`] into `head`.
+    ///
+    /// # Errors
+    /// If the log is strict and can't be written. The request must not run.
+    pub fn begin(
+        &self,
+        service: AuditService,
+        head: &mut Parts,
+        id: RequestId,
+    ) -> Result<AuditEntry<'_>, AuditUnavailable> {
+        if let Some(queue) = &self.0.queue {
+            queue.admit()?;
+        }
+        let received_ms = self.0.clock.now_ms();
+        let trail = Trail {
+            notes: Some(Arc::new(Mutex::new(Notes {
+                service,
+                ..Notes::default()
+            }))),
+            is_recording: self.is_recording(received_ms),
+        };
+        head.extensions.insert(trail.clone());
+        let is_tls = head.extensions.get() == Some(&Scheme::Https);
+        let has_body = trail.is_recording && head.method != Method::GET;
+        let request_bytes = has_body.then(|| {
+            let decoded = head.headers.get("x-amz-decoded-content-length");
+            number(decoded.or(head.headers.get(CONTENT_LENGTH)))
+        });
+        Ok(AuditEntry {
+            log: self,
+            trail,
+            id,
+            received_ms,
+            began: Instant::now(),
+            method: head.method.clone(),
+            uri: head.uri.clone(),
+            peer: (head.extensions.get::<SocketAddr>()).map(|it| (it.ip().to_canonical(), is_tls)),
+            user_agent: head.headers.get(USER_AGENT).cloned(),
+            request_bytes: request_bytes.flatten(),
+            via_console: head.extensions.get::<ViaConsole>().is_some(),
+            is_open: true,
+        })
+    }
+}
+
+impl AuditEntry<'_> {
+    /// The request's trail.
+    #[must_use]
+    pub const fn trail(&self) -> &Trail {
+        &self.trail
+    }
+
+    /// Records the event. With a strict log it returns when the event is durable.
+    ///
+    /// # Errors
+    /// If it is not durable in time. The response must be replaced by a 503. The event stays in the queue.
+    pub async fn finish(
+        mut self,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> Result<(), AuditUnavailable> {
+        match (self.close(Some((status, headers))), &self.log.0.queue) {
+            (Some(position), Some(queue)) => queue.wait_if_strict(position).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends it without an event, because another entry covers the request.
+    pub fn dismiss(mut self) {
+        self.is_open = false;
+    }
+
+    fn close(&mut self, response: Option<(StatusCode, &HeaderMap)>) -> Option<u64> {
+        let was_open = std::mem::take(&mut self.is_open);
+        let mut notes = None;
+        self.trail.note(|it| {
+            let is_refusal = response.is_some_and(|(status, _)| {
+                is_refusal(status.as_u16(), it.error.as_deref(), &it.decisions)
+            });
+            notes =
+                (was_open && (self.trail.is_recording || is_refusal)).then(|| std::mem::take(it));
+        });
+        let mut event = self.event(notes?, response).without_misplaced_signature();
+        let position = self.log.record(&event);
+        if !event.keys.is_empty() {
+            (event.keys, event.decisions) = (Vec::new(), Vec::new());
+            event.detail = Some("refusals after the response began".to_owned());
+            let log = self.log.clone();
+            self.trail
+                .note(|it| it.late = Some(LateRefusals { log, event }));
+        }
+        position
+    }
+
+    fn event(&self, notes: Notes, response: Option<(StatusCode, &HeaderMap)>) -> AuditEvent {
+        let header = |name| response.and_then(|(_, headers)| headers.get(name));
+        let (client, tls) = notes.client.or(self.peer).unzip();
+        let bearer = notes
+            .web_identity
+            .map(|(provider, subject)| AuditPrincipal {
+                provider: Some(provider),
+                subject: Some(subject),
+                ..AuditPrincipal::default()
+            });
+        let is_known = notes.error.as_deref() == Some("SignatureDoesNotMatch");
+        let claimed_key = notes
+            .claimed_key
+            .filter(|it| is_known || is_generated_id(it));
+        let version_id = header(header::VERSION_ID).and_then(|it| it.to_str().ok());
+        let user_agent = self.user_agent.as_ref().map(HeaderValue::as_bytes);
+        AuditEvent {
+            time: Timestamp::from_ms(self.received_ms).iso8601_exact(),
+            request_id: self.id.to_string(),
+            process: self.log.0.process.clone(),
+            service: notes.service,
+            via_console: self.via_console,
+            operation: notes.operation.into_owned(),
+            method: self.method.as_str().to_owned(),
+            path: format!("{:.MAX_PATH_CHARS$}", self.uri.path()),
+            bucket: notes.bucket,
+            key: notes.key,
+            version_id: version_id.map(str::to_owned).or(notes.version_id),
+            keys: notes.keys,
+            source: notes.source,
+            detail: notes.detail,
+            principal: notes.identity.as_deref().map(AuditPrincipal::of).or(bearer),
+            access_key: notes
+                .identity
+                .map(|it| it.access_key_id.clone())
+                .or(claimed_key),
+            client,
+            tls,
+            user_agent: user_agent.map(|it| {
+                String::from_utf8_lossy(&it[..it.len().min(MAX_USER_AGENT_LEN)]).into_owned()
+            }),
+            status: response.map(|(status, _)| status.as_u16()),
+            error: notes.error.map(Cow::into_owned),
+            request_bytes: self.request_bytes,
+            response_bytes: number(header(CONTENT_LENGTH)).filter(|_| self.method != Method::HEAD),
+            elapsed_ms: Some(self.began.elapsed().as_micros() as f64 / 1000.0),
+            decisions: notes.decisions,
+        }
+    }
+}
+
+impl Drop for AuditEntry<'_> {
+    fn drop(&mut self) {
+        if self.is_open {
+            self.close(None);
+        }
+    }
+}
+
+impl std::fmt::Debug for AuditEntry<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AuditEntry")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whether a request was refused for its credentials or rights, in whole or for some of its keys.
+pub(super) fn is_refusal(status: u16, error: Option<&str>, decisions: &[AuditDecision]) -> bool {
+    matches!(status, 401 | 403)
+        || matches!(error, Some("InvalidToken" | "ExpiredToken"))
+        || decisions.iter().any(|it| !it.allowed)
+}
+
+/// An unknown access key of another shape may be a secret that was pasted into the wrong field.
+fn is_generated_id(text: &str) -> bool {
+    text.len() == 20
+        && text
+            .bytes()
+            .all(|it| it.is_ascii_uppercase() || it.is_ascii_digit())
+}
+
+fn number(value: Option<&HeaderValue>) -> Option<u64> {
+    value?.to_str().ok()?.parse().ok()
+}

@@ -1,0 +1,246 @@
+//! Events on their way to the target: one task writes them in order, in batches, and retries until it succeeds.
+//!
+//! A batch whose write failed may have arrived, so an event can be written twice.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{AuditTarget, AuditUnavailable, Strictness};
+use crate::metrics::Metrics;
+
+/// About 100,000 events.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
+/// How long a response waits for its event, and a stop for all events.
+const WAIT: Duration = Duration::from_secs(10);
+/// A write that takes longer counts as failing until it ends.
+const SLOW_WRITE: Duration = Duration::from_secs(5);
+const FIRST_RETRY: Duration = Duration::from_millis(50);
+const LAST_RETRY: Duration = Duration::from_secs(2);
+
+/// Makes the line of an event about the log itself, from an operation and a detail.
+type Notice = Box<dyn Fn(&str, Option<String>) -> Bytes + Send + Sync>;
+
+pub(super) struct Queue {
+    pub(super) strictness: Strictness,
+    state: Mutex<State>,
+    has_lines: Notify,
+    /// How many events are durable.
+    written: watch::Sender<u64>,
+    closing: CancellationToken,
+    closed: CancellationToken,
+    metrics: Metrics,
+    notice: Notice,
+}
+
+#[derive(Default)]
+struct State {
+    /// Those of the running write included.
+    lines: VecDeque<Bytes>,
+    bytes: usize,
+    pushed: u64,
+    /// Events that were dropped since the last notice of that.
+    lost: u64,
+    /// The same for requests that were not admitted.
+    refused: u64,
+    failure: Option<String>,
+}
+
+impl State {
+    fn push(&mut self, line: Bytes) -> u64 {
+        self.bytes += line.len();
+        self.lines.push_back(line);
+        self.pushed += 1;
+        self.pushed
+    }
+}
+
+impl Queue {
+    pub(super) fn start(
+        target: Box<dyn AuditTarget>,
+        strictness: Strictness,
+        metrics: Metrics,
+        notice: Notice,
+    ) -> Arc<Self> {
+        let mut state = State::default();
+        state.push(notice("Start", None));
+        // No request may run before the target is known to work.
+        state.failure = (strictness == Strictness::Strict)
+            .then(|| "its first event is not written yet".to_owned());
+        let queue = Arc::new(Self {
+            strictness,
+            state: Mutex::new(state),
+            has_lines: Notify::new(),
+            written: watch::Sender::new(0),
+            closing: CancellationToken::new(),
+            closed: CancellationToken::new(),
+            metrics,
+            notice,
+        });
+        let writer = Arc::clone(&queue);
+        tokio::spawn(async move {
+            writer
+                .closed
+                .run_until_cancelled(writer.run(&*target))
+                .await
+        });
+        queue
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.state().failure.clone()
+    }
+
+    pub(super) fn admit(&self) -> Result<(), AuditUnavailable> {
+        if self.strictness == Strictness::BestEffort {
+            return Ok(());
+        }
+        let mut state = self.state();
+        if state.failure.is_some() || state.bytes >= MAX_QUEUED_BYTES {
+            state.refused += 1;
+            return Err(AuditUnavailable);
+        }
+        Ok(())
+    }
+
+    /// Returns the event's position, or `None` if it is lost. A strict queue loses none: admission bounds it.
+    pub(super) fn push(&self, line: Bytes) -> Option<u64> {
+        let mut state = self.state();
+        if self.strictness == Strictness::BestEffort && state.bytes + line.len() > MAX_QUEUED_BYTES
+        {
+            state.lost += 1;
+            self.metrics.audit.lost.inc();
+            return None;
+        }
+        if state.lines.is_empty() {
+            self.has_lines.notify_one();
+        }
+        Some(state.push(line))
+    }
+
+    pub(super) async fn wait_if_strict(&self, position: u64) -> Result<(), AuditUnavailable> {
+        match self.strictness {
+            Strictness::Strict => Box::pin(self.wait(position)).await,
+            Strictness::BestEffort => Ok(()),
+        }
+    }
+
+    async fn wait(&self, position: u64) -> Result<(), AuditUnavailable> {
+        let mut written = self.written.subscribe();
+        match timeout(WAIT, written.wait_for(|count| *count >= position)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(AuditUnavailable),
+        }
+    }
+
+    pub(super) async fn close(&self) {
+        self.closing.cancel();
+        let last = self.state().pushed;
+        if self.wait(last).await.is_err() {
+            let state = self.state();
+            let (lost, cause) = (state.lines.len() as u64 + state.lost, &state.failure);
+            tracing::error!(
+                lost,
+                cause,
+                "stopping with audit events that could not be written"
+            );
+        }
+        self.closed.cancel();
+    }
+
+    async fn run(&self, target: &dyn AuditTarget) {
+        loop {
+            let (count, batch) = self.batch(target.max_batch_bytes());
+            if count > 0 {
+                self.write(target, &batch).await;
+                self.remove(count, batch.len());
+            }
+            while self.state().lines.is_empty() {
+                self.has_lines.notified().await;
+            }
+            let is_small = self.state().bytes < target.max_batch_bytes();
+            if self.strictness == Strictness::BestEffort && is_small {
+                self.closing
+                    .run_until_cancelled(sleep(target.batch_delay()))
+                    .await;
+            }
+        }
+    }
+
+    /// The first lines, at least one if there is any.
+    fn batch(&self, max_bytes: usize) -> (usize, Bytes) {
+        let (state, mut bytes) = (self.state(), 0);
+        let fitting = state.lines.iter().take_while(|line| {
+            let is_first = bytes == 0;
+            bytes += line.len();
+            is_first || bytes <= max_bytes
+        });
+        let lines: Vec<Bytes> = fitting.cloned().collect();
+        drop(state);
+        (lines.len(), lines.concat().into())
+    }
+
+    async fn write(&self, target: &dyn AuditTarget, batch: &Bytes) {
+        let mut pause = FIRST_RETRY;
+        loop {
+            let mut attempt = pin!(target.write(batch.clone()));
+            let outcome = match timeout(SLOW_WRITE, &mut attempt).await {
+                Ok(outcome) => outcome,
+                Err(_) => {
+                    self.fail(format!(
+                        "a write takes more than {} s",
+                        SLOW_WRITE.as_secs()
+                    ));
+                    attempt.await
+                }
+            };
+            match outcome {
+                Ok(()) => return,
+                Err(cause) => self.fail(cause),
+            }
+            sleep(pause).await;
+            pause = LAST_RETRY.min(pause * 2);
+        }
+    }
+
+    fn fail(&self, cause: String) {
+        self.metrics.audit.is_failing.set(1);
+        if self.state().failure.replace(cause.clone()).as_ref() != Some(&cause) {
+            tracing::error!(cause, "can't write the audit log");
+        }
+    }
+
+    fn remove(&self, count: usize, bytes: usize) {
+        let mut state = self.state();
+        state.lines.drain(..count);
+        state.bytes -= bytes;
+        state.failure = None;
+        let (lost, refused) = (
+            std::mem::take(&mut state.lost),
+            std::mem::take(&mut state.refused),
+        );
+        for (operation, count) in [("EventsLost", lost), ("RequestsRefused", refused)] {
+            if count > 0 {
+                state.push((self.notice)(operation, Some(count.to_string())));
+            }
+        }
+        drop(state);
+        let metrics = &self.metrics.audit;
+        if metrics.is_failing.get() == 1 {
+            tracing::info!(lost, "the audit log is written again");
+        }
+        metrics.is_failing.set(0);
+        metrics.written.inc_by(count as u64);
+        self.written.send_modify(|written| *written += count as u64);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,217 @@
+//! Where the audit log is written: a file, a webhook or a bucket.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream;
+use holdfast_net::Poster;
+use holdfast_types::Clock;
+
+use super::AuditEvent;
+use crate::ops::{Gateway, NewObject};
+use crate::request::Request;
+use crate::s3::error::S3Error;
+use crate::s3::name::{BucketName, ObjectKey};
+use crate::s3::time::Timestamp;
+
+/// [`search`] reads so much of the end of a file: about 400,000 events.
+const SEARCHED_BYTES: u64 = 256 << 20;
+
+/// See the module.
+#[async_trait]
+pub trait AuditTarget: Send + Sync + 'static {
+    /// Makes complete lines durable.
+    ///
+    /// # Errors
+    /// The cause, for an operator. Some of the lines may have been written.
+    async fn write(&self, lines: Bytes) -> Result<(), String>;
+
+    /// A batch is longer only if it is one event.
+    fn max_batch_bytes(&self) -> usize {
+        1 << 20
+    }
+
+    /// How long events wait for others, unless the log is strict.
+    fn batch_delay(&self) -> Duration {
+        Duration::from_millis(200)
+    }
+
+    /// The file in which past events can be searched.
+    fn file(&self) -> Option<PathBuf> {
+        None
+    }
+}
+
+/// Appends to a file. It is opened for each batch, so it can be rotated by renaming, without a signal.
+#[derive(Debug)]
+pub struct FileTarget(PathBuf);
+
+impl FileTarget {
+    /// Creates the file if it is missing.
+    ///
+    /// # Errors
+    /// If it can't be written.
+    pub fn open(path: PathBuf) -> io::Result<Self> {
+        append(&path, b"").map(|()| Self(path))
+    }
+}
+
+#[async_trait]
+impl AuditTarget for FileTarget {
+    async fn write(&self, lines: Bytes) -> Result<(), String> {
+        let path = self.0.clone();
+        let written = tokio::task::spawn_blocking(move || append(&path, &lines)).await;
+        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+        written.map_err(|error| format!("{}: {error}", self.0.display()))
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        self.0.is_file().then(|| self.0.clone())
+    }
+}
+
+fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
+    // Opened again, a redirected stream would have a position of its own, and a socket can't be opened at all.
+    match path.to_str() {
+        Some("/dev/stdout") => {
+            return io::stdout()
+                .write_all(lines)
+                .and_then(|()| io::stdout().flush());
+        }
+        Some("/dev/stderr") => return io::stderr().write_all(lines),
+        _ => {}
+    }
+    // A pipe can be neither read nor synced.
+    let is_stream = path.metadata().is_ok_and(|it| !it.is_file());
+    let mut file = OpenOptions::new()
+        .read(!is_stream)
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?;
+    if is_stream {
+        return file.write_all(lines);
+    }
+    // Processes of one machine may share the file.
+    file.lock()?;
+    let (len, mut last) = (file.metadata()?.len(), [b'\n']);
+    if len > 0 {
+        file.read_exact_at(&mut last, len - 1)?;
+    }
+    // A crash may have left a part of a line.
+    let start: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+    if let Err(error) = file.write_all(start).and_then(|()| file.write_all(lines)) {
+        // If this fails too, the next write begins a new line.
+        let _ = file.set_len(len);
+        return Err(error);
+    }
+    file.sync_data()?;
+    if len == 0 {
+        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
+    }
+    Ok(())
+}
+
+/// The event of a request near the end of a file.
+pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEvent>> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(
+        file.metadata()?.len().saturating_sub(SEARCHED_BYTES),
+    ))?;
+    for line in BufReader::with_capacity(1 << 20, file).split(b'\n') {
+        if let Some(event) = AuditEvent::of_request(&line?, request_id) {
+            return Ok(Some(event));
+        }
+    }
+    Ok(None)
+}
+
+/// Posts batches of lines. A status of 2xx means that the receiver has made them durable.
+#[derive(Debug)]
+pub struct WebhookTarget(Poster);
+
+impl WebhookTarget {
+    /// Posts with `poster`.
+    #[must_use]
+    pub const fn new(poster: Poster) -> Self {
+        Self(poster.with_content_type("application/x-ndjson"))
+    }
+}
+
+#[async_trait]
+impl AuditTarget for WebhookTarget {
+    async fn write(&self, lines: Bytes) -> Result<(), String> {
+        match self.0.post(lines).await {
+            Ok(reply) if reply.status.is_success() => Ok(()),
+            Ok(reply) => Err(format!("the webhook responded with {}", reply.status)),
+            Err(error) => Err(format!("can't post to the webhook: {error}")),
+        }
+    }
+}
+
+/// Stores each batch as an object. These writes pass no listener, so they cause no events.
+pub struct BucketTarget {
+    /// Writes the objects.
+    pub gateway: Gateway,
+    /// It is created if it is missing, and must belong to the first account.
+    pub bucket: BucketName,
+    /// Empty, or ends with `/`.
+    pub prefix: String,
+    /// Names the objects.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl BucketTarget {
+    async fn put(&self, lines: Bytes) -> Result<(), S3Error> {
+        let now = Timestamp::from_ms(self.clock.now_ms());
+        let (time, id) = (
+            now.iso8601_exact(),
+            format!("{:016x}", rand::random::<u64>()),
+        );
+        let (day, name) = (time[..10].replace('-', "/"), time.replace(['-', ':'], ""));
+        let object = NewObject {
+            bucket: self.bucket.clone(),
+            key: ObjectKey::parse(&format!("{}{day}/{name}-{id}.jsonl", self.prefix))?,
+        };
+        let mut request = Request::internal(&id, "holdfast-audit", now);
+        request.bucket = Some(self.gateway.own_bucket(&request, &self.bucket).await?);
+        let body = stream::iter([Ok(lines)]);
+        self.gateway
+            .put_stream(&Arc::new(request), &object, body)
+            .await
+            .map(drop)
+    }
+}
+
+#[async_trait]
+impl AuditTarget for BucketTarget {
+    async fn write(&self, lines: Bytes) -> Result<(), String> {
+        let bucket = self.bucket.as_str();
+        self.put(lines)
+            .await
+            .map_err(|error| format!("bucket {bucket}: {error}"))
+    }
+
+    fn max_batch_bytes(&self) -> usize {
+        16 << 20
+    }
+
+    fn batch_delay(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+}
+
+impl std::fmt::Debug for BucketTarget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BucketTarget")
+            .field("bucket", &self.bucket)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,193 @@
+//! Temporary credentials for callers that have a token of an OpenID Connect provider, and no key.
+
+use holdfast_identity::{Account, AccountId, Identity, TrustedRole, evaluate_web_identity};
+use holdfast_metadata::identity::{OidcProvider, SessionRights, SessionSource};
+
+use super::error::{IamError, Result};
+use super::sessions::{NewSession, Parent, account_of_role};
+use super::{AssumeRole, Connection, Entity, Iam, TemporaryCredentials, limits, provider_name};
+use crate::oidc::{
+    Authorization, AuthorizationCode, ClaimConditions, Claims, OidcError, claimed_issuer,
+};
+
+const DEFAULT_GROUPS_CLAIM: &str = "groups";
+
+impl Iam {
+    /// A session of a role for the bearer of `token`. Also returns the provider and the token's claims.
+    ///
+    /// # Errors
+    /// Those of AssumeRoleWithWebIdentity.
+    pub async fn assume_role_with_web_identity(
+        &self,
+        asked: &AssumeRole<'_>,
+        token: &str,
+        connection: &Connection,
+    ) -> Result<(TemporaryCredentials, OidcProvider, Claims)> {
+        const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+        // Token files often end with a line break.
+        let (account, token) = (
+            account_of_role(asked.role_arn)?,
+            token.trim_start_matches('\u{feff}').trim(),
+        );
+        let refused = |reason: String| connection.trail.refusal(ACTION, asked.role_arn, reason);
+        let verified = self.verify_token(account, token).await;
+        let (provider, claims) = verified.inspect_err(|error| refused(error.to_string()))?;
+        connection
+            .trail
+            .web_identity(&provider.name, &claims.subject);
+        let refusal = || {
+            IamError::AccessDenied(format!(
+                "Not authorized to perform {ACTION}: the role does not exist, or its trust policy does not allow the subject `{}` of {}.",
+                claims.subject, provider.name
+            ))
+        };
+        let Some((role, trust)) = self.role_by_arn(asked.role_arn).await? else {
+            refused("the role does not exist".to_owned());
+            return Err(refusal());
+        };
+        let is_allowed = {
+            let own = [("sts:RoleSessionName", Some(asked.session_name))];
+            let (request, arn) = (connection.conditions(self.clock.now_ms(), &own), role.arn());
+            let conditions = ClaimConditions {
+                provider: &provider.name,
+                claims: &claims,
+                request: &request,
+            };
+            let trusted = TrustedRole {
+                account,
+                arn: &arn,
+                trust: &trust,
+            };
+            connection.passes(&evaluate_web_identity(&provider.name, trusted, &conditions))
+        };
+        if !is_allowed {
+            return Err(refusal());
+        }
+        let new = self.role_session(&role, asked).await?;
+        let credentials = self
+            .issue((new, parent(&provider, &claims)), None, connection)
+            .await?;
+        Ok((credentials, provider, claims))
+    }
+
+    /// The names of the providers that the console signs in through.
+    ///
+    /// # Errors
+    /// If the metadata fails.
+    pub async fn console_providers(&self) -> Result<Vec<String>> {
+        let all = self.metadata.iam_list::<OidcProvider>(
+            AccountId::FIRST,
+            "/",
+            None,
+            limits::PROVIDERS_PER_ACCOUNT,
+        );
+        let offered = all
+            .await?
+            .into_iter()
+            .filter(|it| it.settings.console_client.is_some());
+        Ok(offered.map(|it| it.name).collect())
+    }
+
+    /// Begins a sign-in to the console.
+    ///
+    /// # Errors
+    /// If the provider does not exist or can't be reached.
+    pub async fn begin_sign_in(&self, provider: &str, redirect_uri: &str) -> Result<Authorization> {
+        let provider = self.provider(AccountId::FIRST, provider).await?;
+        Ok(self.issuers.authorization(&provider, redirect_uri).await?)
+    }
+
+    /// Finishes a sign-in with a session that has the policies of the person's groups. Its token is made from
+    /// `random`, which must not be guessable.
+    ///
+    /// # Errors
+    /// If the code or the ID token is not valid, or none of the person's groups has policies.
+    pub async fn finish_sign_in(
+        &self,
+        provider: &str,
+        code: &AuthorizationCode,
+        (random, seconds): (&str, u32),
+        connection: &Connection,
+    ) -> Result<TemporaryCredentials> {
+        let provider = self.provider(AccountId::FIRST, provider).await?;
+        let claims = self.issuers.redeem(&provider, code).await?;
+        connection
+            .trail
+            .web_identity(&provider.name, &claims.subject);
+        let claim = provider
+            .settings
+            .groups_claim
+            .as_deref()
+            .unwrap_or(DEFAULT_GROUPS_CLAIM);
+        let groups: Vec<String> = claims.values(claim).into_iter().map(String::from).collect();
+        if !groups
+            .iter()
+            .any(|it| provider.settings.groups.contains_key(it))
+        {
+            return Err(IamError::AccessDenied(match groups.is_empty() {
+                true => format!(
+                    "Your ID token has no groups in the claim `{claim}`. Ask an administrator to add them."
+                ),
+                false => format!(
+                    "None of your groups ({:.500}) has rights here. Ask an administrator.",
+                    groups.join(", ")
+                ),
+            }));
+        }
+        let shown = ["preferred_username", "email", "name"]
+            .into_iter()
+            .flat_map(|it| claims.values(it))
+            .next();
+        let name = format!("{:.64}", shown.as_deref().unwrap_or(&claims.subject));
+        let identity = Identity {
+            user: Some(provider.user(&claims.subject, &name)),
+            ..Identity::root(Account::first(), "")
+        };
+        let new = NewSession {
+            account: provider.account,
+            arn: identity.arn(),
+            rights: SessionRights::Groups { name, groups },
+            seconds,
+        };
+        self.issue((new, parent(&provider, &claims)), Some(random), connection)
+            .await
+    }
+
+    async fn verify_token(
+        &self,
+        account: AccountId,
+        token: &str,
+    ) -> Result<(OidcProvider, Claims)> {
+        let provider = self.provider(account, &claimed_issuer(token)?).await?;
+        let claims = self
+            .issuers
+            .verify(&provider, token, &provider.settings.audiences)
+            .await?;
+        Ok((provider, claims))
+    }
+
+    async fn provider(&self, account: AccountId, issuer: &str) -> Result<OidcProvider> {
+        let found = self
+            .metadata
+            .iam_by_name(account, provider_name(issuer))
+            .await?;
+        let missing = || {
+            OidcError::Invalid(format!(
+                "Account {account} has no OpenID Connect provider for {issuer:.255}."
+            ))
+        };
+        Ok(found.ok_or_else(missing)?)
+    }
+}
+
+fn parent(provider: &OidcProvider, claims: &Claims) -> Parent {
+    Parent {
+        source: SessionSource::WebIdentity {
+            provider_id: provider.id.clone(),
+            provider: provider.name.clone(),
+            subject: claims.subject.clone(),
+        },
+        session: None,
+        expires_ms: None,
+    }
+}

@@ -1,0 +1,89 @@
+//! Keys in a local file, one `NAME:BASE64` a line. The last line of a name wraps new object keys, and all unwrap.
+//!
+//! The file is read for each call, so it can change while the server runs.
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use holdfast_sealing::{CustomerKey, Keyring, MasterKey, SecretError};
+use zeroize::Zeroizing;
+
+use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
+
+/// See the module.
+#[derive(Debug)]
+pub struct KeyFile(PathBuf);
+
+impl KeyFile {
+    /// Checks the file once.
+    ///
+    /// # Errors
+    /// If it can't be read, or a line is not a key.
+    pub fn open(path: PathBuf) -> Result<Self, KmsError> {
+        let file = Self(path);
+        file.parse(std::fs::read_to_string(&file.0))?;
+        Ok(file)
+    }
+
+    fn parse(
+        &self,
+        text: std::io::Result<String>,
+    ) -> Result<Vec<(KmsKeyName, MasterKey)>, KmsError> {
+        let fault = |cause: String| KmsError::Unavailable(format!("{}: {cause}", self.0.display()));
+        let text = Zeroizing::new(text.map_err(|error| fault(error.to_string()))?);
+        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        keys.map(|(number, line)| {
+            let (name, key) = line.split_once(':').unwrap_or_default();
+            let parsed = KmsKeyName::parse(name.trim()).zip(MasterKey::parse(key.trim(), 0).ok());
+            parsed.ok_or_else(|| {
+                fault(format!(
+                    "line {number} is not NAME:KEY, where KEY is 32 bytes in Base64 (`openssl rand -base64 32`) and {}",
+                    KmsKeyName::RULE
+                ))
+            })
+        })
+        .collect()
+    }
+
+    /// The versions of a key, oldest first.
+    async fn versions(&self, name: &KmsKeyName) -> Result<Vec<MasterKey>, KmsError> {
+        let keys = self.parse(tokio::fs::read_to_string(&self.0).await)?;
+        Ok(keys
+            .into_iter()
+            .filter(|it| it.0 == *name)
+            .map(|it| it.1)
+            .collect())
+    }
+}
+
+#[async_trait]
+impl KeyService for KeyFile {
+    async fn generate(&self, name: &KmsKeyName) -> Result<ObjectKey, KmsError> {
+        let newest = self.versions(name).await?.pop();
+        let newest = newest.ok_or_else(|| KmsError::NoSuchKey(name.to_string()))?;
+        let plain = CustomerKey::random();
+        let wrapped =
+            newest.seal_secret(name.as_str(), &Zeroizing::new(hex::encode(plain.bytes())));
+        Ok(ObjectKey { plain, wrapped })
+    }
+
+    async fn unwrap(&self, name: &KmsKeyName, wrapped: &str) -> Result<CustomerKey, KmsError> {
+        let file = self.0.display();
+        let damaged = || {
+            KmsError::Rejected(format!(
+                "the object's key is damaged, or was not wrapped by {file}"
+            ))
+        };
+        let opened =
+            Keyring::shared(self.versions(name).await?).open_secret(name.as_str(), wrapped);
+        let text = Zeroizing::new(opened.map_err(|error| match error {
+            SecretError::MissingMasterKey(id) if !id.starts_with("vault") => KmsError::Rejected(
+                format!("{file} lacks the line of key {name} that the object needs (id {id})"),
+            ),
+            _ => damaged(),
+        })?);
+        let bytes = Zeroizing::new(hex::decode(&*text).unwrap_or_default());
+        CustomerKey::new(&bytes).ok_or_else(damaged)
+    }
+}

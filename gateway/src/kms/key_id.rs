@@ -1,0 +1,67 @@
+//! The name of a key, and the ways in which clients write it.
+
+use std::fmt;
+
+use holdfast_identity::AccountId;
+
+/// The name of a key in the key service. It can stand in a URL and in an ARN as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct KmsKeyName(String);
+
+impl KmsKeyName {
+    /// The rule that [`Self::parse`] applies, for messages.
+    pub const RULE: &str = "a key's name has 1 to 128 letters, digits, `-`, `_` and `.`, and begins with a letter or digit";
+
+    /// Reads a bare name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let is_valid = name.len() <= 128
+            && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+        is_valid.then(|| Self(name.to_owned()))
+    }
+
+    /// Reads `NAME`, `alias/NAME`, the ARN of a key or alias, or MinIO's `arn:aws:kms:NAME`. The region and the
+    /// account in an ARN are ignored: the name alone selects the key.
+    #[must_use]
+    pub fn of_id(key_id: &str) -> Option<Self> {
+        if key_id.len() > 256 || !key_id.bytes().all(|it| it.is_ascii_graphic()) {
+            return None;
+        }
+        let resource = match key_id.strip_prefix("arn:aws:kms:") {
+            Some(rest) => rest.splitn(3, ':').last()?,
+            None => key_id,
+        };
+        let name = ["key/", "alias/"]
+            .iter()
+            .find_map(|it| resource.strip_prefix(it));
+        Self::parse(name.unwrap_or(resource))
+    }
+
+    /// The text of the name.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Its ARN in policies. A key belongs to the first account, unless its name begins with another's id and `-`.
+    #[must_use]
+    pub fn arn(&self, region: &str) -> String {
+        let named = self
+            .0
+            .split_once('-')
+            .and_then(|(id, _)| AccountId::parse(id));
+        format!(
+            "arn:aws:kms:{region}:{}:key/{self}",
+            named.unwrap_or(AccountId::FIRST)
+        )
+    }
+}
+
+impl fmt::Display for KmsKeyName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,175 @@
+//! OpenID Connect: a provider's endpoints and signing keys, the verification of its tokens, and the code flow.
+//!
+//! Keys are fetched every five minutes, and again when none of them verifies a token. So a new key works at once, and a
+//! withdrawn one stops within five minutes. If the provider is unreachable, known keys are used for another hour.
+//!
+//! Source: OpenID Connect Core 1.0 (3.1) and Discovery 1.0, and RFC 7636.
+
+mod claims;
+mod client;
+mod code_flow;
+mod signatures;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use holdfast_metadata::identity::{OidcProvider, OidcSettings};
+use tokio::time::{Instant, sleep_until};
+
+pub use self::claims::Claims;
+pub(crate) use self::claims::{ClaimConditions, claimed_issuer};
+pub(crate) use self::client::check_url;
+use self::client::{Client, Discovered};
+pub use self::code_flow::{Authorization, AuthorizationCode};
+
+const REFRESH_AFTER: Duration = Duration::from_secs(300);
+const USABLE_FOR: Duration = Duration::from_secs(3600 + 300);
+/// Anyone can cause a fetch with a forged token.
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// While known keys serve, a failed fetch is not repeated sooner.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+const MAX_PROVIDERS: usize = 1000;
+
+/// Why a token was not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OidcError {
+    /// The text is for the client.
+    #[error("{0}")]
+    Invalid(String),
+    /// The client must get a new token.
+    #[error("The token has expired.")]
+    Expired,
+    /// The text is for the log, because it can name internal addresses.
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+/// What this process knows of providers.
+#[derive(Debug, Default)]
+pub struct Issuers {
+    secrets: Option<PathBuf>,
+    /// By the provider's id, with the settings that were used.
+    known: Mutex<HashMap<String, (OidcSettings, Arc<Slot>)>>,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    found: Mutex<Option<(Instant, Arc<Discovered>)>>,
+    /// When the last fetch began, and its error. Held during a fetch.
+    attempt: tokio::sync::Mutex<Option<(Instant, Option<OidcError>)>>,
+}
+
+impl Slot {
+    fn younger_than(&self, age: Duration) -> Option<Arc<Discovered>> {
+        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        found
+            .as_ref()
+            .filter(|it| it.0.elapsed() < age)
+            .map(|it| Arc::clone(&it.1))
+    }
+
+    /// The result of a fetch that began after this call did. Callers that wait share one.
+    async fn fetch(&self, client: &Client<'_>) -> Result<Arc<Discovered>, OidcError> {
+        let called = Instant::now();
+        let mut attempt = self.attempt.lock().await;
+        if let Some((began, error)) = &*attempt {
+            match (*began >= called, error, self.younger_than(USABLE_FOR)) {
+                (true, Some(error), _) => return Err(error.clone()),
+                (true, None, Some(found)) => return Ok(found),
+                _ => sleep_until(*began + MIN_FETCH_INTERVAL).await,
+            }
+        }
+        let began = Instant::now();
+        // It counts even if the caller disconnects.
+        *attempt = Some((
+            began,
+            Some(OidcError::Unreachable(
+                "the request was interrupted".to_owned(),
+            )),
+        ));
+        let found = client.discover().await.map(Arc::new);
+        *attempt = Some((began, found.as_ref().err().cloned()));
+        let found = found?;
+        *self.found.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((began, Arc::clone(&found)));
+        Ok(found)
+    }
+
+    async fn current(&self, client: &Client<'_>) -> Result<Arc<Discovered>, OidcError> {
+        if let Some(fresh) = self.younger_than(REFRESH_AFTER) {
+            return Ok(fresh);
+        }
+        let Some(stale) = self.younger_than(USABLE_FOR) else {
+            return self.fetch(client).await;
+        };
+        let last = self.attempt.try_lock().map(|it| it.as_ref().map(|it| it.0));
+        if !last.is_ok_and(|last| last.is_none_or(|it| it.elapsed() >= RETRY_AFTER)) {
+            return Ok(stale);
+        }
+        Ok(self.fetch(client).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "keeping the known signing keys of an OpenID Connect provider");
+            stale
+        }))
+    }
+}
+
+impl Issuers {
+    /// `secrets` is the folder in which providers' `token_file` and `client_secret_file` are.
+    #[must_use]
+    pub fn new(secrets: Option<PathBuf>) -> Self {
+        Self {
+            secrets,
+            known: Mutex::default(),
+        }
+    }
+
+    /// Checks a token's algorithm, signature, issuer, audience and time.
+    pub(crate) async fn verify(
+        &self,
+        provider: &OidcProvider,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<Claims, OidcError> {
+        let (slot, client) = (self.slot(provider), self.client(provider));
+        let verify = |found: Arc<Discovered>| {
+            signatures::verify(token, &found.keys, &provider.settings.issuer, audiences)
+        };
+        if let Some(claims) = verify(slot.current(&client).await?)? {
+            return Ok(claims);
+        }
+        verify(slot.fetch(&client).await?)?.ok_or_else(|| {
+            OidcError::Invalid(format!(
+                "No signing key of {} verifies the token's signature.",
+                provider.name
+            ))
+        })
+    }
+
+    fn client<'a>(&'a self, provider: &'a OidcProvider) -> Client<'a> {
+        Client {
+            provider,
+            secrets: self.secrets.as_deref(),
+        }
+    }
+
+    fn slot(&self, provider: &OidcProvider) -> Arc<Slot> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, slot)) = known
+            .get(&provider.id)
+            .filter(|it| it.0 == provider.settings)
+        {
+            return Arc::clone(slot);
+        }
+        if known.len() >= MAX_PROVIDERS {
+            known.clear();
+        }
+        let slot = Arc::<Slot>::default();
+        known.insert(
+            provider.id.clone(),
+            (provider.settings.clone(), Arc::clone(&slot)),
+        );
+        slot
+    }
+}

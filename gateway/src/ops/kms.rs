@@ -1,0 +1,191 @@
+//! SSE-KMS: which key an object gets, who may use it, and its object key from the key service.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::KmsEncryption;
+use holdfast_sealing::CustomerKey;
+
+use super::Handler;
+use super::encryption::Chosen;
+use super::error::{metadata_failure, needs_upgrade, unavailable};
+use crate::access::{KeyUse, authorize_key_use};
+use crate::kms::{Kms, KmsError, KmsKeyName};
+use crate::s3::error::S3Error;
+use crate::s3::header;
+use crate::s3::op::{AppliedEncryption, KmsRequest};
+
+/// Older releases can't read a version with SSE-KMS, and would use a master key for a bucket with that default.
+const FIRST_RELEASE: &str = "0.10.0";
+
+impl Handler {
+    /// The key service, and the id and the name of the key that `key_id` or the server's default selects.
+    pub(super) fn kms_key(
+        &self,
+        key_id: Option<&str>,
+    ) -> Result<(&Arc<Kms>, String, KmsKeyName), S3Error> {
+        let kms = self.kms.as_ref().ok_or_else(|| {
+            S3Error::not_implemented(
+                "aws:kms needs a key service, and this server has none in [kms]",
+            )
+        })?;
+        let key_id = key_id.or(kms.default_key()).ok_or_else(|| {
+            let message = "aws:kms needs a key id, because neither the bucket nor the server has a default key.";
+            S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), "")
+        })?;
+        Ok((kms, key_id.to_owned(), key_name(key_id)?))
+    }
+
+    /// Keeps older releases out before the first use.
+    pub(super) async fn require_kms_release(&self) -> Result<(), S3Error> {
+        if !self.has_kms_release.load(Ordering::Relaxed) {
+            let required = self.metadata.require_release(FIRST_RELEASE).await;
+            required.map_err(|error| match error {
+                MetadataError::OlderProcess { needs, .. } => {
+                    S3Error::invalid_request(needs_upgrade(needs)).because(error)
+                }
+                other => metadata_failure(other),
+            })?;
+            self.has_kms_release.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// The encryption of a new object or upload.
+    pub(super) async fn new_kms_encryption(&self, asked: KmsRequest) -> Result<Chosen, S3Error> {
+        let (kms, key_id, name) = self.kms_key(asked.key_id.as_deref())?;
+        self.authorize_key(KeyUse::Encrypt, &name, &asked.context)?;
+        let key = kms
+            .object_key(&name, None)
+            .await
+            .map_err(|error| match error {
+                KmsError::NoSuchKey(_) => {
+                    let message = format!("The key service has no key named {name}.");
+                    S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id)
+                }
+                KmsError::Rejected(_) => {
+                    let message = format!("The key service can't make data keys with key {name}. Use a symmetric key without derivation.");
+                    S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id).because(error)
+                }
+                other => failure(&name, other),
+            })?;
+        self.require_kms_release().await?;
+        let plain = key.plain.for_context(&context_json(&asked.context));
+        let stored = KmsEncryption {
+            key_id,
+            key_name: name.to_string(),
+            context: asked.context,
+            wrapped: key.wrapped.clone(),
+        };
+        Ok(Chosen::Kms(Box::new(stored), plain))
+    }
+
+    /// The key that wraps the data keys of an existing object or upload.
+    pub(super) async fn stored_kms_key(
+        &self,
+        stored: &KmsEncryption,
+        usage: KeyUse,
+    ) -> Result<CustomerKey, S3Error> {
+        let name = key_name(&stored.key_name)?;
+        self.authorize_key(usage, &name, &stored.context)?;
+        let Some(kms) = &self.kms else {
+            return Err(failure(
+                &name,
+                KmsError::Unavailable("this process has no [kms] in its configuration".to_owned()),
+            ));
+        };
+        let key = kms.object_key(&name, Some(&stored.wrapped)).await;
+        let key = key.map_err(|error| failure(&name, error))?;
+        Ok(key.plain.for_context(&context_json(&stored.context)))
+    }
+
+    /// Refuses a part whose headers ask for SSE-KMS, unless its upload has that with the same key.
+    pub(super) fn check_repeated_kms(&self, upload: Option<&KmsEncryption>) -> Result<(), S3Error> {
+        let headers = self.request.facts.headers();
+        if headers.get(&header::ENCRYPTION)? != Some("aws:kms") {
+            return Ok(());
+        }
+        let named = headers
+            .get(&header::KMS_KEY_ID)?
+            .map(key_name)
+            .transpose()?;
+        match upload {
+            Some(upload) if named.is_none_or(|it| it.as_str() == upload.key_name) => Ok(()),
+            _ => Err(S3Error::invalid_request(
+                "The provided encryption parameters did not match the ones used originally.",
+            )),
+        }
+    }
+
+    fn authorize_key(
+        &self,
+        usage: KeyUse,
+        name: &KmsKeyName,
+        context: &BTreeMap<String, String>,
+    ) -> Result<(), S3Error> {
+        authorize_key_use(
+            &self.request,
+            usage,
+            &name.arn(self.region.as_str()),
+            context,
+        )
+    }
+}
+
+/// As a response shows it.
+pub(super) fn shown(stored: &KmsEncryption) -> AppliedEncryption {
+    AppliedEncryption::Kms {
+        key_id: stored.key_id.clone(),
+        context: (!stored.context.is_empty())
+            .then(|| STANDARD.encode(context_json(&stored.context))),
+    }
+}
+
+/// Compact, with sorted names. Keys are derived from these bytes, so they must never change.
+fn context_json(context: &BTreeMap<String, String>) -> Vec<u8> {
+    serde_json::to_vec(context).expect("a map of texts is JSON")
+}
+
+fn key_name(key_id: &str) -> Result<KmsKeyName, S3Error> {
+    KmsKeyName::of_id(key_id).ok_or_else(|| {
+        let message = format!(
+            "The key id is not valid. Give a key's name or ARN; {}.",
+            KmsKeyName::RULE
+        );
+        S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), key_id)
+    })
+}
+
+/// A missing key is a 503 too: an operator can bring it back, and another gateway may have it.
+fn failure(name: &KmsKeyName, error: KmsError) -> S3Error {
+    let message = match error {
+        KmsError::Unavailable(_) => {
+            format!("The key service is unavailable for key {name}. Please retry later.")
+        }
+        KmsError::NoSuchKey(_) | KmsError::Rejected(_) => format!(
+            "The key service no longer accepts key {name} in the version that this object needs. Ask the operator to restore it."
+        ),
+    };
+    unavailable(message).because(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_that_keys_are_derived_from_do_not_change() {
+        let context = BTreeMap::from([
+            ("b".into(), "\"\n\u{1}é/".into()),
+            ("a".into(), String::new()),
+        ]);
+        assert_eq!(
+            context_json(&context),
+            r#"{"a":"","b":"\"\n\u0001é/"}"#.as_bytes()
+        );
+    }
+}

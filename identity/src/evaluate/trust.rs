@@ -1,0 +1,85 @@
+//! Decides who may assume a role.
+//!
+//! The trust policy must always allow it. The caller's own policies must too, unless the trust policy names the caller
+//! directly and both are in one account.
+
+use super::search::Sourced;
+use super::{Evaluation, both};
+use crate::conditions::Context;
+use crate::decision::Reason;
+use crate::policy::Named;
+use crate::{AccessPolicy, AccountId, Conditions, Decision, Identity};
+
+/// A role that is to be assumed.
+#[derive(Debug, Clone, Copy)]
+pub struct TrustedRole<'a> {
+    /// Its account.
+    pub account: AccountId,
+    /// Its ARN.
+    pub arn: &'a str,
+    /// Its trust policy.
+    pub trust: &'a AccessPolicy,
+}
+
+impl<'a> TrustedRole<'a> {
+    const fn policy(self) -> Sourced<'a> {
+        ("the role's trust policy", self.trust)
+    }
+
+    const fn evaluation(
+        self,
+        action: &'a str,
+        identity: Option<&'a Identity>,
+        request: &'a dyn Conditions,
+    ) -> Evaluation<'a> {
+        let context = Context {
+            identity,
+            resource_account: Some(self.account),
+            request,
+        };
+        Evaluation::without_bucket(action, self.arn, context)
+    }
+}
+
+/// Decides `sts:AssumeRole`.
+pub fn evaluate_assume_role<'a>(
+    caller: &'a Identity,
+    role: TrustedRole<'a>,
+    conditions: &'a dyn Conditions,
+) -> Decision<'a> {
+    let evaluation = role.evaluation("sts:AssumeRole", Some(caller), conditions);
+    if caller.released_limit().is_some() {
+        return evaluation.decision(Reason::NotForReleasedKeys);
+    }
+    let search = &evaluation.search;
+    let all = (evaluation.user_policies())
+        .chain(evaluation.key_limit())
+        .chain([role.policy()]);
+    let trusts = |named| search.allow([role.policy()], named);
+    let reason = search.deny(all).unwrap_or_else(|| {
+        evaluation.within_limit(match trusts(Named::Directly) {
+            Ok(allow) if caller.account.id == role.account => allow,
+            _ => both(
+                trusts(Named::ByAccount).unwrap_or_else(Reason::NotTrusted),
+                || evaluation.allow_by_identity(),
+            ),
+        })
+    });
+    evaluation.decision(reason)
+}
+
+/// Decides `sts:AssumeRoleWithWebIdentity` for a verified token of `provider`, which is in the role's account. The
+/// token's claims are among the `conditions`.
+pub fn evaluate_web_identity<'a>(
+    provider: &'a str,
+    role: TrustedRole<'a>,
+    conditions: &'a dyn Conditions,
+) -> Decision<'a> {
+    let mut evaluation = role.evaluation("sts:AssumeRoleWithWebIdentity", None, conditions);
+    evaluation.search.provider = Some((role.account, provider));
+    let search = &evaluation.search;
+    let reason = search.deny([role.policy()]).unwrap_or_else(|| {
+        (search.allow([role.policy()], Named::Directly)).unwrap_or_else(Reason::NotTrusted)
+    });
+    evaluation.decision(reason)
+}

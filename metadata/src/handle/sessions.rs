@@ -1,0 +1,62 @@
+//! Temporary credentials. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
+
+use holdfast_identity::Identity;
+use holdfast_sealing::SessionSalt;
+
+use super::{MAX_ROWS, Metadata, Result};
+use crate::identity::sessions::{self, CreateSession, RevokeSessions};
+use crate::identity::{SessionFilter, SessionRecord, context_query};
+
+impl Metadata {
+    /// Stores a session. Returns false, without a change, if its source has too many.
+    ///
+    /// # Errors
+    /// `NotFound` if the key or session that it was obtained with has been revoked; `OlderProcess` during an upgrade.
+    pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
+        self.run(CreateSession(session, salt)).await
+    }
+
+    /// The session with this access key, even if it has expired.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn session(&self, access_key: &str) -> Result<Option<SessionRecord>> {
+        query!(self.reader(Lookup), sessions::one(access_key))
+    }
+
+    /// A page of the selected sessions that have not expired, by access key.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn sessions(
+        &self,
+        filter: &SessionFilter,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<SessionRecord>> {
+        query!(
+            self.reader,
+            sessions::page(filter, after, limit.min(MAX_ROWS))
+        )
+    }
+
+    /// Ends the selected sessions and those that were obtained with them, and returns their number.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn revoke_sessions(&self, filter: SessionFilter) -> Result<u64> {
+        self.run(RevokeSessions(filter)).await
+    }
+
+    /// The rights of the role with this id, as a session without session policies would have them.
+    ///
+    /// # Errors
+    /// See the module.
+    pub async fn role_identity(&self, role_id: &str) -> Result<Option<Identity>> {
+        let parsed = &self.inner.parsed_policies;
+        query!(
+            self.reader(Lookup),
+            context_query::role_identity(role_id, parsed)
+        )
+    }
+}

@@ -1,0 +1,328 @@
+//! Temporary credentials: their rows, and their revocation.
+//!
+//! No trigger watches the table, so a new session invalidates no cached context. A revocation replaces the generation
+//! itself. Backups and the journal leave the table out: a restore ends all sessions instead of reviving revoked ones.
+//! No worker cleans it. Each insert removes more expired rows than it adds.
+
+use async_trait::async_trait;
+use holdfast_identity::{AccountId, SessionOrigin};
+use holdfast_sealing::SessionSalt;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::keys::key_is_enabled;
+use super::writes;
+use crate::commands::{Apply, json, oldest_binary};
+use crate::error::MetadataError;
+use crate::schema::OLDEST_WITH_SESSIONS;
+use crate::sql::{Tx, Value, values};
+
+type Result<T = ()> = std::result::Result<T, MetadataError>;
+
+/// The start of every session's access key, as at AWS. An imported permanent key may have it too.
+pub const SESSION_KEY_PREFIX: &str = "ASIA";
+
+/// The sessions that one key or one subject of a provider can have at a time. A training job takes one per process.
+pub const MAX_SESSIONS_PER_SOURCE: u64 = 100_000;
+
+/// One set of temporary credentials, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionRecord {
+    /// Its access key.
+    pub access_key: String,
+    /// The account that it acts in.
+    pub account: AccountId,
+    /// Its ARN when it was created.
+    pub arn: String,
+    /// Whose rights it has.
+    pub rights: SessionRights,
+    /// It ends with this key or provider.
+    pub source: SessionSource,
+    /// It also ends with the session that it was obtained with, if any.
+    pub parent_session: Option<String>,
+    /// When it was created.
+    pub created_ms: u64,
+    /// When it expires.
+    pub expires_ms: u64,
+}
+
+/// Whose rights a session has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionRights {
+    /// Those of its source key.
+    Key,
+    /// Those of a role.
+    Role {
+        /// The role.
+        role_id: String,
+        /// Chosen by the client.
+        session_name: String,
+        /// The session policies as they were when it was created. Without any, it has all rights of the role.
+        policies: Vec<String>,
+    },
+    /// Those that its source provider gives to these groups.
+    Groups {
+        /// The name to display.
+        name: String,
+        /// The person's groups when they signed in.
+        groups: Vec<String>,
+    },
+}
+
+/// What a session, or the first of a chain of sessions, was obtained with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionSource {
+    /// A permanent access key.
+    Key(String),
+    /// A token of an OpenID Connect provider.
+    WebIdentity {
+        /// The provider's id.
+        provider_id: String,
+        /// The provider's name.
+        provider: String,
+        /// The claim `sub`.
+        subject: String,
+    },
+}
+
+impl SessionSource {
+    /// The same as an identity has it.
+    #[must_use]
+    pub fn origin(&self) -> SessionOrigin {
+        match self.clone() {
+            Self::Key(key) => SessionOrigin::Key(key),
+            Self::WebIdentity {
+                provider, subject, ..
+            } => SessionOrigin::WebIdentity { provider, subject },
+        }
+    }
+
+    /// The value of the column `source`. No access key has a space.
+    fn text(&self) -> String {
+        match self {
+            Self::Key(key) => key.clone(),
+            Self::WebIdentity {
+                provider_id,
+                subject,
+                ..
+            } => format!("{provider_id} {subject}"),
+        }
+    }
+
+    fn key(&self) -> Option<&str> {
+        match self {
+            Self::Key(key) => Some(key),
+            Self::WebIdentity { .. } => None,
+        }
+    }
+
+    fn provider_id(&self) -> Option<&str> {
+        match self {
+            Self::Key(_) => None,
+            Self::WebIdentity { provider_id, .. } => Some(provider_id),
+        }
+    }
+}
+
+/// Selects the sessions of one account that match all given fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionFilter {
+    /// The account that they act in.
+    pub account: AccountId,
+    /// The access key of one session, or the permanent key that they were obtained with.
+    pub access_key: Option<String>,
+    /// Their role.
+    pub role_id: Option<String>,
+    /// The claim `sub` that they were obtained with, of any provider.
+    pub subject: Option<String>,
+}
+
+/// The condition for a [`SessionFilter`] in $1 to $4, and for sessions that have not expired at $5. An account
+/// also has the sessions that its keys obtained in other accounts.
+macro_rules! is_selected {
+    () => {
+        "(owner_id = $1 OR EXISTS (SELECT 1 FROM access_keys WHERE access_key = parent_key \
+         AND COALESCE(account_id, '100000000001') = $1)) \
+         AND (CAST($2 AS TEXT) IS NULL OR session_key = $2 OR parent_key = $2) \
+         AND (CAST($3 AS TEXT) IS NULL OR holder_id = $3) \
+         AND (CAST($4 AS TEXT) IS NULL OR source = provider_id || ' ' || $4) AND ends_ms > $5"
+    };
+}
+
+/// Stores a session. Its outcome is false, without a change, if its source has [`MAX_SESSIONS_PER_SOURCE`].
+pub(crate) struct CreateSession(pub(crate) SessionRecord, pub(crate) SessionSalt);
+
+#[async_trait]
+impl Apply for CreateSession {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        let (Self(new, salt), now_ms) = (self, tx.now_ms());
+        let source = new.source.text();
+        oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+        let excess =
+            "SELECT 1 FROM iam_sessions WHERE source = $1 AND ends_ms > $2 LIMIT 1 OFFSET $3";
+        let is_full = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];
+        if tx.fetch_one(excess, is_full).await?.is_some() {
+            return Ok(false);
+        }
+        check_parents(tx, new).await?;
+        remove_expired(tx).await?;
+        let holder_id = match &new.rights {
+            SessionRights::Key => None,
+            SessionRights::Role { role_id, .. } => Some(role_id.as_str()),
+            SessionRights::Groups { .. } => new.source.provider_id(),
+        };
+        tx.execute(
+            "INSERT INTO iam_sessions (session_key, owner_id, holder_id, provider_id, parent_key, parent_session, source, \
+             ends_ms, salt, detail) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (session_key) DO NOTHING",
+            values![
+                &new.access_key,
+                &new.account.to_string(),
+                holder_id,
+                new.source.provider_id(),
+                new.source.key(),
+                new.parent_session.as_deref(),
+                &source,
+                new.expires_ms,
+                salt.as_str(),
+                &json(new)?
+            ],
+        )
+        .await?;
+        Ok(true)
+    }
+}
+
+/// A revocation of the parent session either comes first and fails this, or waits and then finds the new row. The key
+/// needs no lock, because each request checks it.
+async fn check_parents(tx: &mut Tx<'_>, new: &SessionRecord) -> Result {
+    let key = concat!(
+        "SELECT 1 FROM access_keys WHERE access_key = $1 AND ",
+        key_is_enabled!()
+    );
+    let session = tx.dialect().pick(
+        "SELECT 1 FROM iam_sessions WHERE session_key = $1",
+        "SELECT 1 FROM iam_sessions WHERE session_key = $1 FOR UPDATE",
+    );
+    for (sql, id) in [
+        (key, new.source.key()),
+        (session, new.parent_session.as_deref()),
+    ] {
+        if id.is_some() && tx.fetch_one(sql, values![id]).await?.is_none() {
+            return Err(MetadataError::NotFound("access key"));
+        }
+    }
+    Ok(())
+}
+
+async fn remove_expired(tx: &mut Tx<'_>) -> Result {
+    macro_rules! delete {
+        ($locking:literal) => {
+            concat!(
+                "DELETE FROM iam_sessions WHERE session_key IN (SELECT session_key FROM iam_sessions WHERE ends_ms <= $1 \
+                 ORDER BY ends_ms LIMIT 16",
+                $locking,
+                ")"
+            )
+        };
+    }
+    let sql = tx
+        .dialect()
+        .pick(delete!(""), delete!(" FOR UPDATE SKIP LOCKED"));
+    let expired_ms = tx.trusted_ms().min(tx.now_ms());
+    tx.execute(sql, values![expired_ms]).await.map(drop)
+}
+
+/// Ends the selected sessions and those that were obtained with them. Its outcome is their number.
+pub(crate) struct RevokeSessions(pub(crate) SessionFilter);
+
+#[async_trait]
+impl Apply for RevokeSessions {
+    type Outcome = u64;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<u64> {
+        writes::replace_version(tx, None).await?;
+        let (filter, account, now_ms) = (&self.0, self.0.account.to_string(), tx.now_ms());
+        let selected = values![
+            &account,
+            filter.access_key.as_deref(),
+            filter.role_id.as_deref(),
+            filter.subject.as_deref(),
+            now_ms
+        ];
+        let sql = concat!("DELETE FROM iam_sessions WHERE ", is_selected!());
+        let ended = end(tx, sql, selected).await?;
+        if ended > 0 {
+            let sql = "UPDATE meta SET value = $1 WHERE name = 'context_generation'";
+            tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
+                .await?;
+        }
+        Ok(ended)
+    }
+}
+
+/// Ends the sessions of a key that is deleted or disabled, so that they don't come back with it.
+pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result {
+    // Chained sessions have the same source.
+    let sql = "DELETE FROM iam_sessions WHERE source = $1";
+    tx.execute(sql, values![access_key]).await.map(drop)
+}
+
+/// Ends the sessions of a role or provider that is deleted.
+pub(super) async fn end_of_entity(tx: &mut Tx<'_>, id: &str) -> Result {
+    let sql = "DELETE FROM iam_sessions WHERE holder_id = $1 OR provider_id = $1";
+    end(tx, sql, values![id]).await.map(drop)
+}
+
+/// Runs a DELETE, then deletes the descendants of the deleted sessions.
+async fn end(tx: &mut Tx<'_>, delete: &'static str, values: &[Value<'_>]) -> Result<u64> {
+    let orphans = "DELETE FROM iam_sessions WHERE parent_session IS NOT NULL AND ends_ms > $1 AND NOT EXISTS \
+                   (SELECT 1 FROM iam_sessions AS parent WHERE parent.session_key = iam_sessions.parent_session)";
+    let (mut total, mut ended, now_ms) = (0, tx.execute(delete, values).await?, tx.now_ms());
+    while ended > 0 {
+        total += ended;
+        ended = tx.execute(orphans, values![now_ms]).await?;
+    }
+    Ok(total)
+}
+
+/// The session with this access key, even if it has expired.
+pub(crate) async fn one(tx: &mut Tx<'_>, access_key: &str) -> Result<Option<SessionRecord>> {
+    let sql = "SELECT detail FROM iam_sessions WHERE session_key = $1";
+    let row = tx.fetch_one(sql, values![access_key]).await?;
+    row.map(|row| row.json(0)).transpose()
+}
+
+/// The selected sessions whose access keys follow `after`.
+pub(crate) async fn page(
+    tx: &mut Tx<'_>,
+    filter: &SessionFilter,
+    after: &str,
+    limit: usize,
+) -> Result<Vec<SessionRecord>> {
+    let sql = concat!(
+        "SELECT detail FROM iam_sessions WHERE ",
+        is_selected!(),
+        " AND session_key > $6 ORDER BY session_key LIMIT $7"
+    );
+    let (account, now_ms) = (filter.account.to_string(), tx.now_ms());
+    let selected = values![
+        &account,
+        filter.access_key.as_deref(),
+        filter.role_id.as_deref(),
+        filter.subject.as_deref(),
+        now_ms,
+        after,
+        limit
+    ];
+    let rows = tx.fetch(sql, selected).await?;
+    rows.iter().map(|row| row.json(0)).collect()
+}

@@ -1,0 +1,167 @@
+//! The parts of a cluster file about temporary credentials: roles and OpenID Connect providers.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow};
+use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
+use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_metadata::identity::OidcSettings;
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+
+use super::iam::load;
+use super::values::Quantity;
+use super::{ClusterFile, HolderEntry, at};
+use crate::admin::iam::document::read_text;
+use crate::config::Invalid;
+use crate::units;
+
+/// `[[role]]`. A setting that is left out stays as it is.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin::apply) struct RoleEntry {
+    pub(in crate::admin::apply) name: Spanned<String>,
+    pub(in crate::admin::apply) account: Option<String>,
+    policies: Option<Vec<String>>,
+    pub(super) inline: Option<BTreeMap<String, String>>,
+    trust: Option<String>,
+    /// With `subjects` or `groups`, in place of `trust`.
+    issuer: Option<String>,
+    #[serde(default)]
+    subjects: Vec<String>,
+    #[serde(default)]
+    groups: Vec<String>,
+    description: Option<String>,
+    #[serde(default, deserialize_with = "max_session")]
+    max_session: Option<u32>,
+}
+
+/// `[[oidc_provider]]`. It has all settings of the provider.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin::apply) struct ProviderEntry {
+    pub(in crate::admin::apply) issuer: Spanned<String>,
+    pub(in crate::admin::apply) account: Option<String>,
+    #[serde(default)]
+    audiences: Vec<String>,
+    ca: Option<String>,
+    keys_url: Option<String>,
+    token_file: Option<String>,
+    console_client: Option<String>,
+    client_secret_file: Option<String>,
+    #[serde(default)]
+    scopes: Vec<String>,
+    groups_claim: Option<String>,
+    /// The policies of each group.
+    #[serde(default)]
+    groups: BTreeMap<String, Vec<String>>,
+}
+
+impl RoleEntry {
+    /// The part that it has in common with users and groups.
+    pub(in crate::admin::apply) fn holder(&self) -> HolderEntry {
+        HolderEntry {
+            name: self.name.clone(),
+            account: self.account.clone(),
+            groups: None,
+            policies: self.policies.clone(),
+            inline: self.inline.clone(),
+        }
+    }
+
+    pub(in crate::admin::apply) fn settings(&self) -> RoleSettings {
+        let of_issuer = self
+            .issuer
+            .as_ref()
+            .map(|it| web_identity_trust(it, &self.subjects, &self.groups));
+        RoleSettings {
+            trust: of_issuer.or_else(|| self.trust.clone()),
+            description: self.description.clone(),
+            max_session_seconds: self.max_session,
+        }
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let has_subjects = !self.subjects.is_empty() || !self.groups.is_empty();
+        match (&self.issuer, &self.trust) {
+            (Some(_), Some(_)) => Err("give either `trust` or `issuer`".to_owned()),
+            (Some(_), None) if !has_subjects => {
+                Err("`issuer` needs `subjects` or `groups`: otherwise anyone with a token could assume the role".to_owned())
+            }
+            (Some(issuer), None) => {
+                let trust = web_identity_trust(issuer, &self.subjects, &self.groups);
+                AccessPolicy::parse(&trust, PolicyKind::Trust).map(drop).map_err(|error| error.to_string())
+            }
+            (None, _) if has_subjects => Err("`subjects` and `groups` need an `issuer`".to_owned()),
+            (None, _) => Ok(()),
+        }
+    }
+}
+
+impl ProviderEntry {
+    pub(in crate::admin::apply) fn settings(&self) -> OidcSettings {
+        let own = self.clone();
+        OidcSettings {
+            issuer: own.issuer.into_inner(),
+            audiences: own.audiences,
+            ca: own.ca,
+            keys_url: own.keys_url,
+            token_file: own.token_file,
+            console_client: own.console_client,
+            client_secret_file: own.client_secret_file,
+            scopes: own.scopes,
+            groups_claim: own.groups_claim,
+            groups: own.groups,
+        }
+    }
+}
+
+impl ClusterFile {
+    pub(super) fn check_roles(&self, text: &str) -> Result<(), Invalid> {
+        for role in &self.role {
+            role.check()
+                .map_err(|reason| at(text, &role.name, reason))?;
+        }
+        let is_url = |it: &str| it.starts_with("https://") || it.starts_with("http://");
+        match self
+            .oidc_provider
+            .iter()
+            .find(|it| !is_url(it.issuer.get_ref()))
+        {
+            Some(it) => Err(at(
+                text,
+                &it.issuer,
+                "`issuer` is a URL, such as https://id.example.com".to_owned(),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the names of files with trust policies and certificates by their contents.
+    pub(super) fn load_trust(&mut self, folder: &Path) -> anyhow::Result<()> {
+        for role in &mut self.role {
+            if let Some(trust) = &mut role.trust {
+                load(trust, folder, PolicyKind::Trust)
+                    .with_context(|| format!("trust of role {}", role.name.get_ref()))?;
+            }
+        }
+        for provider in &mut self.oidc_provider {
+            if let Some(ca) = provider.ca.as_mut().filter(|it| !it.contains("-----BEGIN")) {
+                let issuer = provider.issuer.get_ref();
+                *ca = read_text(&folder.join(&*ca))
+                    .map_err(|error| anyhow!("ca of {issuer}: {error:#}"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The server checks the range.
+fn max_session<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let seconds = deserializer.deserialize_any(Quantity {
+        expected: "a duration like \"4h\"",
+        parse: units::seconds,
+    })?;
+    Ok(Some(u32::try_from(seconds).unwrap_or(u32::MAX)))
+}

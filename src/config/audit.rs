@@ -1,0 +1,206 @@
+//! `[audit]`: where the audit log is written.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use holdfast_gateway::audit::{AuditTarget, BucketTarget, FileTarget, Strictness, WebhookTarget};
+use holdfast_gateway::ops::Gateway;
+use holdfast_gateway::s3::name::BucketName;
+use holdfast_net::{Allowance, HttpUrl, Poster, SystemNet};
+use holdfast_types::Clock;
+use http::HeaderValue;
+use serde::Deserialize;
+
+use super::edge::wire;
+use super::{given, with_home};
+
+const WEBHOOK_DEADLINE: Duration = Duration::from_secs(10);
+/// Leaves room for the rest of an object's key.
+const MAX_PREFIX_LEN: usize = 512;
+
+/// `[audit]`. An empty text is the same as none.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct AuditConfig {
+    /// A path, the URL of a webhook, or `s3://BUCKET/PREFIX`.
+    target: String,
+    /// Whether requests are refused while it can't be written.
+    strict: bool,
+    /// Holds the webhook's bearer token.
+    token_file: PathBuf,
+    /// The certificates that the webhook's is checked against.
+    ca_file: PathBuf,
+}
+
+/// What `audit.target` names.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Destination {
+    File(PathBuf),
+    Webhook(HttpUrl),
+    /// With a prefix that is empty or ends with `/`.
+    Bucket(BucketName, String),
+}
+
+impl AuditConfig {
+    /// `None` if there is no audit log. An error names the setting.
+    pub(crate) fn destination(&self) -> Result<Option<Destination>, (&'static str, String)> {
+        let destination = parse(self.target.trim()).map_err(|reason| ("target", reason))?;
+        if self.strict && destination.is_none() {
+            return Err(("strict", "needs audit.target".to_owned()));
+        }
+        let mut files = [("token_file", &self.token_file), ("ca_file", &self.ca_file)].into_iter();
+        match files.find(|it| given(it.1).is_some()) {
+            Some((name, _)) if !matches!(destination, Some(Destination::Webhook(_))) => Err((
+                name,
+                "has no effect unless audit.target is a webhook's URL".to_owned(),
+            )),
+            _ => Ok(destination),
+        }
+    }
+
+    /// Opens the target. A bucket is written through `gateway`.
+    pub(crate) fn open(
+        &self,
+        gateway: &Gateway,
+        clock: &Arc<dyn Clock>,
+    ) -> anyhow::Result<Option<(Box<dyn AuditTarget>, Strictness)>> {
+        let Ok(Some(destination)) = self.destination() else {
+            return Ok(None);
+        };
+        let target: Box<dyn AuditTarget> = match destination {
+            Destination::File(path) => {
+                let opened = FileTarget::open(path.clone());
+                Box::new(
+                    opened
+                        .with_context(|| format!("audit.target: can't write {}", path.display()))?,
+                )
+            }
+            Destination::Webhook(url) => Box::new(WebhookTarget::new(self.poster(url)?)),
+            Destination::Bucket(bucket, prefix) => Box::new(BucketTarget {
+                gateway: gateway.clone(),
+                bucket,
+                prefix,
+                clock: Arc::clone(clock),
+            }),
+        };
+        Ok(Some((
+            target,
+            if self.strict {
+                Strictness::Strict
+            } else {
+                Strictness::BestEffort
+            },
+        )))
+    }
+
+    /// Reads the webhook's token and certificates.
+    pub(crate) fn poster(&self, url: HttpUrl) -> anyhow::Result<Poster> {
+        let wire = wire(&url, &self.ca_file).context("audit.ca_file")?;
+        let authorization = given(&self.token_file)
+            .map(|file| authorization(&file))
+            .transpose();
+        let authorization = authorization.context("audit.token_file")?;
+        let allowance = Allowance {
+            private: true,
+            loopback: true,
+            link_local: false,
+        };
+        Ok(Poster::new(
+            url,
+            wire,
+            allowance,
+            authorization,
+            Arc::new(SystemNet),
+            WEBHOOK_DEADLINE,
+        ))
+    }
+}
+
+fn parse(target: &str) -> Result<Option<Destination>, String> {
+    let Some((scheme, rest)) = target.split_once("://") else {
+        return Ok((!target.is_empty()).then(|| Destination::File(with_home(target.into()))));
+    };
+    Ok(Some(match scheme.to_ascii_lowercase().as_str() {
+        "file" => Destination::File(rest.into()),
+        "http" | "https" => {
+            Destination::Webhook(HttpUrl::parse(target).map_err(|error| error.to_string())?)
+        }
+        "s3" => {
+            let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+            let bucket = BucketName::parse(name)
+                .ok()
+                .filter(|it| it.point().is_none());
+            let bucket = bucket.ok_or_else(|| format!("`{name}` is not a valid bucket name"))?;
+            if prefix.len() > MAX_PREFIX_LEN || prefix.contains(char::is_control) {
+                return Err(format!(
+                    "the prefix must be at most {MAX_PREFIX_LEN} bytes of printable text"
+                ));
+            }
+            let slash = if prefix.is_empty() || prefix.ends_with('/') {
+                ""
+            } else {
+                "/"
+            };
+            Destination::Bucket(bucket, format!("{prefix}{slash}"))
+        }
+        _ => return Err("give a file's path, a webhook's URL, or s3://BUCKET/PREFIX".to_owned()),
+    }))
+}
+
+/// A token with a space has its own scheme, as in `Splunk TOKEN`.
+fn authorization(file: &std::path::Path) -> anyhow::Result<HeaderValue> {
+    let text =
+        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
+    let token = text.trim_start_matches('\u{feff}').trim();
+    let scheme = if token.contains(' ') { "" } else { "Bearer " };
+    match HeaderValue::try_from(format!("{scheme}{token}")) {
+        Ok(value) if !token.is_empty() => Ok(value),
+        _ => bail!("{} must hold the token, on one line", file.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn a_target_is_a_file_a_webhook_or_a_bucket() {
+        let logs = |prefix: &str| {
+            Ok(Some(Destination::Bucket(
+                BucketName::parse("logs").unwrap(),
+                prefix.to_owned(),
+            )))
+        };
+        assert_eq!(parse("s3://logs"), logs(""));
+        assert_eq!(parse("S3://logs/a/b"), logs("a/b/"));
+        assert_eq!(
+            parse("a.jsonl"),
+            Ok(Some(Destination::File("a.jsonl".into())))
+        );
+        assert!(matches!(
+            parse("https://siem.example/in"),
+            Ok(Some(Destination::Webhook(_)))
+        ));
+    }
+
+    #[test]
+    fn a_setting_that_can_not_work_is_named() {
+        for (text, expected) in [
+            ("strict = true", "audit.strict: needs audit.target"),
+            ("target = 'syslog://x'", "audit.target: give a file's path"),
+            ("target = 's3://A'", "`A` is not a valid bucket name"),
+            (
+                "target = 'a'\ntoken_file = 't'",
+                "audit.token_file: has no effect",
+            ),
+        ] {
+            let message = Config::parse(&format!("[audit]\n{text}"))
+                .unwrap_err()
+                .to_string();
+            assert!(message.contains(expected), "{message}");
+        }
+    }
+}

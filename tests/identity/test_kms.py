@@ -1,0 +1,194 @@
+"""SSE-KMS with a key file and with a real Vault."""
+
+import base64
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+from calls import ACCOUNT, client, error_of, everywhere, gateways, new_key_line, refusal
+from lab import PORTS, ROOT, Serve, fetch, wait
+
+KMS = {"ServerSideEncryption": "aws:kms"}
+SECRET_TEXT = b"plain text that no drive may hold. " * 9000
+
+
+def context(**pairs):
+    return {"SSEKMSEncryptionContext": base64.b64encode(json.dumps(pairs).encode()).decode()}
+
+
+def set_default(store, bucket, key):
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": key}}
+    store.s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+
+
+@everywhere
+def test_objects_are_encrypted_by_request_and_by_default(store, bucket):
+    s3, first_part = client(store, "s3"), os.urandom(5 << 20)
+    s3.put_object(Bucket=bucket, Key="asked", Body=SECRET_TEXT, **KMS, **context(team="a"))
+    set_default(store, bucket, "alias/other")
+    s3.put_object(Bucket=bucket, Key="default", Body=SECRET_TEXT)
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/asked")
+    upload = {"Bucket": bucket, "Key": "parts"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, **KMS, SSEKMSKeyId="main")["UploadId"]
+    tags = [s3.upload_part(**upload, PartNumber=1, Body=first_part)["ETag"],
+            s3.upload_part_copy(**upload, PartNumber=2, CopySource=f"{bucket}/default")["CopyPartResult"]["ETag"]]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": n + 1, "ETag": it} for n, it in enumerate(tags)]})
+    reader = client(store, "s3", url=gateways(store)[-1])
+    for key, key_id in {"asked": "main", "default": "alias/other", "copy": "alias/other", "parts": "main"}.items():
+        response = reader.get_object(Bucket=bucket, Key=key, Range=f"bytes=-{len(SECRET_TEXT)}")
+        assert (response["ServerSideEncryption"], response["SSEKMSKeyId"]) == ("aws:kms", key_id), key
+        assert response["Body"].read() == SECRET_TEXT, key
+    assert store.read(bucket, "parts") == first_part + SECRET_TEXT
+    assert subprocess.run(["grep", "-rqF", SECRET_TEXT[:30], store.folder], check=False).returncode == 1
+    assert error_of(s3.put_object, Bucket=bucket, Key="x", **KMS, SSEKMSKeyId="missing") == "InvalidArgument"
+
+
+def test_using_a_key_is_a_right_of_its_own(store, bucket):
+    arn, on_team = f"arn:aws:kms:us-east-1:{ACCOUNT}:key/main", {"StringEquals": {"kms:EncryptionContext:team": "a"}}
+    writer = client(store, "s3", store.new_user(f"{bucket}-w", ("s3:*", "*"), ("kms:GenerateDataKey", arn)))
+    reader = client(store, "s3", store.new_user(f"{bucket}-r", ("s3:*", "*"), ("kms:Decrypt", arn, on_team)))
+    for team in "ab":
+        writer.put_object(Bucket=bucket, Key=team, Body=b"x", **KMS, **context(team=team))
+    assert reader.get_object(Bucket=bucket, Key="a")["Body"].read() == b"x"
+    for call, arguments in [
+        (reader.get_object, {"Key": "b"}),
+        (reader.put_object, {"Key": "c", **KMS}),
+        (writer.get_object, {"Key": "a"}),
+        (writer.copy_object, {"Key": "c", "CopySource": f"{bucket}/a"}),
+        (writer.put_object, {"Key": "c", **KMS, "SSEKMSKeyId": "other"}),
+    ]:
+        assert error_of(call, Bucket=bucket, **arguments) == "AccessDenied", arguments
+
+
+def test_a_new_line_in_the_key_file_rotates_a_key(store, bucket, key_file):
+    s3, base, lines = client(store, "s3"), key_file.read_text(), [new_key_line(bucket) for _ in range(2)]
+    for number in range(2):
+        key_file.write_text(base + "".join(lines[:number + 1]))
+        s3.put_object(Bucket=bucket, Key=str(number), Body=b"x", **KMS, SSEKMSKeyId=bucket)
+    assert store.read(bucket, "0") == b"x"
+    key_file.write_text(base + lines[1])
+    assert store.read(bucket, "1") == b"x"
+    assert "no longer accepts" in refusal(s3.get_object, Bucket=bucket, Key="0")["Error"]["Message"]
+    key_file.write_text(base + "".join(lines))
+
+
+class Vault:
+    """A server with storage in files, so that it can be stopped and sealed."""
+
+    BINARY = ROOT / "target/vault/bin/vault"
+
+    def __init__(self, folder):
+        self.folder, self.url, self.root = folder, f"http://127.0.0.1:{next(PORTS)}", ""
+        # Vault also takes the next port.
+        next(PORTS)
+        listener = {"tcp": {"address": self.url.removeprefix("http://"), "tls_disable": True}}
+        (folder / "vault.json").write_text(json.dumps({"storage": {"file": {"path": "data"}}, "listener": listener, "disable_mlock": True}))
+        self.start()
+        secrets = self.post("sys/init", secret_shares=1, secret_threshold=1)
+        self.root, self.unseal_key = secrets["root_token"], secrets["keys"][0]
+        self.unseal()
+        self.post("sys/mounts/transit", type="transit")
+        self.post("transit/keys/main")
+        # The policy of docs/encryption.md.
+        manual = (ROOT / "docs/encryption.md").read_text()
+        self.post("sys/policies/acl/holdfast", policy=manual.split("<<'HCL'\n")[1].split("HCL")[0])
+        self.issue_token("1h")
+
+    def start(self):
+        with (self.folder / "log").open("a") as log:
+            self.process = subprocess.Popen([self.BINARY, "server", "-config", "vault.json"], cwd=self.folder, stdout=log, stderr=log)
+        wait("Vault", lambda: fetch(f"{self.url}/v1/sys/seal-status")[0] == 200)
+
+    def stop(self):
+        self.process.kill()
+        self.process.wait()
+
+    def unseal(self):
+        self.post("sys/unseal", key=self.unseal_key)
+        wait("an active Vault", lambda: fetch(f"{self.url}/v1/sys/health")[0] == 200)
+
+    def issue_token(self, ttl):
+        token = self.post("auth/token/create", policies=["holdfast"], ttl=ttl)["auth"]["client_token"]
+        (self.folder / "token").write_text(f"{token}\n")
+
+    def post(self, path, **body):
+        status, _, text = fetch(f"{self.url}/v1/{path}", "POST", json.dumps(body).encode(), {"X-Vault-Token": self.root})
+        assert status in [200, 204], text
+        return json.loads(text or "{}")
+
+    def config(self, cache_seconds):
+        return f"""[kms]
+            vault_url = "{self.url}"
+            vault_token_file = "{self.folder}/token"
+            default_key = "main"
+            cache_seconds = {cache_seconds}"""
+
+
+@pytest.fixture
+def vault(tmp_path):
+    if not Vault.BINARY.exists() and os.environ.get("CI") != "true":
+        pytest.skip("Vault is not installed: see tests/run")
+    vault = Vault(tmp_path)
+    yield vault
+    vault.stop()
+
+
+def test_vault_rotated_sealed_stopped_and_with_an_expired_token(vault):
+    with Serve(vault.config(0)) as store:
+        s3 = client(store, "s3")
+        s3.create_bucket(Bucket="data")
+        s3.put_object(Bucket="data", Key="plain", Body=b"x", ServerSideEncryption="AES256")
+        s3.put_object(Bucket="data", Key="old", Body=SECRET_TEXT, **KMS)
+        vault.post("transit/keys/main/rotate")
+        s3.put_object(Bucket="data", Key="new", Body=SECRET_TEXT, **KMS)
+        vault.post("transit/keys/signing", type="ed25519")
+        for unusable in ["missing", "signing"]:
+            assert error_of(s3.put_object, Bucket="data", Key="x", **KMS, SSEKMSKeyId=unusable) == "InvalidArgument"
+
+        def status(key="old"):
+            return fetch(s3.generate_presigned_url("get_object", {"Bucket": "data", "Key": key}))[0]
+
+        def assert_only_kms_content_fails():
+            assert (status(), status("plain")) == (503, 200)
+            assert error_of(s3.put_object, Bucket="data", Key="x", **KMS) == "ServiceUnavailable"
+            assert s3.head_object(Bucket="data", Key="old")["ContentLength"] == len(SECRET_TEXT)
+            assert store.keys("data") == ["new", "old", "plain"]
+
+        vault.post("transit/keys/main/config", min_decryption_version=2)
+        assert (status("old"), status("new")) == (503, 200)
+        vault.post("transit/keys/main/config", min_decryption_version=1)
+        vault.issue_token("1s")
+        wait("the token's expiry", lambda: status() == 503)
+        assert_only_kms_content_fails()
+        assert "has expired" in (store.folder / "serve.log").read_text()
+        vault.issue_token("1h")
+        assert status() == 200
+        vault.post("sys/seal")
+        assert_only_kms_content_fails()
+        vault.stop()
+        assert_only_kms_content_fails()
+
+        # A start, a repair and a verification of all blocks need no key service.
+        doomed, spare = store.doomed_drive()
+        store.processes[-1].kill()
+        store.processes[-1].wait()
+        shutil.rmtree(doomed)
+        store.restart()
+        [drive] = [it["id"] for it in json.loads(store.admin("--json drive list"))["drives"] if it["state"] != "online"]
+        store.admin(f"drive replace {drive} {spare} --shared-disk")
+        wait("the repair", lambda: '"drained":true' in store.admin("--json drive list"))
+        assert "redundancy is full" in store.admin("verify --deep")
+        vault.start()
+        vault.unseal()
+        assert store.read("data", "old") == store.read("data", "new") == SECRET_TEXT
+
+
+def test_a_cached_key_outlasts_an_outage_of_vault(vault):
+    with Serve(vault.config(3600)) as store:
+        store.s3.create_bucket(Bucket="data")
+        for key in "ab":
+            store.s3.put_object(Bucket="data", Key=key, Body=b"x", **KMS)
+            vault.stop()
+            assert store.read("data", key) == b"x"
