@@ -29,9 +29,9 @@ def wait_until(what, check):
         time.sleep(0.2)
 
 
-def manual(heading, language="sh"):
-    """The block under a heading of docs/kubernetes.md."""
-    sections = re.split(r"^#+ (.*)\n", (ROOT / "docs/kubernetes.md").read_text(), flags=re.MULTILINE)
+def manual(heading, language="sh", page="kubernetes.md"):
+    """The block under a heading of the manual."""
+    sections = re.split(r"^#+ (.*)\n", (ROOT / "docs" / page).read_text(), flags=re.MULTILINE)
     (block,) = re.findall(
         rf"^```{language}\n(.*?)^```", sections[sections.index(heading) + 1], re.MULTILINE | re.DOTALL
     )

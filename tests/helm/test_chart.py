@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 import yaml
+from botocore.exceptions import ClientError
 from namespace import CHART, ROOT, manual, run, wait_until
 from pods import GATEWAY, Site
 from postgres import PASSWORD
@@ -106,8 +107,11 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     put(site.s3(0), "without-a-node")
     assert_stored(site.s3(1), "first", "without-a-node")
 
-    secrets, job = site.secrets, site.specs("Job").keys()
-    values = example() | MONITORING
+    job = site.specs("Job").keys()
+    namespace.run(*create, "files", f"--from-literal=kms=main:{run('openssl', 'rand', '-base64', '32')}")
+    secrets = namespace.secrets()
+    values = example() | MONITORING | {"secretFiles": "files"}
+    values["config"] = values.get("config", {}) | {"kms": {"key_file": "/etc/holdfast/secrets/kms"}, "audit": {"target": "s3://logs"}}
     values["nodes"]["zones"] = [{"name": zone, "replicas": 2 if zone == "c" else 1} for zone in "abc"]
     (namespace.folder / "values.yaml").write_text(json.dumps(values))
     assert "restart them, one at a time" in namespace.follow("Upgrade")
@@ -119,7 +123,12 @@ def test_cloudnativepg_cluster_serves_without_a_node_and_grows(namespace, postgr
     gateway = site.pods["holdfast-gateway-1"]
     nodes = json.loads(gateway.execute("holdfast", "admin", "node", "list", "--json"))["nodes"]
     assert [it["drives"] for it in nodes] == [1] * 4
-    assert_stored(site.s3(0), "first", "without-a-node")
+    site.s3(1).put_object(Bucket="films", Key="kms", Body=BODY, ServerSideEncryption="aws:kms", SSEKMSKeyId="main")
+    assert_stored(site.s3(0), "first", "without-a-node", "kms")
+    with pytest.raises(ClientError) as refused:
+        site.s3(0).delete_bucket_policy(Bucket="films", ExpectedBucketOwner="222222222222")
+    request = refused.value.response["ResponseMetadata"]["RequestId"]
+    assert "DeleteBucketPolicy" in gateway.execute("holdfast", "admin", "iam", "explain", "--request", request)
 
     for pod in site.pods.values():
         assert "ignore" not in pod.log(), "no role is given a setting that it does not use"

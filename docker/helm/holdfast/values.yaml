@@ -54,6 +54,9 @@ database:
 # Settings of docs/configuration.md by section, such as {gateway: {domains: [s3.example.com]}}.
 config: {}
 
+# A Secret whose files appear in /etc/holdfast/secrets, for settings such as kms.vault_token_file.
+secretFiles: ""
+
 # Environment variables for all Holdfast processes, such as {HOLDFAST_LOG_FORMAT: json}.
 env: {}
 

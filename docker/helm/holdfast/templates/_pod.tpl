@@ -79,6 +79,7 @@ volumeMounts:
 {{- $servesS3 := has .component (list "serve" "gateway") -}}
 {{- $hasToken := and (not $isNode) $root.Values.monitoring.serviceMonitor -}}
 {{- $databaseCa := ternary "" (include "holdfast.databaseCaSecret" $root) $isNode -}}
+{{- $secretFiles := ternary "" $root.Values.secretFiles $isNode -}}
 {{- $selector := include "holdfast.selector" (list $root .component) -}}
 metadata:
   labels:
@@ -141,6 +142,11 @@ spec:
           valueFrom: {secretKeyRef: {name: {{ include "holdfast.keysSecret" $root | quote }}, key: master-keys}}
         {{- include "holdfast.databaseEnv" $root | indent 8 }}
         {{- end }}
+        {{- if eq .component "gateway" }}
+        {{- /* Gateways ask each other for traces, and the host name of a Deployment's pod does not resolve. */}}
+        - name: HOLDFAST_ADVERTISE_HOST
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        {{- end }}
         {{- range $name, $value := $root.Values.env }}
         - name: {{ quote $name }}
           value: {{ ternary $value (toJson $value) (kindIs "string" $value) | replace "$" "$$" | quote }}
@@ -181,6 +187,9 @@ spec:
         {{- if $hasToken }}
         - {name: metrics, mountPath: /etc/holdfast/metrics, readOnly: true}
         {{- end }}
+        {{- if $secretFiles }}
+        - {name: secret-files, mountPath: /etc/holdfast/secrets, readOnly: true}
+        {{- end }}
         {{- if $databaseCa }}
         - {name: database, mountPath: /etc/holdfast/database, readOnly: true}
         {{- end }}
@@ -201,6 +210,9 @@ spec:
     {{- if $hasToken }}
     - name: metrics
       secret: {secretName: {{ include "holdfast.keysSecret" $root | quote }}, items: [{key: metrics-token, path: token}]}
+    {{- end }}
+    {{- if $secretFiles }}
+    - {name: secret-files, secret: {secretName: {{ quote $secretFiles }}}}
     {{- end }}
     {{- if $databaseCa }}
     - name: database
