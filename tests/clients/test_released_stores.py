@@ -19,7 +19,7 @@ from conftest import BINARY, ROOT, needs_own_server
 
 RELEASED = ROOT / "tests/released"
 sys.path.insert(0, str(RELEASED))
-from make_store import Served, client_of, get
+from make_store import KEY, SECRET, Served, client_of, get
 
 NEW = {"Bucket": "plain", "Key": "written-later"}
 
@@ -56,9 +56,22 @@ def compare(store, expected):
         assert now == listed, bucket
     if "access" in expected:
         check_access(store, **expected["access"])
+    if "roles" in expected:
+        check_roles(store, **expected["roles"])
     for bucket, objects in expected.get("history", {}).items():
         keys = [one["Key"] for one in store.s3.list_objects_v2(Bucket=bucket)["Contents"]]
         assert {key: store.send("GET", f"/{bucket}/{key}").decode() for key in keys} == objects
+
+
+def check_roles(store, role, provider):
+    stored = json.loads(store.admin("iam", "oidc-provider", "show", "id.example/a", "--json"))
+    assert provider.items() <= stored["provider"].items()
+    options = {"endpoint_url": store.s3.meta.endpoint_url, "region_name": "us-east-1"}
+    sts = boto3.client("sts", **options, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
+    key = sts.assume_role(RoleArn=role, RoleSessionName="later")["Credentials"]
+    s3 = boto3.client("s3", **options, aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
+                      aws_session_token=key["SessionToken"])
+    assert len(s3.get_object(Bucket="plain", Key="sizes/1")["Body"].read()) == 1
 
 
 def check_access(store, user, account, policy):

@@ -44,6 +44,9 @@ class Served:
         s3_port = free_port()
         self.environment = {**os.environ, "HOLDFAST_ACCESS_KEY": KEY, "HOLDFAST_SECRET_KEY": SECRET}
         self.environment |= environment or {}
+        if (keys := pathlib.Path(data).parent / "kms-keys").exists() and not arguments:
+            arguments = ["--config", keys.with_suffix(".toml")]
+            arguments[1].write_text(f'[kms]\nkey_file = "{keys}"\n')
         self.log = pathlib.Path(f"{data}.log")
         self.process = subprocess.Popen(
             [binary, "serve", "--data", data, "--listen", f"127.0.0.1:{s3_port}",
@@ -154,6 +157,15 @@ def fill_history(store: Served) -> dict[str, dict[str, str]]:
             "fork": {"changed": "own", "deleted": "old"}}
 
 
+def fill_roles(store: Served) -> dict[str, Any]:
+    """Stores a role and a provider."""
+    store.admin("iam", "role", "create", "reader")
+    store.admin("iam", "role", "attach", "reader", "read-only")
+    store.admin("iam", "oidc-provider", "set", "https://id.example/a", "--console-client", "console", "--group", "staff=admin")
+    [provider] = json.loads(store.admin("iam", "oidc-provider", "list", "--json"))["entities"]
+    return {"role": "arn:aws:iam::100000000001:role/reader", "provider": provider["provider"]}
+
+
 def fill(store):
     """Stores one of everything; what is expected of it."""
     s3, objects = store.s3, []
@@ -201,6 +213,8 @@ def fill(store):
     put("sealed", "tiny", b"secret")
     put("plain", "customer", body(100_000, 72), SSECustomerAlgorithm="AES256",
         SSECustomerKey=CUSTOMER_KEY)
+    put("plain", "kms", body(100_000, 73), ServerSideEncryption="aws:kms", SSEKMSKeyId="main",
+        SSEKMSEncryptionContext="eyJ0ZWFtIjoiYSJ9")
     put("locked", "kept", b"till 2099", ObjectLockMode="GOVERNANCE",
         ObjectLockRetainUntilDate="2099-01-01T00:00:00Z")
 
@@ -248,6 +262,7 @@ def fill(store):
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
+            "roles": fill_roles(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 
@@ -270,7 +285,8 @@ def main():
     folder.mkdir(parents=True)
     # So that some segments are full.
     config = folder / "config.toml"
-    config.write_text("[storage_node]\nsegment_bytes = 524288\n")
+    (folder / "kms-keys").write_text("main:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n")
+    config.write_text(f'[storage_node]\nsegment_bytes = 524288\n[kms]\nkey_file = "{folder}/kms-keys"\n')
     store = Served(binary, folder / "data", arguments=["--config", config])
     config.unlink()
     expected = fill(store)
