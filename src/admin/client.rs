@@ -9,6 +9,7 @@ use bytes::Bytes;
 use holdfast_admin::ADMIN_SERVICE;
 use holdfast_admin::endpoint::ApiRequest;
 use holdfast_admin::error::ErrorView;
+use holdfast_gateway::s3::sigv4::encode_path;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
@@ -143,7 +144,8 @@ impl Client {
                 &ToSign {
                     method: &method,
                     host: self.endpoint.authority(),
-                    path,
+                    // A name's encoded slash is signed as a plain one.
+                    path: &encode_path(path),
                     query,
                     content_sha256: &content_sha256,
                     service: ADMIN_SERVICE,

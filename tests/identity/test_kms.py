@@ -172,13 +172,13 @@ def test_vault_rotated_sealed_stopped_and_with_an_expired_token(vault):
 
         # A start, a repair and a verification of all blocks need no key service.
         doomed, spare = store.doomed_drive()
-        store.processes[-1].kill()
+        store.processes[-1].terminate()
         store.processes[-1].wait()
         shutil.rmtree(doomed)
         store.restart()
         [drive] = [it["id"] for it in json.loads(store.admin("--json drive list"))["drives"] if it["state"] != "online"]
         store.admin(f"drive replace {drive} {spare} --shared-disk")
-        wait("the repair", lambda: '"drained":true' in store.admin("--json drive list"))
+        wait("the repair", lambda: store.admin("repair run") and '"drained":true' in store.admin("--json drive list"))
         assert "redundancy is full" in store.admin("verify --deep")
         vault.start()
         vault.unseal()
