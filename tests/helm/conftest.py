@@ -26,7 +26,7 @@ def authority(tmp_path_factory):
     )
     api = """kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.99.0.1
         --cert-dir . --token-auth-file tokens --service-cluster-ip-range 10.98.0.0/24
-        --service-account-issuer https://kubernetes.default.svc.cluster.local
+        --service-account-issuer https://kubernetes.default.svc.cluster.local --authorization-mode RBAC
         --service-account-key-file accounts.key --service-account-signing-key-file accounts.key
         --disable-admission-plugins ServiceAccount --watch-cache=false --enable-priority-and-fairness=false"""
     with open(folder / "log", "w") as log:

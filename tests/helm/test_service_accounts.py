@@ -16,7 +16,7 @@ print(s3.list_buckets()["Buckets"][0]["Name"])"""
 def test_a_service_account_gets_credentials_with_an_unmodified_sdk(namespace, authority):
     folder = namespace.folder
     (folder / "cluster-ca.pem").write_text(authority.read_text())
-    with subprocess.Popen([BINARY, "serve"], cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+    with subprocess.Popen([BINARY, "serve"], cwd=folder, stdout=subprocess.DEVNULL) as server:
         try:
             wait_until("it is ready", lambda: subprocess.run([BINARY, "admin", "ready"], cwd=folder, check=False).returncode == 0)
             namespace.run("bash", "-euo", "pipefail", "-c", f"API_SERVER={SERVER}\n{manual('Kubernetes', page='roles.md')}")

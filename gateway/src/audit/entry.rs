@@ -86,7 +86,7 @@ impl Trail {
         }
     }
 
-    /// What the request asks for.
+    /// The request's service and operation.
     pub fn operation(&self, service: AuditService, name: impl Into<Cow<'static, str>>) {
         self.note(|it| (it.service, it.operation) = (service, name.into()));
     }

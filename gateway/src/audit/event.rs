@@ -25,7 +25,7 @@ pub enum AuditService {
     Audit,
 }
 
-/// See the module.
+/// The record of one request.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs, reason = "docs/audit.md describes them")]

@@ -23,7 +23,7 @@ use crate::s3::time::Timestamp;
 /// [`search`] reads so much of the end of a file: about 400,000 events.
 const SEARCHED_BYTES: u64 = 256 << 20;
 
-/// See the module.
+/// A destination of audit events.
 #[async_trait]
 pub trait AuditTarget: Send + Sync + 'static {
     /// Makes complete lines durable.

@@ -78,7 +78,7 @@ pub(super) struct NewSession {
     pub(super) seconds: u32,
 }
 
-/// What a session is obtained with.
+/// The key, token or session that a new session is obtained with.
 pub(super) struct Parent {
     pub(super) source: SessionSource,
     pub(super) session: Option<String>,

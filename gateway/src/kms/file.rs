@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
 
-/// See the module.
+/// A key service that reads a local file.
 #[derive(Debug)]
 pub struct KeyFile(PathBuf);
 

@@ -24,12 +24,12 @@ const ALLOWANCE: Allowance = Allowance {
     link_local: false,
 };
 
-/// See the module.
+/// A key service that calls a transit engine.
 #[derive(Debug)]
 pub struct Vault {
     /// The server, such as `https://vault.example:8200`.
     pub url: HttpUrl,
-    /// How it is reached.
+    /// Plain TCP or TLS.
     pub wire: Wire,
     /// The engine's path, after its namespace if it has one.
     pub mount: String,

@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use holdfast_metadata::identity::OidcProvider;
 use holdfast_net::{Allowance, HttpUrl, Trust, Wire, fetch};
-use http::header::AUTHORIZATION;
+use http::header::{ACCEPT, AUTHORIZATION};
 use http::{Request, Response, request};
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
@@ -83,7 +83,9 @@ impl Client<'_> {
     }
 
     async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, OidcError> {
-        let mut request = Request::builder();
+        // Kubernetes serves its keys only as the second type.
+        let mut request =
+            Request::builder().header(ACCEPT, "application/json, application/jwk-set+json");
         if let Some(file) = &self.provider.settings.token_file {
             request = request.header(
                 AUTHORIZATION,

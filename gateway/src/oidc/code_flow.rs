@@ -27,7 +27,7 @@ pub struct Authorization {
     pub verifier: String,
 }
 
-/// What the browser returns with.
+/// The values that the browser sends after its return from the provider.
 #[derive(Deserialize)]
 pub struct AuthorizationCode {
     /// From the provider.

@@ -46,7 +46,7 @@ pub enum OidcError {
     Unreachable(String),
 }
 
-/// What this process knows of providers.
+/// A cache of the providers' endpoints and signing keys.
 #[derive(Debug, Default)]
 pub struct Issuers {
     secrets: Option<PathBuf>,
