@@ -11,8 +11,9 @@ from botocore.exceptions import ClientError
 from conftest import remove_bucket, sends_customer_keys
 
 PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/s3-compat.md"
-# With what no header can hold, of a policy, and of a store in several regions: stories of their own.
-TOLD_ELSEWHERE = {"x-amz-missing-meta", "x-amz-storage-class", "x-amz-replication-status"}
+# With what no header can hold, of a policy, of a store in several regions, and of a key service: stories of their own.
+TOLD_ELSEWHERE = {"x-amz-missing-meta", "x-amz-storage-class", "x-amz-replication-status",
+                  "x-amz-server-side-encryption-aws-kms-key-id", "x-amz-server-side-encryption-context"}
 
 
 def documented():

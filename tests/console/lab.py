@@ -163,11 +163,11 @@ class Serve(Store):
             banner += os.read(screen, 4096)
         self.sign_in_link = link[1].decode()
 
-    def restart(self, *arguments):
+    def restart(self):
         """Kills it, and starts it without a terminal."""
         self.processes[-1].kill()
         self.processes[-1].wait()
-        self.run("serve", *self.command, *arguments)
+        self.run("serve", *self.command)
         self.await_port("serve", self.admin_url.rpartition(":")[2])
 
     def doomed_drive(self):

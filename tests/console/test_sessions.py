@@ -84,9 +84,11 @@ def test_both_ports_lead_a_browser_to_the_console_unless_it_is_off():
         assert status == 403 and store.console.encode() in page
         assert all(b"AccessDenied" in fetch(url)[2] for url in [store.s3_url, store.admin_url])
 
-        (store.folder / "off.toml").write_text("[admin]\nconsole = false\n")
-        store.restart("--config", "off.toml")
+        settings = store.folder / "serve.toml"
+        settings.write_text("[admin]\nconsole = false\n")
+        store.restart()
         assert all(b"AccessDenied" in fetch(url, headers=BROWSER)[2] for url in [store.s3_url, store.console])
+        settings.write_text("")
         store.restart()
         log = (store.folder / "serve.log").read_text()
         assert store.console in log and "sign-in" not in log

@@ -26,7 +26,8 @@ def set_default(store, bucket, key):
 @everywhere
 def test_objects_are_encrypted_by_request_and_by_default(store, bucket):
     s3, first_part = client(store, "s3"), os.urandom(5 << 20)
-    s3.put_object(Bucket=bucket, Key="asked", Body=SECRET_TEXT, **KMS, **context(team="a"))
+    response = s3.put_object(Bucket=bucket, Key="asked", Body=SECRET_TEXT, **KMS, **context(team="a"))
+    assert json.loads(base64.b64decode(response["SSEKMSEncryptionContext"])) == {"team": "a"}
     set_default(store, bucket, "alias/other")
     s3.put_object(Bucket=bucket, Key="default", Body=SECRET_TEXT)
     s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/asked")

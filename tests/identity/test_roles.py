@@ -170,6 +170,7 @@ policies = ["read-write"]
     assert len(apply(text)) == 3 and apply(text) == []
     assert apply(text.replace("acme/app", "acme/web").replace('["holdfast"]', '["sts"]')) == [
         f"set OpenID Connect provider https://{name}.example/realms/A", f"set the trust policy of role {name}"]
+    assert '"sts"' in store.admin(f"iam oidc-provider show https://{name}.example/realms/A")
     assert "repo:acme/web:*" in store.admin(f"iam role show {name}")
     exported = store.admin("export")
     assert f"{name}.example/realms/A" in exported and 'max_session = "2h"' in exported and apply(exported) == []

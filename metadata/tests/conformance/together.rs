@@ -69,7 +69,7 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 const BACK_TO_SCHEMA_11: &str = "\
     DROP TABLE histories, cuts, snapshots, history, kept_versions, dropped_cuts, cut_ranges, restores, forks, \
     fork_keys, snapshot_copies; ALTER TABLE buckets DROP COLUMN history_flags; \
-    DROP TABLE console_records, sessions; \
+    DROP TABLE console_records, iam_sessions; \
     DROP TABLE demand_copies, demand_totals, read_reports, deleted_keys, head_floor, head_backfill; \
     DROP TABLE placement_sets, set_members, changed_blobs, placement_index, move_tasks; \
     DROP FUNCTION holdfast_note_changed_blob CASCADE; \
