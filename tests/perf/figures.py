@@ -34,7 +34,7 @@ class Server:
     scheme = "http"
     environment = KEYS
 
-    def __init__(self, binary, folder, tls=False):
+    def __init__(self, binary, folder, tls=False, config=""):
         self.binary = binary
         self.folder = tempfile.mkdtemp(prefix="holdfast-perf-", dir=folder)
         trust = None
@@ -48,6 +48,9 @@ class Server:
         self.admin = f"{self.scheme}://127.0.0.1:{admin}"
         command = [binary, "serve", "--data", self.folder + "/data", "--listen", self.host]
         command += ["--admin-listen", f"127.0.0.1:{admin}"]
+        if config:
+            pathlib.Path(self.folder, "holdfast.toml").write_text(config)
+            command += ["--config", f"{self.folder}/holdfast.toml"]
         self.process = subprocess.Popen(command, env={**os.environ, **self.environment, "HOLDFAST_LOG": "error"},
                                         stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 60
