@@ -4,22 +4,25 @@
 Each row compares two cases that take turns on the same servers. Large buckets hold empty objects that are inserted by
 SQL. Needs PostgreSQL and boto3, as tests/run installs them:
 
-    cargo build --release && target/venv/bin/python tests/perf/snapshots.py [--keys N] [--repeat N]
+    cargo build --release && target/venv/bin/python tests/perf/snapshots.py [--keys N] [--repeat N] [--seconds N]
 """
 
 import argparse
+import concurrent.futures
 import contextlib
 import itertools
 import json
 import os
 import pathlib
+import random
+import re
 import sqlite3
 import statistics
 import subprocess
 import tempfile
-import threading
 import time
 import urllib.request
+import uuid
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -31,8 +34,8 @@ from figures import KEYS, ROOT, Server
 from cluster import Cluster, cpu_seconds
 
 PAGE = 1000
-PUTS = "put --size 4KiB --concurrency 16 --count 3000"
-PACED_PUTS = "put --size 4KiB --concurrency 16 --rate 200 --duration 8s"
+PUTS = "put --size 4KiB --concurrency 16 --count 1000"
+PACED_WRITERS, PACED_PAUSE = 4, 0.02
 NAMES = (f"n{number}" for number in itertools.count())
 
 
@@ -65,11 +68,11 @@ class Store:
         self.send("POST", f"/{bucket}?x-holdfast-snapshot={name}")
         return name
 
-    def bench(self, bucket: str, line: str) -> tuple[int, float]:
-        """The number of PUTs, and their 99th percentile in ms."""
+    def bench(self, bucket: str, line: str) -> int:
+        """The number of PUTs."""
         command = [self.binary, "bench", *line.split(), "--bucket", bucket, "--endpoint", self.s3, "--json"]
         report = json.loads(subprocess.run(command, env=os.environ | KEYS, stdout=subprocess.PIPE, check=True).stdout)
-        return report["operations"], report["by_operation"]["put"]["latency_ms"]["p99"]
+        return int(report["operations"])
 
     def insert(self, bucket: str, count: int, key: str) -> None:
         """Inserts the rows that PUTs of new empty objects leave. `key` is an SQL expression of the number `i`."""
@@ -115,7 +118,10 @@ def cluster(binary: str) -> Iterator[Store]:
 
 def compare(name: str, cases: list[Callable[[], float]], repeat: int) -> None:
     runs = [[case() for case in cases] for _ in range(repeat)]
-    first, second = map(statistics.median, zip(*runs, strict=True))
+    show(name, *map(statistics.median, zip(*runs, strict=True)))
+
+
+def show(name: str, first: float, second: float) -> None:
     print(f"| {name} | {first:.2f} | {second:.2f} | {second / first:.2f} |", flush=True)
 
 
@@ -134,9 +140,9 @@ def writes(store: Store, repeat: int) -> None:
         if bucket == kept:
             store.snapshot(bucket)
         before = cpu_seconds(store.pids)
-        puts, _ = store.bench(bucket, f"{PUTS} --prefix {prefix}")
+        puts = store.bench(bucket, f"{PUTS} --prefix {prefix}")
         # The worker's share counts too.
-        time.sleep(2)
+        time.sleep(1)
         return float(cpu_seconds(store.pids) - before) * 1000 / puts
 
     for bucket in [plain, kept]:
@@ -145,29 +151,34 @@ def writes(store: Store, repeat: int) -> None:
             [lambda: cpu_ms(plain, next(NAMES)), lambda: cpu_ms(kept, next(NAMES))], repeat)
     compare("the same for an overwrite", [lambda: cpu_ms(plain, "old"), lambda: cpu_ms(kept, "old")], repeat)
 
-    def p99_ms(each_second: Callable[[str], object]) -> float:
-        stop = threading.Event()
 
-        def tick() -> None:
-            while not stop.wait(1):
-                each_second(kept)
+def latencies(store: Store, seconds: int) -> None:
+    """One load of PUTs, with a snapshot in every second second. So the machine's noise affects both cases alike."""
+    bucket, began = store.bucket(), time.monotonic()
+    samples: list[list[float]] = [[], []]
+    store.snapshot(bucket)
 
-        thread = threading.Thread(target=tick)
-        thread.start()
-        try:
-            return store.bench(kept, f"{PACED_PUTS} --prefix {next(NAMES)}")[1]
-        finally:
-            stop.set()
-            thread.join()
+    def write() -> None:
+        while (now := time.monotonic() - began) < seconds:
+            samples[int(now) % 2].append(timed(store.send, "PUT", f"/{bucket}/{uuid.uuid4()}", {"text": "x" * 4096})())
+            time.sleep(random.expovariate(1 / PACED_PAUSE))
 
-    compare("p99 of PUTs in ms, without and with a snapshot each second",
-            [lambda: p99_ms(lambda _: None), lambda: p99_ms(store.snapshot)], repeat)
+    with concurrent.futures.ThreadPoolExecutor(PACED_WRITERS) as pool:
+        writers = [pool.submit(write) for _ in range(PACED_WRITERS)]
+        for second in range(1, seconds, 2):
+            time.sleep(max(0, began + second + 0.3 - time.monotonic()))
+            store.snapshot(bucket)
+        for writer in writers:
+            writer.result()
+    show("p99 of PUTs in ms, in seconds without and with a snapshot", *(statistics.quantiles(it, n=100)[-1] for it in samples))
 
 
 def listings(store: Store) -> None:
+    def entries(bucket: str, query: str = "") -> int:
+        return int(re.findall(rb"<KeyCount>(\d+)<", store.send("GET", f"/{bucket}?list-type=2{query}"))[0])
+
     def page(bucket: str, query: str) -> None:
-        found = store.send("GET", f"/{bucket}?list-type=2{query}")
-        if f"<KeyCount>{PAGE}<".encode() not in found:
+        if entries(bucket, query) != PAGE:
             raise SystemExit(f"the page of {bucket} is not full")
 
     def row(name: str, bucket: str, snapshot: str, query: str = "", repeat: int = 30) -> None:
@@ -177,8 +188,21 @@ def listings(store: Store) -> None:
     store.insert(bucket, 2 * PAGE, "(100000 + i) || '/'")
     snapshot = store.snapshot(bucket)
     row("ms of a page of 1,000 keys, live and of a snapshot", bucket, snapshot)
+    unread = [store.snapshot(bucket) for _ in range(9)]
     store.insert(bucket, 200 * PAGE, "(100000 + i / 100) || '/' || i")
-    row("the same after the bucket has grown a hundredfold, first listing", bucket, snapshot, repeat=1)
+    lengths = []
+
+    def first_page() -> float:
+        alias = f"{bucket}--{unread.pop()}-s3alias"
+        milliseconds = timed(lambda: lengths.append(entries(alias)))()
+        while entries(alias) < PAGE:
+            time.sleep(0.5)
+        return milliseconds
+
+    compare("the same after the bucket has grown a hundredfold, first listing", [timed(page, bucket, ""), first_page], len(unread))
+    print(f"| keys on that first page | {PAGE} | {statistics.median(lengths)} | |")
+    while entries(f"{bucket}--{snapshot}-s3alias") < PAGE:
+        time.sleep(0.5)
     row("later listings", bucket, snapshot)
     row("a page of 1,000 folders of 100 keys", bucket, store.snapshot(bucket), "&delimiter=%2F", 10)
     bucket = store.bucket()
@@ -205,12 +229,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--binary", default=str(ROOT / "target/release/holdfast"))
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys of the large bucket (default: a million)")
-    parser.add_argument("--repeat", type=int, default=5, help="runs of each load of PUTs (default: 5)")
+    parser.add_argument("--repeat", type=int, default=15, help="runs of each load of PUTs (default: 15)")
+    parser.add_argument("--seconds", type=int, default=120, help="length of the load for latencies (default: 120)")
     options = parser.parse_args()
     for start in [serve, cluster]:
         print(f"\n| {start.__name__} | first | second | ratio |\n|---|---|---|---|")
         with start(options.binary) as store:
             writes(store, options.repeat)
+            latencies(store, options.seconds)
             listings(store)
             sizes(store, options.keys)
 
