@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 from calls import ACCOUNT, client, error_of, everywhere, gateways, new_key_line, refusal
-from lab import PORTS, ROOT, Serve, fetch, wait
+from lab import BINARY, PORTS, ROOT, Serve, fetch, wait
 
 KMS = {"ServerSideEncryption": "aws:kms"}
 SECRET_TEXT = b"plain text that no drive may hold. " * 9000
@@ -73,6 +73,21 @@ def test_a_new_line_in_the_key_file_rotates_a_key(store, bucket, key_file):
     assert store.read(bucket, "1") == b"x"
     assert "no longer accepts" in refusal(s3.get_object, Bucket=bucket, Key="0")["Error"]["Message"]
     key_file.write_text(base + "".join(lines))
+
+
+def test_a_copy_to_another_region_needs_no_key(cluster, name, key_file):
+    cluster.admin(f"policy create {name} --copies 2 --region-copy west")
+    cluster.admin(f"bucket create {name} --policy {name}")
+    cluster.s3.put_object(Bucket=name, Key="a", Body=SECRET_TEXT, **KMS)
+    hidden = key_file.rename(key_file.with_name("hidden"))
+    try:
+        worker = cluster.run("w2", BINARY, "worker", "--config", "w2.toml", "--data", "w2", "--admin-listen", f"127.0.0.1:{next(PORTS)}")
+        wait("the copy", lambda: cluster.s3.head_object(Bucket=name, Key="a")["ReplicationStatus"] == "COMPLETED")
+        worker.terminate()
+        worker.wait()
+    finally:
+        hidden.rename(key_file)
+    assert cluster.read(name, "a") == SECRET_TEXT
 
 
 class Vault:
