@@ -289,7 +289,7 @@ fn new_token() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// What the session token of a cookie is made from. Share links contain it, so it must not reveal the cookie.
+/// The random part of a cookie's session token. Share links contain it, so it must not reveal the cookie.
 fn seed(token: &str) -> String {
     hash(&["session token", token])
 }

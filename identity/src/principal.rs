@@ -51,7 +51,7 @@ pub struct Identity {
     pub session: Option<SessionFacts>,
 }
 
-/// What sets temporary credentials apart from a permanent key.
+/// The origin and issue time of temporary credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionFacts {
     /// How they were obtained.

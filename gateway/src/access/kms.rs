@@ -9,7 +9,7 @@ use super::check::{Check, refusal};
 use crate::request::Request;
 use crate::s3::error::S3Error;
 
-/// What a key is used for.
+/// The operation that a key is needed for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum KeyUse {
     Encrypt,

@@ -109,7 +109,7 @@ impl Trail {
         self.note(|it| it.source = Some(source.to_owned()));
     }
 
-    /// What it changed or obtained. Must not hold a secret.
+    /// A description of its change or result. Must not hold a secret.
     pub fn detail(&self, text: impl Into<String>) {
         self.note(|it| it.detail = Some(text.into()));
     }

@@ -81,7 +81,7 @@ pub struct AuditEvent {
     pub decisions: Vec<AuditDecision>,
 }
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditPrincipal {

@@ -30,7 +30,7 @@ pub use self::recent::TracePage;
 pub use self::target::{AuditTarget, BucketTarget, FileTarget, WebhookTarget};
 use crate::metrics::Metrics;
 
-/// What happens to requests while the target can't be written.
+/// The handling of requests while the target can't be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
     /// They get 503. No response begins before its event is durable.

@@ -30,7 +30,7 @@ pub struct NewKey {
     pub policy: Option<String>,
 }
 
-/// What a new key inherits from its creator.
+/// The expiry and policy that a new key inherits from its creator.
 #[derive(Debug, Clone, Default)]
 pub struct KeyBounds {
     /// Its latest expiry.
@@ -242,7 +242,7 @@ impl Session {
         self.check_may_hold(key, owner).await
     }
 
-    /// What a key that the caller creates inherits. Fails if the caller's own key has been revoked.
+    /// The bounds on keys that the caller creates. Fails if the caller's own key has been revoked.
     pub async fn key_bounds(&self) -> Result<KeyBounds> {
         let mut bounds = KeyBounds::default();
         if let Some(id) = self.caller.permanent_key() {

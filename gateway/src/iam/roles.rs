@@ -34,9 +34,9 @@ pub struct NewRole<'a> {
 /// The settings of a role that are to change.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RoleUpdate<'a> {
-    /// Who may assume it.
+    /// Its trust policy.
     pub trust: Option<&'a str>,
-    /// What it is for.
+    /// Its description.
     pub description: Option<&'a str>,
     /// The longest duration of its sessions.
     pub max_session_seconds: Option<u32>,

@@ -74,7 +74,7 @@ pub struct Caller {
     pub identity: Arc<Identity>,
 }
 
-/// What the metadata knows of a key's secret.
+/// A key's secret, or the salt that it is derived from.
 #[derive(Clone)]
 pub enum CallerSecret {
     /// The secret of a permanent key.
