@@ -87,6 +87,13 @@ pub(crate) use website::stored_website;
 pub struct Gateway {
     metadata: Metadata,
     blobs: Blobs,
+    state: Arc<GatewayState>,
+}
+
+/// The fields of a [`Gateway`] that are the same for all requests, behind one reference count because each request
+/// clones the gateway.
+#[derive(Clone)]
+pub struct GatewayState {
     region: Region,
     default_policy: Arc<str>,
     metrics: Metrics,
@@ -97,6 +104,14 @@ pub struct Gateway {
     batch_memory: Arc<get_objects::BatchMemory>,
     read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
+}
+
+impl std::ops::Deref for Gateway {
+    type Target = GatewayState;
+
+    fn deref(&self) -> &GatewayState {
+        &self.state
+    }
 }
 
 /// What a gateway is made of.
@@ -122,10 +137,8 @@ impl Gateway {
     /// A gateway over these parts.
     #[must_use]
     pub fn new(parts: GatewayParts) -> Self {
-        Self {
+        let state = GatewayState {
             read_counter: demand::ReadCounter::new(parts.metadata.clone()),
-            metadata: parts.metadata,
-            blobs: parts.blobs,
             region: parts.region,
             default_policy: parts.default_policy.into(),
             metrics: parts.metrics,
@@ -135,19 +148,24 @@ impl Gateway {
             tasks: TaskTracker::new(),
             batch_memory: Arc::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
+        };
+        Self {
+            metadata: parts.metadata,
+            blobs: parts.blobs,
+            state: Arc::new(state),
         }
     }
 
     /// Serves SSE-KMS with these keys.
     #[must_use]
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
-        self.kms = kms;
+        Arc::make_mut(&mut self.state).kms = kms;
         self
     }
 
     /// What it counts.
     #[must_use]
-    pub const fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 

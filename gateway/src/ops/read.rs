@@ -119,19 +119,20 @@ impl Handler {
             None => {
                 let stretch = range.start.saturating_add(FIRST_STRETCH_BYTES);
                 let stretch = range.start..range.end.min(stretch);
-                self.metadata.slices(version.uid, stretch).await?
+                Box::pin(self.metadata.slices(version.uid, stretch)).await?
             }
         };
         let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
             return Ok(None);
         };
-        let mut reading = Reading::new(self, version, range.clone(), slices, key);
+        // The stream moves its state for each block, so that is boxed. Rare steps are boxed to keep the futures small.
+        let mut reading = Box::new(Reading::new(self, version, range.clone(), slices, key));
         reading.counted = counted;
         let rest = async {
             if mapped >= range.end {
                 return Ok(Vec::new());
             }
-            self.metadata.slices(version.uid, mapped..range.end).await
+            Box::pin(self.metadata.slices(version.uid, mapped..range.end)).await
         };
         let (first, rest) = tokio::join!(reading.next(), rest);
         let rest = rest?;
@@ -178,7 +179,8 @@ impl Handler {
             return slice;
         }
         // Without an answer, the place that is known will do.
-        let places = timeout(NEAREST_WAIT, self.metadata.everywhere(slice.blob.blob)).await;
+        let places = self.metadata.everywhere(slice.blob.blob);
+let places = Box::pin(timeout(NEAREST_WAIT, places)).await;
         let mut places = places.ok().and_then(Result::ok).unwrap_or_default();
         self.blobs.sort_nearest_first(&mut places);
         match places.into_iter().next() {
@@ -290,7 +292,7 @@ impl Reading {
                 }
                 let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
-                    Err(Failure::Key(Unopened::MasterKey(_))) => self.begin_rewrapped().await?,
+                    Err(Failure::Key(Unopened::MasterKey(_))) => Box::pin(self.begin_rewrapped()).await?,
                     begun => begun?,
                 }
                 continue;
@@ -302,7 +304,7 @@ impl Reading {
                     current.looked_again = LookedAgain::No;
                     return Ok(Some(bytes));
                 }
-                Some(Err(OpenError::Source(error))) => self.look_again(error).await?,
+                Some(Err(OpenError::Source(error))) => Box::pin(self.look_again(error)).await?,
                 Some(Err(OpenError::Tampered(tampered))) => return Err(tampered.into()),
                 None if self.at == current.end => self.current = None,
                 None => return Err(Failure::Hole { at: self.at }),

@@ -46,13 +46,14 @@ pub(super) async fn whole(
     object: String,
     bytes: ByteStream,
 ) -> Result<ByteStream, S3Error> {
-    let mut whole = Whole {
+    // Boxed, because the stream moves its state for each block.
+let mut whole = Box::new(Whole {
         bytes,
         sum: sum_of(version)?,
         left: version.size,
         has_begun: false,
         object,
-    };
+    });
     let first = match whole.next().await {
         None => return Ok(stream::empty().boxed()),
         Some(first) => first?,

@@ -124,8 +124,8 @@ fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
 
 /// A host without port and final dot, in lower case.
 fn plain(host: &str) -> String {
-    let host = without_port(host).to_ascii_lowercase();
-    host.strip_suffix('.').map_or(host.clone(), str::to_owned)
+    let host = without_port(host);
+    host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
 
 pub(super) fn without_port(host: &str) -> &str {

@@ -242,6 +242,8 @@ async fn drive<S: HttpService>(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
     let mut tick = ticks(&shared.limits);
     let mut stopping = false;
+    // Each poll locks the token, so connections must not share one.
+    let (stop, abort) = (shared.stop.child_token(), shared.abort.child_token());
     loop {
         tokio::select! {
             result = connection.as_mut() => {
@@ -253,7 +255,7 @@ async fn drive<S: HttpService>(
                 }
                 return;
             }
-            () = shared.stop.cancelled(), if !stopping => {
+            () = stop.cancelled(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
@@ -261,7 +263,7 @@ async fn drive<S: HttpService>(
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = shared.abort.cancelled() => {
+            () = abort.cancelled() => {
                 return shared.closes(activity, peer.address, AbortReason::Shutdown);
             }
             _ = tick.tick() => match activity.verdict(&shared.limits) {
@@ -345,7 +347,9 @@ async fn call<S: HttpService>(
     request: Request<RequestBody>,
     id: RequestId,
 ) -> Response<S::Body> {
-    match AssertUnwindSafe(service.call(request)).catch_unwind().await {
+    // Unboxed, the handler's state would be copied several times per request, and stay allocated with the connection.
+    let handler = Box::pin(service.call(request));
+    match AssertUnwindSafe(handler).catch_unwind().await {
         Ok(response) => response,
         Err(_panic) => {
             error!("a request's handler panicked");

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -69,6 +69,20 @@ impl Socket {
         SockRef::from(&*self.stream).shutdown(Shutdown::Write)
     }
 
+    /// A read that does not fill `buf` has emptied the socket. Clearing the readiness then saves the system call that
+    /// would find it empty. tokio's own `poll_read` does the same, but needs the stream for itself.
+    fn try_read(&self, buf: &mut ReadBuf<'_>) -> io::Result<()> {
+        let mut is_drained = false;
+        let read = self.stream.try_io(Interest::READABLE, || {
+            is_drained = self.stream.try_read_buf(buf)? > 0 && buf.remaining() > 0;
+            match is_drained {
+                true => Err(io::ErrorKind::WouldBlock.into()),
+                false => Ok(()),
+            }
+        });
+        if is_drained { Ok(()) } else { read }
+    }
+
     fn written(&self, result: io::Result<usize>) -> Option<io::Result<usize>> {
         match result {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
@@ -109,8 +123,8 @@ impl AsyncRead for Socket {
         }
         loop {
             ready!(self.stream.poll_read_ready(cx))?;
-            match self.stream.try_read_buf(buf) {
-                Ok(_) => return Poll::Ready(Ok(())),
+            match self.try_read(buf) {
+                Ok(()) => return Poll::Ready(Ok(())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }

@@ -40,6 +40,8 @@ fn head(
 ) -> Response<ResponseBody> {
     let mut response = bare(StatusCode::OK);
     let headers = response.headers_mut();
+    // A usual response has a dozen, with those that the pipeline and the server add.
+    headers.reserve(12);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     headers.put(ETAG, &object.etag.quoted());
     headers.put(LAST_MODIFIED, &object.last_modified.http_date());

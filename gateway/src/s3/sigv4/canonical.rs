@@ -24,7 +24,9 @@ const PATH: &AsciiSet = &QUERY.remove(b'/');
 #[must_use]
 pub fn encode_path(raw: &str) -> String {
     let decoded: Cow<'_, [u8]> = percent_decode_str(raw).into();
-    percent_encode(&decoded, PATH).to_string()
+    let mut encoded = String::with_capacity(raw.len());
+    encoded.extend(percent_encode(&decoded, PATH));
+    encoded
 }
 
 /// A query name or value as S3 signs it. `decoded` is its bytes.

@@ -19,6 +19,9 @@ pub fn is_signed(head: &Parts) -> bool {
 /// The access key that the request names, in either version of the signature.
 #[must_use]
 pub fn claimed_access_key(head: &Parts) -> Option<String> {
+    if let Some(access_key) = header::access_key(&head.headers) {
+        return Some(access_key.to_owned());
+    }
     match claim(head) {
         Some(claim) => Some(claim.access_key),
         None => sigv2::claimed_access_key(head),

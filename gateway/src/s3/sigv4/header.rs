@@ -5,7 +5,7 @@ use http::header::AUTHORIZATION;
 
 use super::error::AuthError;
 use super::key::ALGORITHM;
-use super::scope::{AmzDate, CredentialScope, parse_credential};
+use super::scope::{AmzDate, CredentialScope, parse_credential, split_credential};
 
 /// What a request claims of itself, wherever it says so.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +20,17 @@ pub(super) struct Claim {
 
 /// Reads the claim of the one `Authorization` header.
 pub(super) fn parse(headers: &HeaderMap) -> Result<Claim, AuthError> {
+    parse_fields(fields(headers)?, signed_at(headers)?)
+}
+
+/// The access key that [`parse`] returns if it succeeds, at a fraction of the cost.
+pub(super) fn access_key(headers: &HeaderMap) -> Option<&str> {
+    let [credential, ..] = split_fields(fields(headers).ok()?).ok()?;
+    Some(split_credential(credential?)?[0])
+}
+
+/// The header's text after the algorithm.
+fn fields(headers: &HeaderMap) -> Result<&str, AuthError> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
         return Err(AuthError::SeveralMechanisms);
@@ -36,10 +47,11 @@ pub(super) fn parse(headers: &HeaderMap) -> Result<Claim, AuthError> {
         }
         _ => return Err(AuthError::UnsupportedType),
     }
-    parse_fields(fields, signed_at(headers)?)
+    Ok(fields)
 }
 
-fn parse_fields(fields: &str, date: AmzDate) -> Result<Claim, AuthError> {
+/// The values of `Credential`, `SignedHeaders` and `Signature`.
+fn split_fields(fields: &str) -> Result<[Option<&str>; 3], AuthError> {
     let (mut credential, mut signed_headers, mut signature) = (None, None, None);
     for field in fields.split(',') {
         let (name, value) = field
@@ -56,6 +68,11 @@ fn parse_fields(fields: &str, date: AmzDate) -> Result<Claim, AuthError> {
             return Err(malformed("it has a duplicate part."));
         }
     }
+    Ok([credential, signed_headers, signature])
+}
+
+fn parse_fields(fields: &str, date: AmzDate) -> Result<Claim, AuthError> {
+    let [credential, signed_headers, signature] = split_fields(fields)?;
     let missing = || {
         malformed(
             "Authorization header requires existence of Credential, SignedHeaders and \

@@ -52,7 +52,8 @@ impl AmzDate {
     /// The day, as a scope has it: `20130524`.
     #[must_use]
     pub fn day(self) -> String {
-        self.to_string()[..8].to_owned()
+        let (year, month, day) = self.0.to_calendar_date();
+        format!("{year:04}{:02}{day:02}", u8::from(month))
     }
 }
 
@@ -95,12 +96,18 @@ impl fmt::Display for CredentialScope {
 
 /// Splits `ACCESS-KEY/20130524/us-east-1/s3/aws4_request`. An access key may hold slashes: the
 /// scope is the last four parts.
+pub(super) fn split_credential(text: &str) -> Option<[&str; 5]> {
+    let (mut parts, mut found) = ([""; 5], text.rsplitn(5, '/'));
+    for part in parts.iter_mut().rev() {
+        *part = found.next()?;
+    }
+    Some(parts)
+}
+
+/// The access key and the validated scope of a credential.
 pub(super) fn parse_credential(text: &str) -> Result<(String, CredentialScope), &'static str> {
     const SHAPE: &str = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
-    let mut parts = text.rsplitn(5, '/');
-    let mut next = || parts.next().ok_or(SHAPE);
-    let (terminator, service, region, day, access_key) =
-        (next()?, next()?, next()?, next()?, next()?);
+    let [access_key, day, region, service, terminator] = split_credential(text).ok_or(SHAPE)?;
     if terminator != TERMINATOR || access_key.is_empty() {
         return Err(SHAPE);
     }
