@@ -47,6 +47,11 @@ impl Reserve {
         self.bytes > 0 && self.len() == Some(0)
     }
 
+    /// The part of a released reserve that the write-ahead log may use.
+    pub(super) const fn max_log_bytes(&self) -> u64 {
+        self.bytes / 4
+    }
+
     /// Gives it up. Whether there was something to give up.
     pub(super) async fn give_up(&self) -> bool {
         self.on_disk(|reserve| {

@@ -58,6 +58,13 @@ fn try_to_write(database: &Path) -> Option<String> {
     is_full.then(|| full(database))
 }
 
+/// The length of the database's write-ahead log. Blocks.
+pub(super) fn log_bytes(database: &Path) -> u64 {
+    let mut log = database.as_os_str().to_owned();
+    log.push("-wal");
+    std::fs::metadata(log).map_or(0, |found| found.len())
+}
+
 /// Says that the file system of the database is full, in words for an operator.
 pub(super) fn full(database: &Path) -> String {
     format!(

@@ -208,6 +208,25 @@ impl Writer {
         }
     }
 
+    /// On a full disk, checkpoints the write-ahead log before it has used up the reserve: a checkpoint needs free space
+    /// too. SQLite's automatic checkpoint does not limit the log while a long read runs.
+    async fn limit_log(&mut self) -> Result<(), MetadataError> {
+        if self.room.short.is_none()
+            || room::log_bytes(self.files.path()) <= self.room.reserve.max_log_bytes()
+        {
+            return Ok(());
+        }
+        let Some(mut connection) = self.connection.take() else {
+            return Ok(());
+        };
+        let checkpoint = self.bring_in_log(&mut connection).await;
+        self.connection = Some(connection);
+        checkpoint.map_err(|error| {
+            tracing::warn!(%error, "can't checkpoint the metadata on its full disk");
+            MetadataError::NoRoom(room::full(self.files.path()))
+        })
+    }
+
     /// Keeps a journal from now on.
     async fn keep_journal(
         &mut self,
@@ -268,6 +287,10 @@ impl Writer {
         jobs: &mut mpsc::Receiver<Box<dyn Job>>,
     ) -> bool {
         if let Err(error) = self.make_ready().await {
+            fail(group, &error);
+            return true;
+        }
+        if let Err(error) = self.limit_log().await {
             fail(group, &error);
             return true;
         }

@@ -254,7 +254,8 @@ async fn emptied_while_full(disk: SmallDisk, has_journal: bool) {
     let shelves = journal::shelves(drives.path(), 3);
     let place = Place::Sqlite(Arc::clone(&disk.folder));
     let mut config = place.config("reserve");
-    config.reserve_bytes = 4 << 20;
+    // Less than the 4 MB of log at which SQLite checkpoints by itself.
+    config.reserve_bytes = 3 << 20;
     let clock = Arc::new(ManualClock::new(START_MS));
     let open = async || {
         let metadata = Metadata::open(&config, region(), clock.clone()).await;
