@@ -123,6 +123,8 @@ pub struct BlobOwners {
     pub known: Vec<BlobOwner>,
     /// Whether the blob has more than [`Self::LIMIT`], so that some may be missing.
     pub is_truncated: bool,
+    /// Whether one is in a bucket with history or object lock, which protect it against that bucket's clients.
+    pub is_protected: bool,
 }
 
 impl BlobOwners {

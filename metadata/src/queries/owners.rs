@@ -4,8 +4,9 @@ use holdfast_types::BlobId;
 
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
-use crate::model::Attributes;
+use crate::model::{Attributes, BucketLock};
 use crate::reencode::{BlobOwner, BlobOwners};
+use crate::snapshots::HistoryFlags;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// The owners of each blob, in one round trip.
@@ -23,7 +24,8 @@ pub(crate) async fn of_blobs(
 fn of_blob(blob: &BlobId) -> Statement<'_> {
     Statement::new(
         "SELECT buckets.policy, COALESCE(versions.key, kept.key, staged.key, uploads.key), \
-         COALESCE(versions.attributes, kept.attributes, uploads.attributes), staged.detail \
+         COALESCE(versions.attributes, kept.attributes, uploads.attributes), staged.detail, \
+         buckets.history_flags, buckets.object_lock \
          FROM (SELECT DISTINCT owner FROM slices WHERE blob_id = $1 LIMIT $2) AS refs \
          LEFT JOIN versions ON versions.uid = refs.owner \
          LEFT JOIN kept_versions AS kept ON kept.uid = refs.owner \
@@ -37,7 +39,7 @@ fn of_blob(blob: &BlobId) -> Statement<'_> {
 }
 
 fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
-    let mut known = Vec::new();
+    let (mut known, mut is_protected) = (Vec::new(), false);
     for row in rows {
         let Some(bucket_policy) = row.optional_text(0)? else {
             continue;
@@ -47,6 +49,8 @@ fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
             Ok(Some(staged)) => staged.attributes,
             _ => row.json(2).unwrap_or_default(),
         };
+        is_protected |= HistoryFlags::from_bits(row.optional_number(4)?).is_on
+            || BucketLock::read(row.optional_text(5)?.as_deref()) != BucketLock::Off;
         known.push(BlobOwner {
             key: row.bytes(1)?,
             storage_class: attributes.storage_class,
@@ -56,5 +60,6 @@ fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
     Ok(BlobOwners {
         known,
         is_truncated: rows.len() > BlobOwners::LIMIT,
+        is_protected,
     })
 }

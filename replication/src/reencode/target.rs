@@ -5,6 +5,7 @@
 //! - Among the layouts that do, a hottest owner's is taken (`holdfast_metadata::storage_class`). If several are equally
 //!   hot, a job follows the one that it meets first, and a layout check accepts the layout of any of them.
 //! - If no hottest owner's layout is strong enough, a blob keeps one that is, or gets that of the owner that needs most.
+//! - Clients cause layout checks, so in a bucket with history or object lock only a job lowers a blob's redundancy.
 //! - The drive class is that of the owner whose layout is taken. A blob on another class moves even if its layout is right.
 
 use std::collections::BTreeMap;
@@ -98,9 +99,10 @@ impl Policies {
             return None;
         }
         // An unknown owner may need what the blob has now.
+        let may_weaken = !owners.is_truncated && !owners.is_protected;
         wishes
             .best()
-            .filter(|target| !owners.is_truncated || target.layout.m() >= now.m())
+            .filter(|target| may_weaken || target.layout.m() >= now.m())
     }
 }
 

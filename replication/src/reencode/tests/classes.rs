@@ -6,6 +6,7 @@ use holdfast_metadata::lifecycle::{
 };
 use holdfast_metadata::model::{Attributes, LockState, OpId, Origin, Policy};
 use holdfast_metadata::reencode::JobKind;
+use holdfast_metadata::snapshots::{NewSnapshot, SnapshotName};
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{FailureDomain, FragmentStore as _, SizeRule};
 
@@ -187,6 +188,28 @@ async fn a_hotter_copy_does_not_lower_the_redundancy_of_its_source() {
     rounds(&mut reencoder(&world)).await;
     assert_eq!(moved_by_a_job(&world).await, 0);
     assert_eq!(layout_of(&world, blob).await, "3+3");
+}
+
+#[tokio::test]
+async fn in_a_bucket_with_a_snapshot_only_a_job_lowers_the_redundancy() {
+    let world = World::new().await;
+    define(&world, "onezone-ia", "5+1").await;
+    define(&world, "glacier", "3+2").await;
+    let (weaker, equal) = (world.put("a").await, world.put("b").await);
+    let snapshot = NewSnapshot {
+        buckets: vec!["films".to_owned()],
+        name: SnapshotName::parse("v1").unwrap(),
+        locked_until_ms: None,
+        regions: Vec::new(),
+    };
+    world.metadata.create_snapshot(snapshot).await.unwrap();
+    transition(&world, "a", "ONEZONE_IA").await;
+    transition(&world, "b", "GLACIER").await;
+    rounds(&mut reencoder(&world)).await;
+    assert_eq!(layout_of(&world, weaker).await, "4+2");
+    assert_eq!(layout_of(&world, equal).await, "3+2");
+    assert_eq!(moved_by_a_job(&world).await, 1);
+    assert_eq!(layout_of(&world, weaker).await, "5+1");
 }
 
 #[tokio::test]
