@@ -2,6 +2,8 @@
 
 import random
 import re
+import time
+import urllib.request
 from urllib.error import HTTPError
 
 import boto3
@@ -48,6 +50,29 @@ def test_errors_are_reported_in_their_place(s3, bucket, get_objects):
     s3.put_object(Bucket=bucket, Key="__errors__/k", Body=b"no error")
     missing, found, beyond, lookalike = get_objects(["missing", "k", ("k", "bytes=4-"), "__errors__/k"])
     assert (missing.code, found, beyond.code, lookalike) == ("NoSuchKey", b"data", "InvalidRange", b"no error")
+
+
+@pytest.mark.parametrize("change", ["none", "key", "policy"])
+def test_a_running_request_follows_the_rights_of_its_caller(holdfast, s3, bucket, narrow_key, monkeypatch, change):
+    s3.put_object(Bucket=bucket, Key="own/large", Body=bytes(3 << 20))
+    s3.put_object(Bucket=bucket, Key="own/last", Body=b"x")
+    iam, user, urlopen = holdfast.client("iam"), f"user-{bucket}", urllib.request.urlopen
+
+    def open_and_pause(request):
+        response = urlopen(request)
+        if change == "key":
+            iam.update_access_key(UserName=user, AccessKeyId=narrow_key[0], Status="Inactive")
+        elif change == "policy":
+            deny = '{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}'
+            iam.put_user_policy(UserName=user, PolicyName="own", PolicyDocument=deny)
+        time.sleep(5)
+        return response
+
+    monkeypatch.setattr(urllib.request, "urlopen", open_and_pause)
+    session = boto3.Session(*narrow_key, region_name=REGION)
+    # More than the sockets can buffer.
+    *_, last = MANUAL["get_objects"](session, holdfast.endpoint, bucket, ["own/large"] * 10 + ["own/last"])
+    assert last == b"x" if change == "none" else last.code == "AccessDenied"
 
 
 def test_a_request_has_up_to_5000_keys(s3, bucket, get_objects):

@@ -11,12 +11,15 @@ mod small;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_identity::Principal;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{LocatedSlice, Version};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 pub(super) use self::memory::BatchMemory;
 use self::memory::Window;
@@ -37,6 +40,9 @@ use crate::s3::op::{
 /// How many ordinary GetObjects of one request run at once.
 const CONCURRENT_GETS: usize = 16;
 
+/// The age at which the caller's rights are loaded again. A slow client can keep a request open for days.
+const RIGHTS_MAX_AGE: Duration = Duration::from_secs(5);
+
 /// A request in progress.
 struct Batch {
     gateway: Handler,
@@ -47,7 +53,9 @@ struct Batch {
     /// For the objects from `sent` on that have been looked up.
     plans: VecDeque<Plan>,
     window: Window,
+    rights_loaded: Instant,
     has_logged_refusal: bool,
+    has_logged_failure: bool,
     _list_memory: Option<OwnedSemaphorePermit>,
 }
 
@@ -93,14 +101,17 @@ impl Handler {
             sent: 0,
             plans: VecDeque::new(),
             window: Window::SMALL,
+            rights_loaded: Instant::now(),
             has_logged_refusal: false,
+            has_logged_failure: false,
             _list_memory: self.batch_memory.reserve_list(&input.objects)?,
         };
         // Until the response begins, a failure of the metadata can still be an S3 error.
         batch.plan_window().await?;
         let pieces = stream::try_unfold(batch, |mut batch| async move {
             let piece = batch.next().await.inspect_err(|error| {
-                tracing::warn!(%error, cause = ?error.cause(), sent = batch.sent, "GetObjects was aborted");
+                let id = &batch.gateway.request.id;
+                tracing::warn!(%id, %error, cause = ?error.cause(), sent = batch.sent, "GetObjects was aborted");
             });
             piece.map(|piece| piece.map(|piece| (piece, batch)))
         });
@@ -169,6 +180,9 @@ impl Batch {
         if self.sent == self.input.objects.len() {
             return Ok(None);
         }
+        if self.rights_loaded.elapsed() >= RIGHTS_MAX_AGE {
+            Box::pin(self.reload_rights()).await?;
+        }
         if self.plans.is_empty() {
             self.plan_window().await?;
         }
@@ -177,10 +191,52 @@ impl Batch {
             left = left.and_then(|left| left.checked_sub(plan.memory_bytes()));
             left.is_some()
         });
-        Ok(Some(match fitting.count() {
+        let piece = match fitting.count() {
             0 => self.stream_one().await,
             count => self.buffer(count).await,
-        }))
+        };
+        self.log_first_failure(&piece);
+        Ok(Some(piece))
+    }
+
+    /// Makes the current policies decide on the remaining keys. A caller whose key has ended continues as anonymous.
+    async fn reload_rights(&mut self) -> Result<(), S3Error> {
+        let (name, signer) = (&self.input.bucket, self.gateway.request.identity());
+        let access_key = signer.map(|it| it.access_key_id.as_str());
+        let context = self.gateway.load_context(access_key, Some(name)).await?;
+        // A name can belong to another bucket by now, and an access key to another user.
+        let bucket = context
+            .bucket
+            .filter(|it| it.bucket.id == self.bucket.bucket.id);
+        self.bucket = bucket.ok_or_else(|| S3Error::no_such_bucket(name))?;
+        let identity = (context.caller.map(|it| Arc::clone(&it.identity)))
+            .filter(|it| signer.is_some_and(|signer| signer.arn() == it.arn()));
+        let request = Arc::make_mut(&mut self.gateway.request);
+        request.bucket = Some(Arc::clone(&self.bucket));
+        if !request.is_internal {
+            request.principal = identity.map_or(Principal::Anonymous, Principal::Signed);
+        }
+        self.plans.clear();
+        self.rights_loaded = Instant::now();
+        Ok(())
+    }
+
+    /// The request's own log line says 200, so a failure of the server is logged and counted here, once per request.
+    fn log_first_failure(&mut self, piece: &ObjectsPiece) {
+        let (ObjectsPiece::Buffered(objects), false) = (piece, self.has_logged_failure) else {
+            return;
+        };
+        let mut errors = objects
+            .iter()
+            .filter_map(|(key, it)| Some((key.as_str(), it.as_ref().err()?)));
+        if let Some((key, error)) = errors.find(|it| it.1.status().is_server_error()) {
+            self.has_logged_failure = true;
+            let (id, operation) = (&self.gateway.request.id, OperationKind::GetObjects.name());
+            self.gateway
+                .metrics
+                .refused(operation, error.code().as_str());
+            tracing::warn!(%id, key, %error, cause = ?error.cause(), "GetObjects could not read an object");
+        }
     }
 
     /// Authorizes and looks up the next keys.
@@ -244,7 +300,7 @@ impl Batch {
         self.sent += 1;
         match output {
             Ok(output) => ObjectsPiece::Streamed(object.key.clone(), Box::new(output)),
-            Err(error) => ObjectsPiece::Buffered(vec![(object.key.clone(), Err(logged(error)))]),
+            Err(error) => ObjectsPiece::Buffered(vec![(object.key.clone(), Err(error))]),
         }
     }
 
@@ -276,7 +332,7 @@ impl Batch {
         let mut got = got.into_iter();
         let mut read = Vec::with_capacity(count);
         for (object, outcome) in objects.iter().zip(outcomes) {
-            let Some(outcome) = outcome.or_else(|| got.next()?.map_err(logged).transpose()) else {
+            let Some(outcome) = outcome.or_else(|| got.next()?.transpose()) else {
                 // It has grown. It is streamed next, and the objects after it are read again.
                 self.plans[read.len()] = Plan::STREAM;
                 break;
@@ -287,12 +343,4 @@ impl Batch {
         self.sent += read.len();
         ObjectsPiece::Buffered(read)
     }
-}
-
-/// The request's own log line says 200, so the server's failures are logged here.
-fn logged(error: S3Error) -> S3Error {
-    if error.status().is_server_error() {
-        tracing::warn!(%error, cause = ?error.cause(), "GetObjects could not read an object");
-    }
-    error
 }

@@ -155,7 +155,8 @@ impl Handler {
                 Ok(Some(bytes)) => Some((Ok(bytes), Some(reading))),
                 Ok(None) => None,
                 Err(failure) => {
-                    tracing::warn!(%failure, at = reading.at, "a read failed partway through the object");
+                    let id = &reading.gateway.request.id;
+                    tracing::warn!(%id, %failure, at = reading.at, "a read failed partway through the object");
                     Some((Err(failure.in_the_middle()), None))
                 }
             }
@@ -180,7 +181,7 @@ impl Handler {
         }
         // Without an answer, the place that is known will do.
         let places = self.metadata.everywhere(slice.blob.blob);
-let places = Box::pin(timeout(NEAREST_WAIT, places)).await;
+        let places = Box::pin(timeout(NEAREST_WAIT, places)).await;
         let mut places = places.ok().and_then(Result::ok).unwrap_or_default();
         self.blobs.sort_nearest_first(&mut places);
         match places.into_iter().next() {
@@ -292,7 +293,9 @@ impl Reading {
                 }
                 let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
-                    Err(Failure::Key(Unopened::MasterKey(_))) => Box::pin(self.begin_rewrapped()).await?,
+                    Err(Failure::Key(Unopened::MasterKey(_))) => {
+                        Box::pin(self.begin_rewrapped()).await?
+                    }
                     begun => begun?,
                 }
                 continue;
