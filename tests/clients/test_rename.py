@@ -1,6 +1,7 @@
 """RenameObject through boto3."""
 
 import datetime
+import json
 import os
 import urllib.parse
 
@@ -14,6 +15,22 @@ WRONG = '"0123456789abcdef0123456789abcdef"'
 
 def keys(s3, bucket):
     return [one["Key"] for one in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+@pytest.mark.parametrize(("parameter", "header", "value"), [
+    ("StorageClass", "storage-class", "GLACIER"), ("ServerSideEncryption", "server-side-encryption", "AES256"),
+    ("WebsiteRedirectLocation", "website-redirect-location", "/elsewhere")])
+def test_a_deny_on_the_target_sees_the_kept_attributes(holdfast, s3, bucket, narrow_key, parameter, header, value):
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/own/target",
+        "Condition": {"StringEquals": {f"s3:x-amz-{header}": value}}}}))
+    s3.put_object(Bucket=bucket, Key="own/denied", **{parameter: value})
+    s3.put_object(Bucket=bucket, Key="own/plain")
+    user = holdfast.client("s3", narrow_key)
+    with pytest.raises(ClientError, match="AccessDenied"):
+        user.rename_object(Bucket=bucket, Key="own/target", RenameSource="own/denied")
+    user.rename_object(Bucket=bucket, Key="own/target", RenameSource="own/plain")
+    assert keys(s3, bucket) == ["own/denied", "own/target"]
 
 
 def test_the_object_keeps_its_parts_and_attributes(s3, bucket):

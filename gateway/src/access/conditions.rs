@@ -144,6 +144,7 @@ impl Check<'_> {
             match &inherited.acl {
                 Some(acl) if is_acl => return acl.get(key),
                 _ if is_tag => return request_tags(&facts.tags, key),
+                _ if facts.operation() == Op::RenameObject => return inherited.headers.get(key),
                 _ => {}
             }
         }

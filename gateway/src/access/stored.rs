@@ -4,7 +4,7 @@
 use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAccess, Permission};
 use holdfast_metadata::groups::GroupWrite;
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::model::{Attributes, Version};
+use holdfast_metadata::model::{Attributes, Encryption, Version};
 
 use super::check::{Check, Stored};
 use super::needs::{self, Need, Scope};
@@ -13,11 +13,13 @@ use crate::request::Request;
 use crate::s3::error::S3Error;
 use crate::s3::op::OperationKind;
 
-/// The tags and ACL that a write takes over, as the values of condition keys.
+/// The attributes that a write takes over, as the values of condition keys.
 #[derive(Clone)]
 pub(super) struct Inherited {
     /// `None` for a private object of the bucket's owner, which several headers could have asked for.
     pub(super) acl: Option<ConditionValues>,
+    /// The storage class, encryption and redirect.
+    pub(super) headers: ConditionValues,
 }
 
 /// Checks that the caller may read the tags of a rename's source, and set them and its ACL at `key`.
@@ -52,6 +54,7 @@ pub(crate) fn authorize_inherited(
     request.facts.tags.clone_from(&attributes.tags);
     request.facts.inherited = Some(Inherited {
         acl: acl.map(|(keys, _)| keys),
+        headers: header_keys(attributes),
     });
     let (check, scope) = (Check::of(&request, object), Scope::Key);
     let mut actions = actions.into_iter().flatten();
@@ -76,6 +79,36 @@ pub(crate) fn authorize_staged(
         version_id: None,
     };
     Check::of(request, object).require(needs::main(kind, None))
+}
+
+/// The condition keys of an upload that asks for this storage class, encryption and redirect.
+fn header_keys(attributes: &Attributes) -> ConditionValues {
+    const ENCRYPTION: &str = "s3:x-amz-server-side-encryption";
+    let none = ConditionValues::default();
+    let mut keys = match &attributes.encryption {
+        None => none,
+        Some(Encryption::ServerKey) => none.with(ENCRYPTION, "AES256"),
+        Some(Encryption::CustomerKey { .. }) => none.with(
+            "s3:x-amz-server-side-encryption-customer-algorithm",
+            "AES256",
+        ),
+        Some(Encryption::Kms(kms)) => none.with(ENCRYPTION, "aws:kms").with(
+            "s3:x-amz-server-side-encryption-aws-kms-key-id",
+            kms.key_id.as_str(),
+        ),
+    };
+    for (key, value) in [
+        ("s3:x-amz-storage-class", attributes.storage_class.as_ref()),
+        (
+            "s3:x-amz-website-redirect-location",
+            attributes.headers.get("x-amz-website-redirect-location"),
+        ),
+    ] {
+        if let Some(value) = value {
+            keys = keys.with(key, value.as_str());
+        }
+    }
+    keys
 }
 
 /// The condition keys of an upload that asks for this ACL, and whether it needs `s3:PutObjectAcl`.
