@@ -221,7 +221,10 @@ impl Drop for Exchange {
                 .record("elapsed_ms", outcome.elapsed.as_secs_f64() * 1000.0);
         }
         self.log(match &outcome {
-            Some(outcome) if outcome.complete => "answered",
+            // HTTP/2 takes the last piece before the client has it.
+            Some(outcome) if outcome.complete && reason != Some(AbortReason::SlowDownload) => {
+                "answered"
+            }
             Some(_) => "the response was aborted",
             None if reason == Some(AbortReason::ClientClosed) => {
                 "the client disconnected before the response"
