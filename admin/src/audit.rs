@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_gateway::audit::AuditEvent;
+use holdfast_gateway::s3::name::BucketName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -121,9 +122,11 @@ async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<Trac
             .map(String::as_str)
             .collect();
         let source = event.source.as_deref().and_then(|it| it.split_once('/'));
+        let source =
+            source.and_then(|(name, key)| Some((BucketName::parse_addressed(name).ok()?, key)));
         event.operation != api::TraceRequests::ACTION.trim_start_matches("admin:")
             && (is_selected(event.bucket.as_deref(), &keys)
-                || source.is_some_and(|(bucket, key)| is_selected(Some(bucket), &[key])))
+                || source.is_some_and(|(bucket, key)| is_selected(Some(bucket.as_str()), &[key])))
             && asked.access_key.as_ref().is_none_or(is_of)
             && statuses
                 .as_ref()

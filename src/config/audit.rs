@@ -77,7 +77,13 @@ impl AuditConfig {
                         .with_context(|| format!("audit.target: can't write {}", path.display()))?,
                 )
             }
-            Destination::Webhook(url) => Box::new(WebhookTarget::new(self.poster(url)?)),
+            Destination::Webhook(url) => {
+                // A mistake in its files must stop the start.
+                self.poster(url.clone())?;
+                let config = self.clone();
+                let open = move || config.poster(url.clone()).map_err(|it| format!("{it:#}"));
+                Box::new(WebhookTarget::new(open))
+            }
             Destination::Bucket(bucket, prefix) => Box::new(BucketTarget {
                 gateway: gateway.clone(),
                 bucket,

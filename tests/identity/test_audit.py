@@ -7,6 +7,7 @@ import json
 import subprocess
 import threading
 import uuid
+from urllib.parse import quote
 
 import pytest
 from botocore.auth import S3SigV4Auth
@@ -56,6 +57,16 @@ def test_the_source_of_a_copy_and_late_refusals_are_recorded(store, bucket):
     assert [(it["action"], it["allowed"]) for it in events(audit_text(store))[request_id]["decisions"]] == [("kms:Decrypt", False)]
 
 
+def test_events_name_the_snapshot(store, bucket):
+    for method, path, headers, detail in [("POST", "?x-holdfast-snapshot=v1", {}, "snapshot v1"),
+                                          ("GET", "/a", {"x-holdfast-as-of": "v1"}, "as of v1"),
+                                          ("POST", "?x-holdfast-snapshot-delete=v1", {}, "snapshot v1")]:
+        request = AWSRequest(method, f"{store.s3_url}/{bucket}{path}", headers)
+        S3SigV4Auth(Credentials(*ROOT_KEY), "s3", "us-east-1").add_auth(request)
+        status, response_headers, _ = fetch(request.url, method, None, dict(request.headers))
+        assert status < 300 and events(audit_text(store))[response_headers["x-amz-request-id"]]["detail"] == detail
+
+
 def test_events_on_a_redirected_standard_stream_are_not_overwritten():
     with Serve('[audit]\ntarget = "/dev/stdout"\nstrict = true') as store:
         store.processes[-1].kill()
@@ -70,7 +81,10 @@ def test_events_on_a_redirected_standard_stream_are_not_overwritten():
 def test_no_event_has_a_secret(store, bucket):
     s3, target, customer_key = client(store, "s3"), {"Bucket": bucket, "Key": "a"}, uuid.uuid4().hex
     url = s3.generate_presigned_url("get_object", target)
-    assert [fetch(it)[0] for it in [url, f"{url}0", url.replace("?", "%3F")]] == [200, 403, 403]
+    path, _, query = url.partition("?")
+    mangled = [f"{url}0", f"{path}%3F{query}", f"{path}&{query}", path + quote(quote(f"?{query}")), f"{path}?versionId=null{quote('&' + query)}"]
+    assert fetch(url)[0] == 200 and all(fetch(it)[0] in (400, 403) for it in mangled)
+    refusal(s3.copy_object, Bucket=bucket, Key="b", CopySource=url)
     s3.put_object(**target, SSECustomerAlgorithm="AES256", SSECustomerKey=customer_key)
     refusal(client(store, "s3", ROOT_KEY[::-1]).list_buckets)
     body = json.dumps({"access_key": ROOT_KEY[1], "secret_key": ROOT_KEY[1]}).encode()
@@ -190,10 +204,12 @@ def test_the_setting_decides_whether_a_failing_webhook_stops_requests(is_strict,
             assert error_of(s3.create_bucket, Bucket="second") == "ServiceUnavailable"
         else:
             s3.create_bucket(Bucket="second")
+        assert receiver.authorization == "Bearer secret"
+        (tmp_path / "token").write_text("rotated")
+        wait("the new token", lambda: receiver.authorization == "Bearer rotated")
         receiver.status = 200
         first.join()
         wait("the recovery", lambda: not is_failing())
         assert len(s3.list_buckets()["Buckets"]) == (not is_strict)
         wait("the events", lambda: "ListBuckets" in receiver.text)
         assert {it.get("bucket") for it in events(receiver.text).values()} == {None, "first", *["second"] * (not is_strict)}
-        assert receiver.authorization == "Bearer secret"

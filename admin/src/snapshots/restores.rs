@@ -111,6 +111,7 @@ fn view(bucket: String, restore: Restore) -> RestoreView {
 }
 
 async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<RestoreView> {
+    call.note_body();
     let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
     let (new, caller) = (call.body()?, call.caller()?);
     if new.prefix.len() > MAX_PREFIX_LEN {

@@ -129,18 +129,25 @@ impl AuditEvent {
         }
     }
 
-    /// A presigned URL whose `?` was percent-encoded has its valid signature in the path.
+    /// A client that mangles a presigned URL sends its valid signature as part of a key, version id or copy source.
+    /// The names in a successful request stay complete: they identify the object that was read or changed.
     pub(super) fn without_misplaced_signature(mut self) -> Self {
-        let is_refused = self.principal.is_none() && self.status.is_some_and(|it| it >= 400);
-        if let Some(at) = self
-            .path
-            .to_ascii_lowercase()
-            .find("%3f")
-            .filter(|_| is_refused && self.path.contains("Signature"))
-        {
-            self.path.truncate(at);
-            (self.key, self.detail, self.decisions) = (None, None, Vec::new());
+        if self.status.is_some_and(|it| it < 400) {
+            return self;
         }
+        let names = [
+            &mut self.key,
+            &mut self.version_id,
+            &mut self.source,
+            &mut self.detail,
+        ];
+        let decisions = self
+            .decisions
+            .iter_mut()
+            .flat_map(|it| [&mut it.resource, &mut it.reason]);
+        (names.into_iter().flatten().chain(decisions))
+            .chain([&mut self.path])
+            .for_each(cut_at_credential);
         self
     }
 
@@ -161,6 +168,21 @@ impl AuditEvent {
         places.find(|it| *it == request_id.as_bytes())?;
         let event: Self = serde_json::from_slice(line).ok()?;
         (event.request_id == request_id).then_some(event)
+    }
+}
+
+/// Ends `text` before the value of its first signature or token parameter, however often that was percent-encoded.
+fn cut_at_credential(text: &mut String) {
+    let lower = text.to_ascii_lowercase();
+    let names = ["signature", "security-token"].into_iter();
+    let ends = names.flat_map(|name| lower.match_indices(name).map(|(at, name)| at + name.len()));
+    let has_value = |end: &usize| {
+        ["=", "%3d", "%25"]
+            .iter()
+            .any(|it| lower[*end..].starts_with(it))
+    };
+    if let Some(end) = ends.filter(has_value).min() {
+        text.replace_range(end.., "=REDACTED");
     }
 }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_net::Poster;
 use holdfast_types::Clock;
+use tokio::sync::Mutex;
 
 use super::AuditEvent;
 use crate::ops::{Gateway, NewObject};
@@ -134,25 +135,44 @@ pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEv
 }
 
 /// Posts batches of lines. A status of 2xx means that the receiver has made them durable.
-#[derive(Debug)]
-pub struct WebhookTarget(Poster);
+pub struct WebhookTarget {
+    open: Arc<dyn Fn() -> Result<Poster, String> + Send + Sync>,
+    /// `None` after a failure, which a new token or certificate may repair.
+    poster: Mutex<Option<Poster>>,
+}
 
 impl WebhookTarget {
-    /// Posts with `poster`.
-    #[must_use]
-    pub const fn new(poster: Poster) -> Self {
-        Self(poster.with_content_type("application/x-ndjson"))
+    /// `open` reads the webhook's token and certificates. It runs again after each failed post, and may block.
+    pub fn new(open: impl Fn() -> Result<Poster, String> + Send + Sync + 'static) -> Self {
+        Self {
+            open: Arc::new(open),
+            poster: Mutex::default(),
+        }
+    }
+
+    async fn new_poster(&self) -> Result<Poster, String> {
+        let open = Arc::clone(&self.open);
+        let opened = tokio::task::spawn_blocking(move || open()).await;
+        let poster = opened.map_err(|error| error.to_string())??;
+        Ok(poster.with_content_type("application/x-ndjson"))
     }
 }
 
 #[async_trait]
 impl AuditTarget for WebhookTarget {
     async fn write(&self, lines: Bytes) -> Result<(), String> {
-        match self.0.post(lines).await {
-            Ok(reply) if reply.status.is_success() => Ok(()),
-            Ok(reply) => Err(format!("the webhook responded with {}", reply.status)),
-            Err(error) => Err(format!("can't post to the webhook: {error}")),
+        let mut kept = self.poster.lock().await;
+        let poster = match kept.take() {
+            Some(poster) => poster,
+            None => self.new_poster().await?,
+        };
+        let reply = poster.post(lines).await;
+        let reply = reply.map_err(|error| format!("can't post to the webhook: {error}"))?;
+        if !reply.status.is_success() {
+            return Err(format!("the webhook responded with {}", reply.status));
         }
+        *kept = Some(poster);
+        Ok(())
     }
 }
 

@@ -397,6 +397,16 @@ fn note_target(trail: &Trail, head: &Parts, route: &Route) {
     );
     if let Some(alias) = bucket.filter(|it| it.point().is_some()) {
         trail.detail(alias.addressed());
+    } else if let Some(point) = head.headers.get(header::AS_OF) {
+        trail.detail(format!(
+            "as of {}",
+            String::from_utf8_lossy(point.as_bytes())
+        ));
+    } else if let Some(name) = ["x-holdfast-snapshot", "x-holdfast-snapshot-delete"]
+        .into_iter()
+        .find_map(|parameter| route.query.get(parameter).ok().flatten())
+    {
+        trail.detail(format!("snapshot {name}"));
     }
 }
 
