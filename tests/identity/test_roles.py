@@ -5,6 +5,7 @@ import sys
 import time
 
 import httpx
+import pytest
 from calls import (
     ACCOUNT,
     client,
@@ -167,6 +168,8 @@ policies = ["read-write"]
         (store.folder / "cluster.toml").write_text(text)
         return [it["what"] for it in json.loads(store.admin("--json apply cluster.toml"))["changes"]]
 
+    with pytest.raises(AssertionError, match="max_session must be from 1 to 12 hours"):
+        apply(text.replace('"2h"', '"24h"'))
     assert len(apply(text)) == 3 and apply(text) == []
     assert apply(text.replace("acme/app", "acme/web").replace('["holdfast"]', '["sts"]')) == [
         f"set OpenID Connect provider https://{name}.example/realms/A", f"set the trust policy of role {name}"]

@@ -277,7 +277,8 @@ impl Session {
         match (user, own) {
             (Some(name), _) => self.find(action, name).await.map(Some),
             (None, Some(_)) if self.caller.is_assumed() => Err(IamError::Validation(
-                "Name a user: a role or a signed-in person has no user and no access keys."
+                "Name a user: a role or a signed-in person has no user and no access keys. For a root key of \
+                 the first account, run `holdfast admin key create`."
                     .to_owned(),
             )),
             (None, Some(own)) => {

@@ -48,7 +48,7 @@ pub use self::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_descrip
 pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
 pub use self::providers::provider_name;
 pub use self::rights::Connection;
-pub use self::roles::{NewRole, RoleUpdate, account_trust};
+pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
 pub use self::sessions::{AssumeRole, SessionSelector, TemporaryCredentials};
 pub use self::versions::{Activation, VersionInfo};
 use crate::oidc::Issuers;

@@ -15,7 +15,7 @@ use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits, rights};
 
 /// From one to twelve hours, as at AWS.
-const MAX_SESSION_SECONDS: RangeInclusive<u32> = 3600..=43_200;
+pub const MAX_SESSION_SECONDS: RangeInclusive<u32> = 3600..=43_200;
 const MAX_DESCRIPTION_CHARS: usize = 1000;
 
 /// A role to create.

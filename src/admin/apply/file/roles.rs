@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
+use holdfast_gateway::iam::MAX_SESSION_SECONDS;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::OidcSettings;
 use serde::{Deserialize, Deserializer};
@@ -157,11 +158,15 @@ impl ClusterFile {
     }
 }
 
-/// The server checks the range.
 fn max_session<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
     let seconds = deserializer.deserialize_any(Quantity {
         expected: "a duration like \"4h\"",
         parse: units::seconds,
     })?;
-    Ok(Some(u32::try_from(seconds).unwrap_or(u32::MAX)))
+    match u32::try_from(seconds) {
+        Ok(seconds) if MAX_SESSION_SECONDS.contains(&seconds) => Ok(Some(seconds)),
+        _ => Err(serde::de::Error::custom(
+            "max_session must be from 1 to 12 hours",
+        )),
+    }
 }
