@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_gateway::audit::AuditLog;
+use holdfast_gateway::kms::RecentFailure;
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::sigv4::Verifier;
 use holdfast_metadata::Metadata;
@@ -28,6 +29,8 @@ pub struct Catalog {
     pub traffic: Arc<TrafficHistory>,
     /// The audit log of this process.
     pub audit: AuditLog,
+    /// The latest failure of this process to get a key of SSE-KMS.
+    pub kms_failure: RecentFailure,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }

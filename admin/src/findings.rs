@@ -4,7 +4,6 @@
 //! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
 //! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
 
-mod audit;
 mod database;
 mod facts;
 mod history;
@@ -13,6 +12,7 @@ mod processes;
 mod redundancy;
 mod regions;
 mod repair_timer;
+mod services;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -102,6 +102,7 @@ pub enum Code {
     MasterKeyMissing,
     Secrets,
     AuditLogFailing,
+    KeyServiceFailing,
     WorkerFailing,
     WorkerPaused,
     StatusIncomplete,
@@ -225,7 +226,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(maintenance::findings(facts));
-    findings.extend(audit::findings(facts));
+    findings.extend(services::findings(facts));
     findings.sort_by_key(|finding| Reverse(finding.severity));
     findings
 }

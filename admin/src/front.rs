@@ -146,6 +146,7 @@ impl GatewayFront {
             policies: &self.policies,
             master_keys: &self.master_keys,
             audit: self.audit(),
+            kms_failure: &self.catalog.catalog.kms_failure,
         }
     }
 
@@ -400,6 +401,7 @@ mod tests {
                 region: (id == 3).then(|| Region::parse("west").unwrap()),
                 reaches: Vec::new(),
                 audit_failure: None,
+                kms_failure: None,
                 master_keys: None,
             },
             seen_ms_ago,

@@ -54,6 +54,9 @@ pub struct ClusterProcess {
     /// Set while it can't write its audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit_failure: Option<AuditFailure>,
+    /// Why it recently could not get a key of SSE-KMS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kms_failure: Option<String>,
 }
 
 /// Why a process can't write its audit log.

@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::{AdminFacts, KeyPair};
 use holdfast_gateway::audit::AuditLog;
+use holdfast_gateway::kms::RecentFailure;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
@@ -112,8 +113,8 @@ pub(super) struct Joined {
     pub(super) worker_id: Option<Uuid>,
     /// The same of its gateway.
     pub(super) gateway_id: Option<Uuid>,
-    /// Once it is set, heartbeats report its failures.
-    pub(super) audit: Arc<OnceLock<AuditLog>>,
+    /// Once it is set, heartbeats report the failures of the audit log and the key service.
+    pub(super) reported: Arc<OnceLock<(AuditLog, RecentFailure)>>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
@@ -167,6 +168,7 @@ impl Joined {
             region: Some(region.clone()),
             reaches: Vec::new(),
             audit_failure: None,
+            kms_failure: None,
             master_keys: None,
         };
         let rows: Vec<ClusterProcess> = roles.iter().map(row).collect();
@@ -175,10 +177,10 @@ impl Joined {
         let reads = roles
             .contains(&ProcessRole::Gateway)
             .then(|| ReadsReporter::new(config.garbage_grace_seconds));
-        let audit = Arc::<OnceLock<AuditLog>>::default();
+        let reported = Arc::default();
         let mut presence = Presence {
             rows,
-            audit: Arc::clone(&audit),
+            reported: Arc::clone(&reported),
             reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
@@ -218,7 +220,7 @@ impl Joined {
             facts,
             worker_id,
             gateway_id,
-            audit,
+            reported,
             sharing,
             presence,
         })
@@ -302,7 +304,7 @@ fn address_of(listener: SocketAddr, is_https: bool) -> String {
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
     rows: Vec<ClusterProcess>,
-    audit: Arc<OnceLock<AuditLog>>,
+    reported: Arc<OnceLock<(AuditLog, RecentFailure)>>,
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
@@ -317,7 +319,9 @@ impl Presence {
         for row in &mut self.rows {
             row.reaches.clone_from(&reaches);
             row.master_keys = Some(self.master_keys.names());
-            row.audit_failure = self.audit.get().and_then(AuditLog::failure);
+            if let Some((audit, kms)) = self.reported.get() {
+                (row.audit_failure, row.kms_failure) = (audit.failure(), kms.cause());
+            }
             let in_use = self.metadata.announce(row.clone()).await?;
             self.master_keys.follow(in_use);
             if let (ProcessRole::Gateway, Some(reads)) = (row.role, &self.reads) {

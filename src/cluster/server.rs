@@ -83,7 +83,9 @@ pub(super) async fn serve(
     let forgotten = ForgottenWatch::start(metadata, stop).await?;
     let (fragments, keyring) = (joined.nodes.fragments(), joined.master_keys.keyring());
     let gateway = Gateway::start(&joined.cluster, fragments, keyring, settings).await?;
-    joined.audit.get_or_init(|| gateway.audit.clone());
+    joined
+        .reported
+        .get_or_init(|| (gateway.audit.clone(), gateway.operations.kms_failure()));
     let (mut clock_watch, mut worker) = (None, None);
     if joined.worker_id.is_some() {
         // Before the worker deletes anything: it records from when on the clock is trusted.

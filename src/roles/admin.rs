@@ -126,6 +126,7 @@ pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -
         verifier: gateway.verifier(ADMIN_SERVICE),
         traffic: Arc::clone(&gateway.traffic),
         audit: gateway.audit.clone(),
+        kms_failure: gateway.operations.kms_failure(),
         clock: Arc::clone(&cluster.clock),
     })
 }

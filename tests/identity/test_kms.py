@@ -90,6 +90,17 @@ def test_a_copy_to_another_region_needs_no_key(cluster, name, key_file):
     assert cluster.read(name, "a") == SECRET_TEXT
 
 
+def test_the_status_of_a_cluster_shows_the_key_that_a_gateway_lacks(cluster, name, key_file):
+    before = key_file.read_text()
+    cluster.s3.create_bucket(Bucket=name)
+    writer, reader = (client(cluster, "s3", url=it) for it in gateways(cluster))
+    key_file.write_text(before + new_key_line(name))
+    writer.put_object(Bucket=name, Key="a", Body=b"x", **KMS, SSEKMSKeyId=name)
+    key_file.write_text(before)
+    assert error_of(reader.get_object, Bucket=name, Key="a") == "ServiceUnavailable"
+    wait("the finding", lambda: f"could not use KMS key {name}" in cluster.admin("status"))
+
+
 class Vault:
     """A server with storage in files, so that it can be stopped and sealed."""
 
@@ -172,8 +183,10 @@ def test_vault_rotated_sealed_stopped_and_with_an_expired_token(vault):
             assert s3.head_object(Bucket="data", Key="old")["ContentLength"] == len(SECRET_TEXT)
             assert store.keys("data") == ["new", "old", "plain"]
 
+        assert "could not use KMS" not in store.admin("status")
         vault.post("transit/keys/main/config", min_decryption_version=2)
         assert (status("old"), status("new")) == (503, 200)
+        assert "could not use KMS key main" in store.admin("status")
         vault.post("transit/keys/main/config", min_decryption_version=1)
         vault.issue_token("1s")
         wait("the token's expiry", lambda: status() == 503)

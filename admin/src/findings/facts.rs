@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_gateway::audit::AuditLog;
+use holdfast_gateway::kms::RecentFailure;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{AuditFailure, SeenProcess};
@@ -48,6 +49,8 @@ pub(crate) struct Facts {
     pub(crate) missing_keys: Vec<String>,
     /// Of this process. Others report theirs with their heartbeats.
     pub(crate) audit_failure: Option<AuditFailure>,
+    /// Likewise.
+    pub(crate) kms_failure: Option<String>,
     /// Why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
     /// Why the metadata refuses writes.
@@ -133,6 +136,7 @@ pub(crate) struct Observer<'a> {
     pub(crate) policies: &'a PolicyCache,
     pub(crate) master_keys: &'a MasterKeys,
     pub(crate) audit: &'a AuditLog,
+    pub(crate) kms_failure: &'a RecentFailure,
 }
 
 impl Observer<'_> {
@@ -165,6 +169,7 @@ impl Observer<'_> {
             writability,
             missing_keys: self.master_keys.missing(),
             audit_failure: self.audit.failure(),
+            kms_failure: self.kms_failure.cause(),
             read_error: metadata.healthy().err(),
             write_error: metadata.writable().err(),
             database,
@@ -230,6 +235,7 @@ impl Admin {
             policies: &self.policies,
             master_keys: &self.master_keys,
             audit: &self.audit,
+            kms_failure: &self.kms_failure,
         }
     }
 

@@ -83,6 +83,7 @@ fn serve() -> Facts {
         certificates: Vec::new(),
         missing_keys: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         read_error: None,
         write_error: None,
         database: None,
@@ -165,6 +166,7 @@ impl Facts {
             region: Some(region(in_region)),
             reaches: Vec::new(),
             audit_failure: None,
+            kms_failure: None,
             master_keys: None,
         };
         self.rows().processes.push(SeenProcess {

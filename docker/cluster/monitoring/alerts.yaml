@@ -260,7 +260,7 @@ groups:
       - alert: WarningFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="warning",
-          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|redundancy-reduced|redundancy-unknown|audit-log-failing"})
+          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|redundancy-reduced|redundancy-unknown|audit-log-failing|key-service-failing"})
         for: 15m
         labels: {severity: look}
         annotations: {summary: "Finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}

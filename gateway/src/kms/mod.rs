@@ -7,6 +7,7 @@
 //! Object keys stay in memory for the cache time, and new objects share one for that long. The service therefore sees
 //! about one call for each key and cache time, and a key that it revokes stops working within that time.
 
+mod failure;
 mod file;
 mod key_id;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use holdfast_sealing::CustomerKey;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::failure::RecentFailure;
 pub use self::file::KeyFile;
 pub use self::key_id::KmsKeyName;
 pub use self::vault::Vault;
@@ -31,6 +33,9 @@ use crate::metrics::Metrics;
 const MAX_CACHED: usize = 50_000;
 /// For one lookup, with the time that it waits for an equal one.
 const DEADLINE: Duration = Duration::from_secs(6);
+/// After a lookup that took this long to fail, calls fail at once for as long. Otherwise a GetObjects of 5,000 keys
+/// would wait out hundreds of deadlines.
+const HANG: Duration = Duration::from_secs(2);
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a key service gave no key. The text is for the log.
@@ -87,6 +92,7 @@ pub struct Kms {
     default_key: Option<String>,
     cache_time: Duration,
     cache: Mutex<HashMap<CacheKey, Cached>>,
+    hang: RecentFailure,
     metrics: Metrics,
 }
 
@@ -104,6 +110,7 @@ impl Kms {
             default_key,
             cache_time,
             cache: Mutex::default(),
+            hang: RecentFailure::default(),
             metrics,
         });
         tokio::spawn(Self::sweep(Arc::downgrade(&kms)));
@@ -129,7 +136,13 @@ impl Kms {
                 DEADLINE.as_secs()
             )))
         };
+        let began = Instant::now();
         let found = timeout(DEADLINE, lookup).await.unwrap_or_else(late);
+        if let Err(KmsError::Unavailable(cause)) = &found
+            && began.elapsed() >= HANG
+        {
+            self.hang.record(cause.clone(), HANG);
+        }
         match &found {
             Err(_) => self.forget(&id, &entry),
             Ok(key) if wrapped.is_none() => {
@@ -147,6 +160,9 @@ impl Kms {
         name: &KmsKeyName,
         wrapped: Option<&str>,
     ) -> Result<Arc<ObjectKey>, KmsError> {
+        if let Some(cause) = self.hang.cause() {
+            return Err(KmsError::Unavailable(cause));
+        }
         let key = match wrapped.map(str::to_owned) {
             None => self.service.generate(name).await,
             Some(wrapped) => (self.service.unwrap(name, &wrapped).await)

@@ -42,6 +42,35 @@ async fn a_key_is_cached_for_the_stated_time_and_old_lines_keep_unwrapping() {
     assert!(matches!(unwrap(&old).await, Err(KmsError::Rejected(_))));
 }
 
+struct Hanging;
+
+#[async_trait]
+impl KeyService for Hanging {
+    async fn generate(&self, _: &KmsKeyName) -> Result<ObjectKey, KmsError> {
+        std::future::pending().await
+    }
+
+    async fn unwrap(&self, _: &KmsKeyName, _: &str) -> Result<CustomerKey, KmsError> {
+        Ok(CustomerKey::new(&[7; 32]).unwrap())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_hang_the_service_is_not_called_for_a_while_and_cached_keys_still_work() {
+    let kms = Kms::new(
+        Box::new(Hanging),
+        None,
+        Duration::from_secs(60),
+        Metrics::new(),
+    );
+    let name = KmsKeyName::parse("films").unwrap();
+    let works = async |wrapped| kms.object_key(&name, wrapped).await.is_ok();
+    assert!(works(Some("cached")).await && !works(None).await);
+    assert!(works(Some("cached")).await && !works(Some("other")).await);
+    sleep(HANG).await;
+    assert!(works(Some("other")).await);
+}
+
 #[test]
 fn a_key_id_is_a_name_an_alias_or_an_arn() {
     for id in [

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +22,9 @@ use crate::s3::op::{AppliedEncryption, KmsRequest};
 
 /// Older releases can't read a version with SSE-KMS, and would use a master key for a bucket with that default.
 const FIRST_RELEASE: &str = "0.10.0";
+
+/// How long the status reports a failure. A later success says nothing about other keys and key versions.
+const FAILURE_SHOWN: Duration = Duration::from_secs(300);
 
 impl Handler {
     /// The key service, and the id and the name of the key that `key_id` or the server's default selects.
@@ -71,7 +75,7 @@ impl Handler {
                     let message = format!("The key service can't make data keys with key {name}. Use a symmetric key without derivation.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id).because(error)
                 }
-                other => failure(&name, other),
+                other => self.key_failed(&name, other),
             })?;
         self.require_kms_release().await?;
         let plain = key.plain.for_context(&context_json(&asked.context));
@@ -93,13 +97,17 @@ impl Handler {
         let name = key_name(&stored.key_name)?;
         self.authorize_key(usage, &name, &stored.context)?;
         let Some(kms) = &self.kms else {
-            return Err(failure(
+            self.metrics
+                .kms_requests
+                .with_label_values(&["error"])
+                .inc();
+            return Err(self.key_failed(
                 &name,
                 KmsError::Unavailable("this process has no [kms] in its configuration".to_owned()),
             ));
         };
         let key = kms.object_key(&name, Some(&stored.wrapped)).await;
-        let key = key.map_err(|error| failure(&name, error))?;
+        let key = key.map_err(|error| self.key_failed(&name, error))?;
         Ok(key.plain.for_context(&context_json(&stored.context)))
     }
 
@@ -119,6 +127,12 @@ impl Handler {
                 "The provided encryption parameters did not match the ones used originally.",
             )),
         }
+    }
+
+    fn key_failed(&self, name: &KmsKeyName, error: KmsError) -> S3Error {
+        self.kms_failure
+            .record(format!("key {name}: {error}"), FAILURE_SHOWN);
+        failure(name, error)
     }
 
     fn authorize_key(

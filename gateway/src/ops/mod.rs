@@ -70,7 +70,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::handler::Handler;
-use crate::kms::Kms;
+use crate::kms::{Kms, RecentFailure};
 use crate::metrics::Metrics;
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
@@ -99,6 +99,7 @@ pub struct GatewayState {
     metrics: Metrics,
     keyring: Keyring,
     kms: Option<Arc<Kms>>,
+    kms_failure: RecentFailure,
     has_kms_release: Arc<AtomicBool>,
     tasks: TaskTracker,
     batch_memory: Arc<get_objects::BatchMemory>,
@@ -144,6 +145,7 @@ impl Gateway {
             metrics: parts.metrics,
             keyring: parts.keyring,
             kms: None,
+            kms_failure: RecentFailure::default(),
             has_kms_release: Arc::default(),
             tasks: TaskTracker::new(),
             batch_memory: Arc::default(),
@@ -161,6 +163,12 @@ impl Gateway {
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
         Arc::make_mut(&mut self.state).kms = kms;
         self
+    }
+
+    /// Its latest failure to get a key of SSE-KMS.
+    #[must_use]
+    pub fn kms_failure(&self) -> RecentFailure {
+        self.kms_failure.clone()
     }
 
     /// What it counts.

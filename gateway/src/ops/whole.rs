@@ -47,7 +47,7 @@ pub(super) async fn whole(
     bytes: ByteStream,
 ) -> Result<ByteStream, S3Error> {
     // Boxed, because the stream moves its state for each block.
-let mut whole = Box::new(Whole {
+    let mut whole = Box::new(Whole {
         bytes,
         sum: sum_of(version)?,
         left: version.size,

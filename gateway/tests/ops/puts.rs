@@ -309,6 +309,7 @@ async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: None,
     };
     lab.metadata.announce(older).await.unwrap();

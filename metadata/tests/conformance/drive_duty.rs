@@ -245,6 +245,7 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: None,
     };
     metadata.announce(older).await.unwrap();

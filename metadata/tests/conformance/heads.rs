@@ -152,6 +152,7 @@ fn older_gateway() -> ClusterProcess {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: None,
     }
 }

@@ -151,6 +151,7 @@ fn process(number: u128, role: ProcessRole, keys: &[&str]) -> ClusterProcess {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }
 }

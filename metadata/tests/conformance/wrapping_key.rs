@@ -28,6 +28,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }
 }

@@ -135,6 +135,7 @@ async fn announce(world: &World, reads: Option<ReadsReport>) {
         region: None,
         reaches: Vec::new(),
         audit_failure: None,
+        kms_failure: None,
         master_keys: None,
     };
     let id = gateway.id;

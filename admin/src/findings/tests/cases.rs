@@ -67,6 +67,8 @@ fn objects_are_called_readable_only_when_that_is_known() {
          &["critical objects-unreadable", "warning node-offline"], &["!are readable"]),
         ("missing key", |it| it.missing_keys.push("7a".to_owned()),
          &["critical master-key-missing", "warning node-offline"], &["!are readable"]),
+        ("key service", |it| it.kms_failure = Some("key main: sealed".to_owned()),
+         &["warning node-offline", "warning key-service-failing"], &["could not use KMS key main: sealed"]),
         ("strict audit log", |it| it.audit_failure = Some(AuditFailure { cause: "full".to_owned(), is_strict: true }),
          &["critical audit-log-failing", "warning node-offline"], &["can't write its audit log: full"]),
         ("lost versions", |it| it.rows().lost_versions = 2,

@@ -1,0 +1,85 @@
+//! Findings about the outside services of a process: its audit log and its key service.
+
+use std::collections::BTreeMap;
+
+use holdfast_metadata::cluster::{AuditFailure, ClusterProcess};
+
+use super::Severity::{Critical, Warning};
+use super::{Code, Facts, Finding, Subject};
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let audit = failures(facts, facts.audit_failure.as_ref(), |it| {
+        it.audit_failure.as_ref()
+    });
+    let kms = failures(facts, facts.kms_failure.as_ref(), |it| {
+        it.kms_failure.as_ref()
+    });
+    let audit = audit
+        .into_iter()
+        .map(|(process, it)| (process, audit_log(process, it)));
+    let kms = kms
+        .into_iter()
+        .map(|(process, it)| (process, key_service(process, it)));
+    let about_process = |(process, finding): (Option<&str>, Finding)| {
+        finding.about(Subject {
+            process: process.map(str::to_owned),
+            ..Subject::default()
+        })
+    };
+    audit.chain(kms).map(about_process).collect()
+}
+
+/// One for each process. This process's own failure counts only until a heartbeat has reported one.
+fn failures<'f, F>(
+    facts: &'f Facts,
+    own: Option<&'f F>,
+    reported: fn(&ClusterProcess) -> Option<&F>,
+) -> BTreeMap<Option<&'f str>, &'f F> {
+    let statuses = facts.process_statuses();
+    let is_online = |name: &str| statuses.iter().any(|it| it.online && it.name == name);
+    let rows = facts
+        .records
+        .iter()
+        .flat_map(|it| &it.processes)
+        .map(|it| &it.process);
+    let mut failures: BTreeMap<_, _> = rows
+        .filter(|it| is_online(&it.name))
+        .filter_map(|it| Some((Some(it.name.as_str()), reported(it)?)))
+        .collect();
+    if failures.is_empty() {
+        failures.extend(own.map(|own| (None, own)));
+    }
+    failures
+}
+
+fn key_service(process: Option<&str>, cause: &str) -> Finding {
+    let process = process.unwrap_or("this process");
+    Finding::new(
+        Warning,
+        Code::KeyServiceFailing,
+        format!("in the last five minutes, {process} could not use KMS {cause}"),
+        "Reads and writes that need the key get 503. No data is lost while the key exists.",
+        "Check [kms] of the process, and that the key service has the key with all its versions.",
+    )
+}
+
+fn audit_log(process: Option<&str>, failure: &AuditFailure) -> Finding {
+    let (severity, risk) = match failure.is_strict {
+        true => (Critical, "It refuses all requests with 503."),
+        false => (
+            Warning,
+            "Its events wait in memory. They are lost if it stops, or when 64 MiB are full.",
+        ),
+    };
+    Finding::new(
+        severity,
+        Code::AuditLogFailing,
+        format!(
+            "{} can't write its audit log: {}",
+            process.unwrap_or("this process"),
+            failure.cause
+        ),
+        risk,
+        "Repair the file, webhook or bucket that audit.target names. The process retries by itself.",
+    )
+}
