@@ -236,7 +236,9 @@ impl Handler {
                         head.checksum = checksum_of_part(&head, &part)?;
                         Some(part.start..part.start + part.size)
                     }
-                    None if self.is_gone(input, &found.version).await? => return Ok(None),
+                    None if Box::pin(self.is_gone(input, &found.version)).await? => {
+                        return Ok(None);
+                    }
                     None => return Err(no_such_part(number, count)),
                 }
             }

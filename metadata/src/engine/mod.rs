@@ -154,7 +154,7 @@ impl Engine {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.reader(extent).await,
-                Self::Postgres(engine) => engine.reader().await,
+                Self::Postgres(engine) => Box::pin(engine.reader()).await,
             }
         })
     }

@@ -9,6 +9,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use memmap2::{MmapMut, MmapOptions};
 
 use self::huge::{SLOT_BYTES, crc_of_slot, free_slots};
 
@@ -24,6 +25,34 @@ pub struct Buffer {
 enum Memory {
     Heap(Vec<u8>),
     Slot(&'static mut [u8]),
+    /// A block for which no slot was free. On the heap, thousands of these would be fragmented by the buffers of
+    /// connections, and never return to the system.
+    Mapped(MmapMut),
+}
+
+impl Memory {
+    /// At least `size` bytes from a page boundary on.
+    fn aligned(size: usize) -> Self {
+        if size == SLOT_BYTES
+            && let Ok(pages) = MmapOptions::new().len(size).populate().map_anon()
+        {
+            return Self::Mapped(pages);
+        }
+        Self::Heap(vec![0; size + ALIGNMENT])
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Heap(memory) => memory,
+            Self::Slot(slot) => slot,
+            Self::Mapped(pages) => pages,
+        }
+    }
+
+    /// Its length without the padding for alignment.
+    fn pooled_size(&self) -> usize {
+        self.bytes().len() / GRAIN * GRAIN
+    }
 }
 
 const ALIGNMENT: usize = 4096;
@@ -54,27 +83,17 @@ impl Buffer {
     /// `len` pooled and page-aligned bytes, however few.
     #[must_use]
     pub fn aligned(len: usize) -> Self {
-        if len.next_multiple_of(GRAIN) == SLOT_BYTES
-            && let Some(slot) = free_slots().pop()
-        {
-            return Self {
-                memory: Memory::Slot(slot),
-                start: 0,
-                len,
-            };
-        }
-        let size = len.next_multiple_of(GRAIN) + ALIGNMENT;
-        let idle = POOL
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(size);
-        let memory = idle.unwrap_or_else(|| vec![0; size]);
-        let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        Self {
-            memory: Memory::Heap(memory),
-            start,
-            len,
-        }
+        let size = len.next_multiple_of(GRAIN);
+        let slot = (size == SLOT_BYTES).then(|| free_slots().pop()).flatten();
+        let memory = (slot.map(Memory::Slot))
+            .or_else(|| {
+                POOL.lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .take(size)
+            })
+            .unwrap_or_else(|| Memory::aligned(size));
+        let start = memory.bytes().as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        Self { memory, start, len }
     }
 
     /// Whether `bytes` begin on a page boundary.
@@ -103,10 +122,7 @@ impl Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &self.memory {
-            Memory::Heap(memory) => &memory[self.start..][..self.len],
-            Memory::Slot(slot) => &slot[..self.len],
-        }
+        &self.memory.bytes()[self.start..][..self.len]
     }
 }
 
@@ -115,6 +131,7 @@ impl DerefMut for Buffer {
         match &mut self.memory {
             Memory::Heap(memory) => &mut memory[self.start..][..self.len],
             Memory::Slot(slot) => &mut slot[..self.len],
+            Memory::Mapped(pages) => &mut pages[..self.len],
         }
     }
 }
@@ -127,20 +144,23 @@ impl AsRef<[u8]> for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        match &mut self.memory {
-            Memory::Slot(slot) => free_slots().push(std::mem::take(slot)),
-            Memory::Heap(memory) if memory.len() >= GRAIN => {
-                let mut pool = POOL.lock().unwrap_or_else(PoisonError::into_inner);
-                pool.put(std::mem::take(memory));
+        match std::mem::replace(&mut self.memory, Memory::Heap(Vec::new())) {
+            Memory::Slot(slot) => free_slots().push(slot),
+            memory if memory.pooled_size() > 0 => {
+                // Freed after the lock is released, because that can take a system call.
+                let _evicted = POOL
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .put(memory);
             }
-            Memory::Heap(_) => {}
+            _ => {}
         }
     }
 }
 
 struct Pool {
     /// The newest last: it may still be in the processor's cache.
-    idle: VecDeque<Vec<u8>>,
+    idle: VecDeque<Memory>,
     bytes: usize,
 }
 
@@ -152,26 +172,33 @@ impl Pool {
         }
     }
 
-    fn take(&mut self, size: usize) -> Option<Vec<u8>> {
-        let place = self.idle.iter().rposition(|memory| memory.len() == size)?;
+    fn take(&mut self, size: usize) -> Option<Memory> {
+        let place = self
+            .idle
+            .iter()
+            .rposition(|memory| memory.pooled_size() == size)?;
         self.bytes -= size;
         self.idle.remove(place)
     }
 
-    fn put(&mut self, memory: Vec<u8>) {
-        self.bytes += memory.len();
+    /// Returns the buffers that no longer fit.
+    fn put(&mut self, memory: Memory) -> Vec<Memory> {
+        self.bytes += memory.pooled_size();
         self.idle.push_back(memory);
+        let mut evicted = Vec::new();
         while self.bytes > IDLE_BYTES
             && let Some(oldest) = self.idle.pop_front()
         {
-            self.bytes -= oldest.len();
+            self.bytes -= oldest.pooled_size();
+            evicted.push(oldest);
         }
+        evicted
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ALIGNMENT, Buffer, GRAIN, IDLE_BYTES, Pool, SLOT_BYTES};
+    use super::{ALIGNMENT, Buffer, GRAIN, IDLE_BYTES, Memory, Pool, SLOT_BYTES};
 
     #[test]
     fn memory_is_reused_only_after_its_last_slice_is_dropped() {
@@ -187,10 +214,19 @@ mod tests {
     }
 
     #[test]
+    fn a_block_without_a_slot_has_its_own_pages_and_is_pooled() {
+        let mut pool = Pool::new();
+        assert!(pool.put(Memory::aligned(SLOT_BYTES)).is_empty());
+        let memory = pool.take(SLOT_BYTES).unwrap();
+        assert!(matches!(&memory, Memory::Mapped(pages) if pages.len() == SLOT_BYTES));
+        assert!(Buffer::is_aligned(memory.bytes()));
+    }
+
+    #[test]
     fn a_full_pool_drops_its_oldest_buffer() {
         let mut pool = Pool::new();
-        pool.put(vec![0; GRAIN]);
-        pool.put(vec![0; IDLE_BYTES]);
+        pool.put(Memory::aligned(GRAIN));
+        pool.put(Memory::aligned(IDLE_BYTES));
         assert!(pool.take(GRAIN).is_none() && pool.take(IDLE_BYTES).is_some());
         assert_eq!(pool.bytes, 0);
     }

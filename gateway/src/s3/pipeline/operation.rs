@@ -408,7 +408,8 @@ where
         BodyUse::Document { max_len } => {
             let claims = parse::document_claims(route.kind, headers)?;
             let max_len = max_len as u64;
-            let document = read_small(&head.headers, payload, claims, body, max_len).await?;
+            let document =
+                Box::pin(read_small(&head.headers, payload, claims, body, max_len)).await?;
             Ok((parse::operation(route, headers, &document)?, None))
         }
     }

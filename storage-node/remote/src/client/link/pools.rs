@@ -56,5 +56,5 @@ fn builder(max_idle: usize) -> Builder {
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_IDLE: usize = 128;
 const MAX_IDLE_LONG_READS: usize = 32;
-/// Two TLS records.
-const SMALL_BUFFER_BYTES: usize = 32 << 10;
+/// One TLS record. hyper's buffer can reach several times this size.
+const SMALL_BUFFER_BYTES: usize = 16 << 10;
