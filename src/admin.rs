@@ -8,6 +8,7 @@ mod client;
 mod clock;
 mod export;
 mod iam;
+mod import;
 mod local;
 mod metadata;
 mod nodes;
@@ -44,6 +45,7 @@ pub(crate) use self::certs::CertsArgs;
 use self::client::{Answer, Client};
 pub(crate) use self::clock::ClockArgs;
 pub(crate) use self::iam::IamArgs;
+pub(crate) use self::import::ImportCommand;
 use self::local::{Credentials, Local};
 pub(crate) use self::metadata::MetadataCommand;
 pub(crate) use self::nodes::NodeCommand;
@@ -114,6 +116,7 @@ async fn command(mut args: AdminArgs) -> anyhow::Result<()> {
         AdminCommand::History(command) => admin.history(command).await,
         AdminCommand::Fork(command) => admin.fork(command).await,
         AdminCommand::Iam(args) => admin.iam(args).await,
+        AdminCommand::Import(command) => admin.import(command).await,
         AdminCommand::Trace(args) => admin.trace(args).await,
         AdminCommand::Policy(command) => admin.policy(command).await,
         AdminCommand::MasterKey(MasterKeyCommand::List) => {

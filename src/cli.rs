@@ -344,6 +344,9 @@ pub(crate) enum AdminCommand {
     Policy(PolicyCommand),
     /// Manage accounts, users, groups, roles, their policies and keys; explain why a request is denied.
     Iam(IamArgs),
+    /// Take over the users and keys of a MinIO.
+    #[command(subcommand)]
+    Import(crate::admin::ImportCommand),
     /// Show the requests of all gateways as they happen.
     Trace(crate::admin::TraceArgs),
     /// Manage access keys.

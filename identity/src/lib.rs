@@ -34,5 +34,5 @@ pub use evaluate::{
     evaluate_web_identity,
 };
 pub use key_limit::{KeyLimit, KeyPolicy};
-pub use policy::{AccessPolicy, PolicyError, PolicyErrorKind, PolicyKind};
+pub use policy::{AccessPolicy, PolicyError, PolicyErrorKind, PolicyKind, action_matches};
 pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};

@@ -12,6 +12,7 @@ mod trust;
 mod truth;
 
 pub(crate) use pattern::Pattern;
+pub use pattern::action_matches;
 pub(crate) use principals::Named;
 pub(crate) use statement::{Effect, PatternSet, Statement};
 pub(crate) use truth::Truth;

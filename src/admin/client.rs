@@ -200,6 +200,10 @@ impl<V> Answer<V> {
         self.status == StatusCode::FORBIDDEN
     }
 
+    pub(super) fn is_invalid(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST
+    }
+
     pub(super) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }

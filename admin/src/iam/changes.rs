@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use holdfast_gateway::iam::{Activation, Holder, KeyStatus, NewKey, NewPolicy, NewRole, Session};
+use holdfast_gateway::iam::{
+    Activation, Holder, IamError, KeyPair, KeyStatus, NewKey, NewPolicy, NewRole, Session,
+};
 use holdfast_identity::limits::POLICY_VERSIONS;
 use holdfast_metadata::identity::OidcSettings;
 use holdfast_metadata::model::AccessKey;
@@ -128,12 +130,41 @@ pub enum IamRequest {
         expires_ms: Option<u64>,
         document: Option<String>,
     },
+    /// Gives a user a key from another store.
+    ImportKey { user: String, key: ImportedKey },
     /// Makes requests with a key fail until it is enabled.
     DisableKey { access_key: String },
     /// Accepts a disabled key again.
     EnableKey { access_key: String },
     /// Deletes a key.
     DeleteKey { access_key: String },
+}
+
+/// A key whose secret its applications already have.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportedKey {
+    /// Its id.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: String,
+    /// Its purpose.
+    #[serde(default)]
+    pub description: String,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// An upper bound on its rights.
+    pub document: Option<String>,
+    /// Whether it starts disabled.
+    #[serde(default)]
+    pub disabled: bool,
+}
+
+impl fmt::Debug for ImportedKey {
+    /// Never shows the secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.access_key)
+    }
 }
 
 /// The change as an instruction, such as `create user ann`.
@@ -180,6 +211,9 @@ impl fmt::Display for IamRequest {
                 write!(f, "delete inline policy {name} of {holder}")
             }
             Self::CreateKey { .. } => write!(f, "create an access key"),
+            Self::ImportKey { user, key } => {
+                write!(f, "import access key {} of user {user}", key.access_key)
+            }
             Self::DisableKey { access_key } => write!(f, "disable access key {access_key}"),
             Self::EnableKey { access_key } => write!(f, "enable access key {access_key}"),
             Self::DeleteKey { access_key } => write!(f, "delete access key {access_key}"),
@@ -293,13 +327,14 @@ async fn make(iam: &Session, request: &IamRequest) -> Reply<Option<AccessKey>> {
             document,
         } => {
             let new = NewKey {
-                pair: None,
                 description: description.clone(),
                 expires_ms: *expires_ms,
                 policy: document.clone(),
+                ..NewKey::default()
             };
             return Ok(Some(iam.create_access_key(user.as_deref(), &new).await?));
         }
+        R::ImportKey { user, key } => import_key(iam, user, key.clone()).await?,
         R::DisableKey { access_key } => set_status(iam, access_key, KeyStatus::Inactive).await?,
         R::EnableKey { access_key } => set_status(iam, access_key, KeyStatus::Active).await?,
         R::DeleteKey { access_key } => {
@@ -309,6 +344,17 @@ async fn make(iam: &Session, request: &IamRequest) -> Reply<Option<AccessKey>> {
         }
     }
     Ok(None)
+}
+
+async fn import_key(iam: &Session, user: &str, key: ImportedKey) -> Result<(), IamError> {
+    let new = NewKey {
+        pair: Some(KeyPair::migrated(key.access_key, key.secret_key)?),
+        description: key.description,
+        expires_ms: key.expires_ms,
+        policy: key.document,
+        disabled: key.disabled,
+    };
+    iam.create_access_key(Some(user), &new).await.map(drop)
 }
 
 async fn set_status(iam: &Session, access_key: &str, status: KeyStatus) -> Reply<()> {
@@ -331,10 +377,7 @@ async fn update_policy(iam: &Session, policy: &str, document: &str) -> Reply<()>
 async fn delete_policy(iam: &Session, policy: &str) -> Reply<()> {
     let arn = iam.resolve_policy(policy).await?;
     let first_try = iam.delete_policy(&arn).await;
-    let is_conflict = matches!(
-        first_try,
-        Err(holdfast_gateway::iam::IamError::DeleteConflict(_))
-    );
+    let is_conflict = matches!(first_try, Err(IamError::DeleteConflict(_)));
     if !is_conflict || iam.get_policy(&arn).await?.attachments > 0 {
         return Ok(first_try?);
     }

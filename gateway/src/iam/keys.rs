@@ -28,6 +28,8 @@ pub struct NewKey {
     pub expires_ms: Option<u64>,
     /// A policy that is an upper bound on its rights; by default that of the caller's key.
     pub policy: Option<String>,
+    /// Whether it starts inactive.
+    pub disabled: bool,
 }
 
 /// The expiry and policy that a new key inherits from its creator.
@@ -214,7 +216,7 @@ impl Session {
             secret_key: pair.secret_key,
             description: new.description.clone(),
             created_ms,
-            disabled: false,
+            disabled: new.disabled,
             has_iam_limit: owner.is_none() && policy.is_some(),
             policy,
             account: self.account,

@@ -36,6 +36,11 @@ pub enum KeyRuleBroken {
     /// The secret's rule.
     #[error("a secret key is 8 to 128 printable ASCII characters without spaces, quotes or `\\`")]
     SecretKey,
+    /// The rule of [`KeyPair::migrated`].
+    #[error(
+        "an access key is 3 to 128 letters, digits or `.@_+-`, and its secret is 8 to 256 bytes without control characters"
+    )]
+    Migrated,
     /// The description's rule.
     #[error(
         "a description is at most 200 characters without line breaks, and not `{ROOT_KEY_DESCRIPTION}`"
@@ -51,6 +56,24 @@ impl KeyPair {
             access_key: random_id("HF", 18),
             secret_key: Alphanumeric.sample_string(&mut rand::rng(), 40),
         }
+    }
+
+    /// A user's pair from another store, where access keys are often e-mail addresses and secrets are passwords.
+    ///
+    /// # Errors
+    /// If it could not sign a request.
+    pub fn migrated(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
+        let is_valid = (3..=128).contains(&access_key.len())
+            && access_key
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b".@_+-".contains(&b))
+            && (8..=256).contains(&secret_key.len())
+            && !secret_key.contains(char::is_control);
+        let pair = Self {
+            access_key,
+            secret_key,
+        };
+        is_valid.then_some(pair).ok_or(KeyRuleBroken::Migrated)
     }
 
     /// A pair that was made elsewhere.

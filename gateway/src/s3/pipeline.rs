@@ -20,7 +20,7 @@ use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
 };
 use holdfast_types::Clock;
-use http::header::CONNECTION;
+use http::header::{CONNECTION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, Version};
 use http_body::Body;
@@ -213,6 +213,7 @@ impl Pipeline {
             }
         };
         let mut response = answer.unwrap_or_else(|error| {
+            let error = with_minio_hint(head, error);
             line.record("code", error.code().as_str());
             if let (ErrorCode::AccessDenied, Some(reason)) = (error.code(), error.cause()) {
                 line.record("reason", tracing::field::display(reason));
@@ -375,6 +376,19 @@ fn metered(answer: Response<ResponseBody>, meters: Meters) -> Response<ResponseB
         return answer;
     }
     answer.map(|body| Metered::new(body, meters).boxed_unsync())
+}
+
+/// Points clients of MinIO's admin API to ours. S3 clients of a bucket named `minio` keep their errors.
+fn with_minio_hint(head: &Parts, error: S3Error) -> S3Error {
+    let agent = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+    let is_admin_client =
+        agent.is_some_and(|it| it.contains("madmin-go")) || error.code() == ErrorCode::NoSuchBucket;
+    if !is_admin_client || !head.uri.path().starts_with("/minio/admin/v") {
+        return error;
+    }
+    let message = "This is Holdfast, which does not serve MinIO's admin API. Use `holdfast admin status` for `mc admin info`, and \
+                   `holdfast admin iam` for users, groups, policies and keys. docs/migrate.md lists the other commands.";
+    S3Error::message(ErrorCode::NotImplemented, message)
 }
 
 fn note_target(trail: &Trail, head: &Parts, route: &Route) {

@@ -1,0 +1,199 @@
+//! Rewrites a MinIO policy so that it gives the same S3 rights here.
+//!
+//! MinIO reads AWS's policy language in its own way, so an unchanged document would both lose and gain rights. Where no
+//! exact rewrite exists, the result allows less. `tests/identity/test_minio_import.py` compares the rules with a real MinIO.
+
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
+use holdfast_identity::limits::policy_chars;
+use holdfast_identity::{AccessPolicy, PolicyKind, action_matches};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// MinIO decides the requests of the second action by the first. Allowing only the second has no effect there.
+const DECIDED_BY: [(&str, &str); 7] = [
+    ("s3:GetObject", "s3:GetObjectVersion"),
+    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
+    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+    ("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
+    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+    ("s3:GetBucketPolicy", "s3:GetBucketAcl"),
+    ("s3:PutBucketPolicy", "s3:PutBucketAcl"),
+];
+const ALSO_ALLOWED: [(&str, &str); 1] = [("s3:ListBucket", "s3:ListBucketVersions")];
+const ALSO_DENIED: [(&str, &str); 3] = [
+    ALSO_ALLOWED[0],
+    // In MinIO only a bucket policy can make objects public. Here these settings let ACLs do that.
+    ("s3:PutBucketPolicy", "s3:PutBucketOwnershipControls"),
+    ("s3:PutBucketPolicy", "s3:PutBucketPublicAccessBlock"),
+];
+/// An Allow with `NotAction` must not grant these.
+const OTHER_SERVICES: [&str; 5] = ["admin:*", "holdfast:*", "iam:*", "kms:*", "sts:*"];
+
+/// Condition keys whose values differ in MinIO, so that a Deny could lose its effect.
+const DIFFERENT_KEYS: [&str; 5] = [
+    "aws:groups",
+    "aws:principaltype",
+    "aws:userid",
+    "s3:versionid",
+    "s3:x-amz-copy-source",
+];
+
+type Patterns = BTreeSet<String>;
+
+/// A rewritten policy.
+pub(super) struct Translation {
+    /// `None` if no statement is about S3. Equal policies give equal text, although MinIO shuffles their lists.
+    pub(super) document: Option<String>,
+    /// The actions of other services, which were left out.
+    pub(super) dropped: Patterns,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Effect {
+    Allow,
+    Deny,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Statement {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sid: Option<String>,
+    effect: Effect,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    action: Option<Patterns>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_action: Option<Patterns>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resource: Option<Patterns>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_resource: Option<Patterns>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    condition: Option<Value>,
+}
+
+/// Fails if the result would be invalid, longer than `max_chars`, or more permissive than the original.
+pub(super) fn translate(policy: &Value, max_chars: usize) -> anyhow::Result<Translation> {
+    let text = policy["Statement"].to_string();
+    // MinIO's user id is the user's name.
+    let statements: Option<Vec<Statement>> =
+        serde_json::from_str(&text.replace("${aws:userid}", "${aws:username}"))?;
+    let (mut kept, mut dropped) = (Vec::new(), Patterns::new());
+    for statement in statements.into_iter().flatten() {
+        kept.extend(statement.translate(&mut dropped)?);
+    }
+    if kept.is_empty() {
+        return Ok(Translation {
+            document: None,
+            dropped,
+        });
+    }
+    let document = json!({"Version": "2012-10-17", "Statement": kept}).to_string();
+    if let Some(key) = DIFFERENT_KEYS.iter().find(|key| document.contains(**key)) {
+        bail!("the condition key {key} has other values in Holdfast. Write the policy without it");
+    }
+    let chars = policy_chars(&document);
+    ensure!(
+        chars <= max_chars,
+        "the policy needs {chars} characters, and the limit is {max_chars}. Shorten or split it"
+    );
+    AccessPolicy::parse(&document, PolicyKind::Identity)?;
+    Ok(Translation {
+        document: Some(document),
+        dropped,
+    })
+}
+
+impl Statement {
+    /// `None` if it is not about S3.
+    fn translate(mut self, dropped: &mut Patterns) -> anyhow::Result<Option<Self>> {
+        // The effect of being listed in `NotAction` or `NotResource`.
+        let exception = match self.effect {
+            Effect::Allow => Effect::Deny,
+            Effect::Deny => Effect::Allow,
+        };
+        let given = |list: &mut Option<Patterns>| list.take().filter(|it| !it.is_empty());
+        match (given(&mut self.action), given(&mut self.not_action)) {
+            (Some(listed), None) => self.action = Some(actions(listed, self.effect, dropped)?),
+            (None, Some(listed)) => {
+                let mut excepted = actions(listed, exception, &mut Patterns::new())?;
+                excepted.extend(OTHER_SERVICES.map(str::to_owned));
+                self.not_action = Some(excepted);
+            }
+            _ => bail!("a statement needs either Action or NotAction"),
+        }
+        self.resource = given(&mut self.resource).map(|it| resources(it, self.effect));
+        self.not_resource = given(&mut self.not_resource).map(|it| resources(it, exception));
+        self.condition.iter_mut().for_each(sort_lists);
+        Ok(Some(self).filter(|it| !it.action.as_ref().is_some_and(Patterns::is_empty)))
+    }
+}
+
+fn actions(listed: Patterns, effect: Effect, dropped: &mut Patterns) -> anyhow::Result<Patterns> {
+    let mut kept = Patterns::new();
+    for action in listed {
+        match action.split_once(':') {
+            Some(("s3", _)) => kept.insert(action),
+            Some((service, _)) if !service.contains(['*', '?']) => dropped.insert(action),
+            None if action == "*" => kept.insert("s3:*".to_owned()),
+            _ => bail!("the action {action} must begin with its service, such as s3:"),
+        };
+    }
+    // To MinIO this is another name of GetObject.
+    if kept.contains("s3:GetObjectVersion") {
+        kept.insert("s3:GetObject".to_owned());
+    }
+    let also = match effect {
+        Effect::Allow => {
+            kept.retain(|action| DECIDED_BY.iter().all(|it| it.1 != action));
+            if let Some((deciding, implied)) = DECIDED_BY
+                .iter()
+                .find(|it| has(&kept, it.1) && !has(&kept, it.0))
+            {
+                bail!(
+                    "a wildcard matches {implied}, which MinIO grants only by {deciding}. List the actions by name"
+                );
+            }
+            &ALSO_ALLOWED[..]
+        }
+        Effect::Deny => &ALSO_DENIED[..],
+    };
+    for (deciding, implied) in DECIDED_BY.iter().chain(also) {
+        if has(&kept, deciding) && !has(&kept, implied) {
+            kept.insert((*implied).to_owned());
+        }
+    }
+    Ok(kept)
+}
+
+fn has(patterns: &Patterns, action: &str) -> bool {
+    patterns.iter().any(|it| action_matches(it, action))
+}
+
+/// MinIO matches a request about a bucket as `BUCKET/`, so `BUCKET/*` covers the bucket too.
+fn resources(mut listed: Patterns, effect: Effect) -> Patterns {
+    let bucket_of = |pattern: &String| {
+        let bucket = pattern.trim_end_matches('*').strip_suffix('/')?;
+        // A wildcard also matches slashes: `*-logs` would add the object `films/old-logs` to `*-logs/*`.
+        let fixed = if pattern.ends_with('*') {
+            bucket.trim_end_matches('*')
+        } else {
+            bucket
+        };
+        let is_safe = effect == Effect::Deny || !fixed.contains(['*', '?']);
+        (is_safe && !bucket.contains('/')).then(|| bucket.to_owned())
+    };
+    let buckets: Vec<String> = listed.iter().filter_map(bucket_of).collect();
+    listed.extend(buckets);
+    listed
+}
+
+fn sort_lists(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.sort_by_key(Value::to_string),
+        Value::Object(members) => members.values_mut().for_each(sort_lists),
+        _ => {}
+    }
+}
