@@ -255,6 +255,12 @@ fn closed() -> MetadataError {
     MetadataError::Unavailable("the metadata is closed".to_owned())
 }
 
+impl Drop for Files {
+    fn drop(&mut self) {
+        self.unlock();
+    }
+}
+
 impl Files {
     /// Takes the lock file beside the database.
     fn lock(path: &Path) -> Result<Self, OpenError> {
@@ -386,10 +392,11 @@ impl Files {
 
     /// Lets another process have the file.
     fn unlock(&self) {
-        self.lock
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner())
-            .take();
+        let lock = self.lock.lock();
+        if let Some(file) = lock.unwrap_or_else(|broken| broken.into_inner()).take() {
+            // Closing is not enough: a child process that is being started has the file open too.
+            let _left_to_the_close = file.unlock();
+        }
     }
 
     /// Records why nothing is written, or (`None`) that writes go on.
