@@ -317,15 +317,19 @@ async fn missing_and_rotten_fragments_are_reported_once_and_read_around() {
     for _ in 0..3 {
         assert_eq!(lab.get("a").await.unwrap(), bytes);
     }
-    // The task behind the reads writes them when it gets to it.
-    let mut debts = Vec::new();
-    for _ in 0..200 {
-        debts = lab.metadata.debts(None, 10).await.unwrap();
-        if debts.len() == 2 {
+    // A background task commits the debts, and counts them afterwards.
+    let counted = [
+        r#"holdfast_debts_reported_total{kind="missing"} 1"#,
+        r#"holdfast_debts_reported_total{kind="corrupt"} 1"#,
+    ];
+    for _ in 0..3000 {
+        let page = lab.metrics.render().unwrap();
+        if counted.iter().all(|line| page.contains(line)) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+    let debts = lab.metadata.debts(None, 10).await.unwrap();
     let mut kinds: Vec<_> = debts
         .iter()
         .map(|debt| format!("{:?}", debt.kind))
@@ -334,10 +338,7 @@ async fn missing_and_rotten_fragments_are_reported_once_and_read_around() {
     assert_eq!(kinds, ["Corrupt", "Missing"]);
     assert!(lab.blobs.counters().blocks_rebuilt > 0);
     let page = lab.metrics.render().unwrap();
-    for line in [
-        r#"holdfast_debts_reported_total{kind="missing"} 1"#,
-        r#"holdfast_debts_reported_total{kind="corrupt"} 1"#,
-    ] {
+    for line in counted {
         assert!(page.contains(line), "{line} is not in:\n{page}");
     }
 }
