@@ -9,6 +9,7 @@ mod clock;
 mod export;
 mod iam;
 mod import;
+mod link;
 mod local;
 mod metadata;
 mod nodes;
@@ -37,6 +38,7 @@ use holdfast_admin::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin::keys::{CreateKey, NewKeyView};
 use holdfast_admin::probes::ReadyView;
 use holdfast_admin::route::{DeletedView, DoneView};
+use holdfast_s3_client::Key;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -46,6 +48,7 @@ use self::client::{Answer, Client};
 pub(crate) use self::clock::ClockArgs;
 pub(crate) use self::iam::IamArgs;
 pub(crate) use self::import::ImportCommand;
+pub(crate) use self::link::LinkCommand;
 use self::local::{Credentials, Local};
 pub(crate) use self::metadata::MetadataCommand;
 pub(crate) use self::nodes::NodeCommand;
@@ -63,7 +66,6 @@ use crate::cli::{
     AdminArgs, AdminCommand, ConnectionArgs, KeyCommand, KeyCreateArgs, MasterKeyCommand,
     MasterKeyRetireArgs, ReadyArgs,
 };
-use crate::sign;
 use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 
 /// Runs one command; fails if it was not done.
@@ -117,6 +119,7 @@ async fn command(mut args: AdminArgs) -> anyhow::Result<()> {
         AdminCommand::Fork(command) => admin.fork(command).await,
         AdminCommand::Iam(args) => admin.iam(args).await,
         AdminCommand::Import(command) => admin.import(command).await,
+        AdminCommand::Link(command) => admin.link(command).await,
         AdminCommand::Trace(args) => admin.trace(args).await,
         AdminCommand::Policy(command) => admin.policy(command).await,
         AdminCommand::MasterKey(MasterKeyCommand::List) => {
@@ -305,10 +308,10 @@ fn credentials(connection: &ConnectionArgs) -> anyhow::Result<Credentials> {
     Local::find(connection)?.credentials()
 }
 
-pub(crate) fn key_from_data(data: &Path) -> anyhow::Result<sign::Key> {
+pub(crate) fn key_from_data(data: &Path) -> anyhow::Result<Key> {
     let file = root_key_file(data);
     match read_root_key(&file)? {
-        Some(pair) => Ok(sign::Key {
+        Some(pair) => Ok(Key {
             access_key: pair.access_key,
             secret_key: pair.secret_key,
         }),

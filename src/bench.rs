@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::ValueEnum;
+use holdfast_s3_client::Key;
 use http::{Method, StatusCode};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::timeout;
@@ -35,7 +36,6 @@ use self::report::{Report, Run};
 use self::server_process::Watch;
 use crate::admin::{first_line, key_from_data, out};
 use crate::block_on;
-use crate::sign::Key;
 use crate::start::{ACCESS_KEY, SECRET_KEY, process};
 
 pub(crate) use self::args::{BenchArgs, size};

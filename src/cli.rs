@@ -344,9 +344,12 @@ pub(crate) enum AdminCommand {
     Policy(PolicyCommand),
     /// Manage accounts, users, groups, roles, their policies and keys; explain why a request is denied.
     Iam(IamArgs),
-    /// Take over the users and keys of a MinIO.
+    /// Move buckets in from another S3 store, and users and keys from a MinIO.
     #[command(subcommand)]
     Import(crate::admin::ImportCommand),
+    /// Replicate buckets to other S3 services.
+    #[command(subcommand)]
+    Link(crate::admin::LinkCommand),
     /// Show the requests of all gateways as they happen.
     Trace(crate::admin::TraceArgs),
     /// Manage access keys.

@@ -4,13 +4,6 @@ use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-/// `20130524T000000Z`, as signatures have it.
-pub(crate) fn amz_date(secs: u64) -> String {
-    const FORMAT: &[BorrowedFormatItem<'_>] =
-        format_description!("[year][month][day]T[hour][minute][second]Z");
-    text(secs, FORMAT)
-}
-
 /// `2013-05-24 00:00 UTC`.
 pub(crate) fn minute(ms: u64) -> String {
     const FORMAT: &[BorrowedFormatItem<'_>] =
@@ -38,15 +31,6 @@ mod tests {
 
     #[test]
     fn seconds_are_dates() {
-        for (secs, text) in [
-            (0, "19700101T000000Z"),
-            (951_782_400, "20000229T000000Z"),
-            (1_369_353_600, "20130524T000000Z"),
-            (1_709_251_199, "20240229T235959Z"),
-            (4_102_444_800, "21000101T000000Z"),
-        ] {
-            assert_eq!(amz_date(secs), text);
-        }
         assert_eq!(minute(1_709_208_059_999), "2024-02-29 12:00 UTC");
         assert_eq!(day(1_709_251_199_000), "2024-02-29");
         assert_eq!(day(u64::MAX), "18446744073709551 s after 1970");

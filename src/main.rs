@@ -18,7 +18,6 @@ mod logging;
 mod progress;
 mod roles;
 mod serve;
-mod sign;
 mod start;
 mod units;
 mod verify;

@@ -79,6 +79,7 @@ impl Roles {
         let ground = Ground {
             cluster: &cluster,
             blobs: &gateway.blobs,
+            gateway: &gateway.operations,
             fragments: node.fragments(),
             host: &|workers| node.host(&cluster, drives, data.root(), workers),
             keyring: master_keys.keyring(),

@@ -18,12 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 15] = [
+const MAY_IMPORT: [(&str, &[&str]); 16] = [
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
     ("holdfast-digest", &["holdfast-types"]),
     ("holdfast-sealing", &[]),
     ("holdfast-net", &[]),
+    ("holdfast-s3-client", &["holdfast-net"]),
     ("holdfast-identity", &[]),
     (
         "holdfast-metadata",
@@ -46,6 +47,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
     (
         "holdfast-gateway",
         &[
+            "holdfast-s3-client",
             "holdfast-types",
             "holdfast-identity",
             "holdfast-net",
@@ -97,6 +99,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
         "holdfast",
         &[
             "holdfast-console",
+            "holdfast-s3-client",
             "holdfast-types",
             "holdfast-identity",
             "holdfast-codec",

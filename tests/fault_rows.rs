@@ -3,7 +3,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +19,7 @@ fn root() -> &'static Path {
 }
 
 /// Each row by its name, with what it says of its tests.
-fn rows() -> BTreeMap<String, String> {
+fn rows() -> Vec<(String, String)> {
     let text = fs::read_to_string(root().join("docs/faults.md")).unwrap();
     text.lines()
         .filter_map(|line| {
@@ -42,13 +41,16 @@ fn quoted(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// All Rust files below a folder.
+/// All Rust and Python files below a folder.
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             sources(&path, found);
-        } else if path.extension().is_some_and(|ending| ending == "rs") {
+        } else if path
+            .extension()
+            .is_some_and(|ending| ending == "rs" || ending == "py")
+        {
             found.push(path);
         }
     }
@@ -71,10 +73,12 @@ fn story(modules: &[&str]) -> Option<String> {
 /// Whether a text has a test of this name, or of one that begins so where it ends with `…`.
 fn has_test(text: &str, name: &str) -> bool {
     let wanted = match name.strip_suffix('…') {
-        Some(begin) => format!("fn {begin}"),
-        None => format!("fn {name}("),
+        Some(begin) => begin.to_owned(),
+        None => format!("{name}("),
     };
-    text.contains(&wanted)
+    ["fn", "def"]
+        .iter()
+        .any(|it| text.contains(&format!("{it} {wanted}")))
 }
 
 /// What is wrong with a row, with all of the project's tests at hand.
@@ -124,7 +128,7 @@ fn everything() -> String {
 fn every_row_names_tests_that_are_there() {
     let (rows, everything) = (rows(), everything());
     for row in ROWS {
-        assert!(rows.contains_key(row), "{row} is missing");
+        assert!(rows.iter().any(|it| it.0 == row), "{row} is missing");
     }
     for (row, tests) in &rows {
         let wrong = wrong(tests, &everything);

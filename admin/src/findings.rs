@@ -7,6 +7,7 @@
 mod database;
 mod facts;
 mod history;
+mod links;
 mod maintenance;
 mod processes;
 mod redundancy;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::facts::Sources;
 pub(crate) use self::facts::{Facts, Observer, QUERY_LIMIT};
 pub(crate) use self::history::HistoryFacts;
+pub(crate) use self::links::LinkFacts;
 pub use self::regions::RegionState;
 
 /// The state of the store in one word: that of its worst finding.
@@ -103,6 +105,8 @@ pub enum Code {
     Secrets,
     AuditLogFailing,
     KeyServiceFailing,
+    LinkFailing,
+    ImportFailing,
     WorkerFailing,
     WorkerPaused,
     StatusIncomplete,
@@ -223,6 +227,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     if has_database {
         findings.extend(processes::findings(facts));
         findings.extend(history::findings(facts));
+        findings.extend(links::findings(facts));
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(maintenance::findings(facts));

@@ -31,7 +31,6 @@ use http::uri::Scheme;
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use uuid::Uuid;
 
 use crate::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
@@ -313,8 +312,7 @@ async fn ask(address: &str, head: &Parts, body: Bytes) -> Result<Response<Body>,
     // `Host` too: it is signed.
     request.headers_mut().clone_from(&head.headers);
     request.headers_mut().remove(TRANSFER_ENCODING);
-    let client: Client<Connector, Full<Bytes>> =
-        Client::builder(TokioExecutor::new()).build(connector);
+    let client: Client<Connector, Full<Bytes>> = holdfast_net::client::pool().build(connector);
     // The kernel takes connections for a process that stands still.
     let looked = tokio::time::timeout(AWAKE, client.get(uri(GetHealth::PATH)?)).await;
     looked

@@ -29,6 +29,7 @@ pub mod forecast;
 mod front;
 pub mod iam;
 pub mod keys;
+pub mod links;
 mod listener;
 pub mod master_keys;
 pub mod metrics;
@@ -158,6 +159,13 @@ pub struct Admin {
     pub findings: findings::Sources,
     /// How fast the drives fill.
     pub space_history: Arc<forecast::SpaceHistory>,
+}
+
+impl Admin {
+    /// The read and write paths of this process.
+    pub(crate) const fn gateway(&self) -> &holdfast_gateway::ops::Gateway {
+        &self.backups.gateway
+    }
 }
 
 impl std::ops::Deref for Admin {

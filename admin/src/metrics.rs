@@ -12,6 +12,7 @@ mod drives;
 mod findings;
 mod history;
 mod lifecycle;
+mod links;
 mod metadata;
 mod peers;
 mod process;
@@ -82,6 +83,7 @@ impl Admin {
         repair::show(self, &mut page);
         let background = facts.background.unwrap_or_default();
         history::show(&background.history, &mut page);
+        links::show(&background.links, &mut page);
         regions::show(background.lags, &mut page);
         regions::show_demand(on_demand, &mut page);
         checks::show(self, &mut page);

@@ -61,6 +61,7 @@ const FILES: &[(&str, &str)] = files![
     "operations/drives.js",
     "operations/loss.js",
     "operations/overview.js",
+    "operations/links.js",
     "operations/replication.js",
     "operations/topology.js",
     "operations/work.js",

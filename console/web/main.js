@@ -16,6 +16,7 @@ import { bucketsPage } from "./objects/buckets.js";
 import { objectPage } from "./objects/object.js";
 import { sharesPage } from "./objects/shares.js";
 import { tray } from "./objects/tray.js";
+import { linksPage } from "./operations/links.js";
 import { overviewPage } from "./operations/overview.js";
 import { replicationPage } from "./operations/replication.js";
 import { topologyPage } from "./operations/topology.js";
@@ -46,6 +47,7 @@ const SECTIONS = [
   { title: "Share links", symbol: "link", pages: { shares: sharesPage } },
   { title: "Topology", symbol: "topology", needs: ["GetTopology"], pages: { topology: topologyPage } },
   { title: "Replication", symbol: "replication", needs: ["GetReplication"], pages: { replication: replicationPage } },
+  { title: "Imports and links", symbol: "replication", needs: ["GetLinkStatus"], pages: { links: linksPage } },
   { title: "Background work", symbol: "work", needs: ["ListWorkers"], pages: { work: workPage } },
   {
     title: "Users and rights",

@@ -96,7 +96,7 @@ pub struct Bucket {
     pub replication: BucketReplication,
     /// The account that owns it.
     pub owner: AccountId,
-    /// Whether it has history, or is a fork.
+    /// Whether it has history, an import or links, or is a fork.
     pub history: crate::snapshots::HistoryFlags,
     /// Only filled inside the commands that write to it.
     pub account_room: AccountRoom,
@@ -236,9 +236,15 @@ pub struct Attributes {
     /// Who began the multipart upload; `None`: its owner. The completed object has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<Initiator>,
+    /// Its ETag is another store's, and says nothing about its bytes. A copy that shares the ETag must keep this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_foreign_etag: bool,
+    /// What created it, if not a client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<crate::foreign::Provenance>,
 }
 
-/// A version's id as S3 shows it: `null`, or 32 lower-case hexadecimal digits.
+/// A version's id as S3 shows it: `null`, 32 lower-case hexadecimal digits, or an imported id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct VersionId(pub String);

@@ -89,6 +89,8 @@ mod lifecycle;
 mod lifecycle_interleaving;
 #[path = "conformance/lifecycle_model.rs"]
 mod lifecycle_model;
+#[path = "conformance/links.rs"]
+mod links;
 #[path = "conformance/listing.rs"]
 mod listing;
 #[path = "conformance/model.rs"]

@@ -1,4 +1,4 @@
-//! Opens connections to one server, for hyper's pool of connections.
+//! The HTTP client: a single connection, or a pool with a connector to one server.
 
 use std::io;
 use std::pin::Pin;
@@ -8,18 +8,61 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::Uri;
+use hyper::body::Body;
+use hyper::client::conn::http1;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use hyper_util::rt::TokioIo;
+use hyper_util::client::legacy::{Builder, Client};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::Semaphore;
+use tokio::task::AbortHandle;
 use tower::Service;
 
+use crate::guard::dial;
 use crate::wire::{Stream, Wire};
+use crate::{Allowance, HttpUrl, Net, PostError, SystemNet};
 
 /// How long it may take, TLS included.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// See the module. It goes to its server whatever a request's address says.
+/// The builder of a pool of connections.
+#[must_use]
+pub fn pool() -> Builder {
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new());
+    builder
+}
+
+/// Starts HTTP/1.1 on `stream`. Its task ends when it is aborted, the sender is dropped or the server closes.
+///
+/// # Errors
+/// If the handshake fails. Later errors show in the sender.
+pub async fn open<B>(
+    stream: Box<dyn Stream>,
+    options: &http1::Builder,
+) -> hyper::Result<(http1::SendRequest<B>, AbortHandle)>
+where
+    B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
+{
+    let (sender, connection) = options.handshake(TokioIo::new(stream)).await?;
+    Ok((sender, tokio::spawn(connection).abort_handle()))
+}
+
+/// Connects to an address that an operator gave, through the [`guard`](crate::guard).
+pub(crate) async fn connect_checked(
+    net: &dyn Net,
+    url: &HttpUrl,
+    wire: &Wire,
+    allowance: Allowance,
+) -> Result<Box<dyn Stream>, PostError> {
+    let stream = dial(net, url.host(), url.port(), allowance).await?;
+    let host = url.host().to_owned();
+    wire.over(stream)
+        .await
+        .map_err(|source| PostError::Tls { host, source })
+}
+
+/// Opens the connections of a pool. It goes to its server whatever a request's address says.
 #[derive(Debug, Clone)]
 pub struct Connector {
     /// How it is reached.
@@ -80,6 +123,39 @@ impl Service<Uri> for QueuedConnector {
         Box::pin(async move {
             let _turn = opening.acquire().await.map_err(io::Error::other)?;
             connector.call(uri).await
+        })
+    }
+}
+
+/// A [`Connector`] whose address is checked by the [`guard`](crate::guard).
+#[derive(Debug, Clone)]
+pub struct CheckedConnector {
+    /// The server.
+    pub url: HttpUrl,
+    /// How it is reached.
+    pub wire: Wire,
+    /// The address ranges that it may be in.
+    pub allowance: Allowance,
+}
+
+impl Service<Uri> for CheckedConnector {
+    type Response = Io;
+    type Error = PostError;
+    type Future = BoxFuture<'static, Result<Io, PostError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), PostError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let Self {
+            url,
+            wire,
+            allowance,
+        } = self.clone();
+        Box::pin(async move {
+            let stream = connect_checked(&SystemNet, &url, &wire, allowance).await?;
+            Ok(Io(TokioIo::new(stream)))
         })
     }
 }

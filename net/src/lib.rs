@@ -5,8 +5,8 @@
 //! identity providers): the name is resolved once, every address is
 //! checked, and only a checked one is connected to, so that neither a name that changes its mind
 //! nor a redirect reaches what was not meant. [`post`] is one bounded HTTP exchange over that.
-//! [`peers`] is how the processes of a cluster prove themselves to each other, and [`client`] opens
-//! connections between them.
+//! [`peers`] is how the processes of a cluster prove themselves to each other, and [`client`] is the
+//! HTTP client for all of these.
 
 pub mod address;
 mod buffered;

@@ -14,12 +14,12 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::address::Allowance;
-use crate::guard::{DialError, Net, dial};
+use crate::client;
+use crate::guard::{DialError, Net};
 use crate::url::HttpUrl;
 use crate::wire::Wire;
 
@@ -84,25 +84,14 @@ impl Kept {
         wire: &Wire,
         allowance: Allowance,
     ) -> Result<Self, PostError> {
-        let host = url.host();
-        let stream = dial(net, host, url.port(), allowance).await?;
-        let stream = wire.over(stream).await.map_err(|source| PostError::Tls {
-            host: host.to_owned(),
-            source,
-        })?;
-        let (sender, connection) = http1::Builder::new()
-            .max_buf_size(MAX_HEAD_LEN)
-            .max_headers(MAX_HEADERS)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        let task = tokio::spawn(async move {
-            // Its end shows in the sender.
-            let _ = connection.await;
-        });
+        let stream = client::connect_checked(net, url, wire, allowance).await?;
+        let mut options = http1::Builder::new();
+        options.max_buf_size(MAX_HEAD_LEN).max_headers(MAX_HEADERS);
+        let (sender, task) = client::open(stream, &options).await?;
         Ok(Self {
             sender,
             opened: Instant::now(),
-            task: Task(task.abort_handle()),
+            task: Task(task),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -10,18 +10,18 @@ use holdfast_admin::ADMIN_SERVICE;
 use holdfast_admin::endpoint::ApiRequest;
 use holdfast_admin::error::ErrorView;
 use holdfast_gateway::s3::sigv4::encode_path;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use holdfast_s3_client::Signing;
+use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
 
 use super::local::{Credentials, Local};
 use crate::cli::ConnectionArgs;
 use crate::config::DEFAULT_REGION;
 use crate::endpoint::Endpoint;
-use crate::sign::{ToSign, sha256_hex, sign_with};
 
 /// Sends requests to one server, signed if there is a key.
 pub(super) struct Client {
@@ -103,9 +103,7 @@ impl Client {
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let request = self.request(method, path_and_query, body)?;
         let stream = self.endpoint.connect().await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // Ends when the sender is dropped or the server closes.
-        tokio::spawn(connection);
+        let (mut sender, _) = holdfast_net::client::open(stream, &http1::Builder::new()).await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, MAX_ANSWER_LEN)
             .collect()
@@ -123,42 +121,30 @@ impl Client {
         let (path, query) = path_and_query
             .split_once('?')
             .unwrap_or((path_and_query, ""));
+        let payload_hash = hex::encode(Sha256::digest(&body));
         let mut request = Request::builder()
-            .method(&method)
+            .method(method)
             .uri(path_and_query)
             .header(HOST, self.endpoint.authority())
-            .header(CONTENT_TYPE, "application/json");
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(body)))?;
         if let Some(Credentials { key, token, .. }) = &self.credentials {
-            let content_sha256 = sha256_hex(&body);
-            let token = Vec::from_iter(
-                token
-                    .iter()
-                    .map(|it| ("x-amz-security-token", it.trim().to_owned())),
-            );
-            for (name, value) in &token {
-                request = request.header(*name, value);
+            if let Some(token) = token {
+                request
+                    .headers_mut()
+                    .insert("x-amz-security-token", token.trim().parse()?);
             }
-            let signed = sign_with(
-                key,
-                &token,
-                &ToSign {
-                    method: &method,
-                    host: self.endpoint.authority(),
-                    // A name's encoded slash is signed as a plain one.
-                    path: &encode_path(path),
-                    query,
-                    content_sha256: &content_sha256,
-                    service: ADMIN_SERVICE,
-                    region: self.region.get().map_or(DEFAULT_REGION, String::as_str),
-                    now_secs: SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
-                },
-            );
-            request = request
-                .header("x-amz-date", signed.date)
-                .header("x-amz-content-sha256", content_sha256)
-                .header(AUTHORIZATION, signed.authorization);
+            let signing = Signing {
+                // A name's encoded slash is signed as a plain one.
+                url: &format!("{}?{query}", encode_path(path)),
+                payload_hash: &payload_hash,
+                service: ADMIN_SERVICE,
+                region: self.region.get().map_or(DEFAULT_REGION, String::as_str),
+                now: SystemTime::now(),
+            };
+            key.sign(&mut request, &signing)?;
         }
-        Ok(request.body(Full::new(Bytes::from(body)))?)
+        Ok(request)
     }
 }
 

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use holdfast_s3_client::Key;
 
 use crate::cli::ConnectionArgs;
 use crate::config::{
     ADMIN_LISTEN, Config, DEFAULT_DATA, TLS_CERT, TLS_KEY, TlsConfig, listener, reachable,
 };
 use crate::endpoint::Endpoint;
-use crate::sign::Key;
 use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
 
 /// A key and where it was found.

@@ -6,22 +6,22 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use holdfast_net::Wire;
-use http::header::{AUTHORIZATION, CONTENT_ENCODING, HOST, RANGE};
+use holdfast_s3_client::{Key, Signing, UNSIGNED_PAYLOAD};
+use http::header::{CONTENT_ENCODING, HOST, RANGE};
 use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::body::Body as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use sha2::{Digest, Sha256};
 
 use super::content::ContentBody;
 use super::throttle::Throttled;
-use crate::sign::{Key, ToSign, sha256_hex, sign_with};
 
 /// Where the bucket is and who asks for it.
 #[derive(Clone)]
@@ -186,21 +186,6 @@ impl Endpoint {
             _ if !more_headers.is_empty() => "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
             _ => UNSIGNED_PAYLOAD,
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let signed = sign_with(
-            &self.key,
-            &more_headers,
-            &ToSign {
-                method: &call.method,
-                host: &self.host,
-                path: &path,
-                query: &call.query,
-                content_sha256,
-                service: "s3",
-                region: &self.region,
-                now_secs: now.map_or(0, |now| now.as_secs()),
-            },
-        );
         let target = match call.query.as_str() {
             "" => path,
             query => format!("{path}?{query}"),
@@ -209,11 +194,8 @@ impl Endpoint {
         let is_empty_put = call.method == Method::PUT && call.body.is_end_stream();
         let mut request = Request::builder()
             .method(call.method)
-            .uri(target)
-            .header(HOST, &self.host)
-            .header("x-amz-date", signed.date)
-            .header("x-amz-content-sha256", content_sha256)
-            .header(AUTHORIZATION, signed.authorization);
+            .uri(&target)
+            .header(HOST, &self.host);
         if !more_headers.is_empty() {
             request = request.header(CONTENT_ENCODING, "aws-chunked");
         }
@@ -226,9 +208,21 @@ impl Endpoint {
         if let Some((first, last)) = call.range {
             request = request.header(RANGE, format!("bytes={first}-{last}"));
         }
-        request
-            .body(call.body)
-            .map_err(|error| Failure::Wrong(format!("can't build the request: {error}")))
+        let invalid = |error: &dyn std::fmt::Display| {
+            Failure::Wrong(format!("can't build the request: {error}"))
+        };
+        let mut request = request.body(call.body).map_err(|error| invalid(&error))?;
+        let signing = Signing {
+            url: &target,
+            payload_hash: content_sha256,
+            service: "s3",
+            region: &self.region,
+            now: SystemTime::now(),
+        };
+        self.key
+            .sign(&mut request, &signing)
+            .map_err(|error| invalid(&error))?;
+        Ok(request)
     }
 }
 
@@ -251,7 +245,7 @@ impl<'a> Call<'a> {
 
     pub(crate) fn text(self, text: String) -> Self {
         Self {
-            body_sha256: Some(sha256_hex(text.as_bytes())),
+            body_sha256: Some(hex::encode(Sha256::digest(&text))),
             body: Either::Left(Full::from(text)),
             ..self
         }
@@ -303,12 +297,8 @@ impl Connection {
         if let Some(rate) = self.rate {
             stream = Box::new(Throttled::new(stream, rate));
         }
-        let (sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| no_answer(&error))?;
-        // Ends when the sender is dropped or the server closes.
-        tokio::spawn(connection);
-        Ok(sender)
+        let opened = holdfast_net::client::open(stream, &http1::Builder::new()).await;
+        Ok(opened.map_err(|error| no_answer(&error))?.0)
     }
 
     /// Forgets the connection: what it still carries belongs to an operation that failed.
@@ -358,7 +348,6 @@ async fn refusal(answer: Response<Incoming>) -> Failure {
 
 /// What answers that are not so are counted under.
 pub(crate) const WRONG: &str = "(wrong answer)";
-const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// A page of 1,000 keys of 1,024 bytes, each encoded, is below.
 const MAX_SMALL_BODY_LEN: usize = 8 << 20;
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(5);
@@ -417,7 +406,7 @@ mod tests {
         assert_eq!(request.uri(), "/b/k?partNumber=1");
         assert_eq!(request.headers()[RANGE], "bytes=5-9");
         assert_eq!(request.headers()["x-amz-content-sha256"], UNSIGNED_PAYLOAD);
-        let authorization = request.headers()[AUTHORIZATION].to_str().unwrap();
+        let authorization = request.headers()["authorization"].to_str().unwrap();
         assert!(authorization.contains("/us-east-1/s3/aws4_request"));
     }
 

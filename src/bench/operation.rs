@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_s3_client::encode;
 use http::header::{CONTENT_LENGTH, ETAG};
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt, Either};
@@ -13,7 +14,6 @@ use super::connection::{
 use super::content::{Content, Pattern};
 use super::objects::{Object, Objects, Step};
 use super::stats::{Kind, Stats};
-use crate::sign::encode;
 
 /// Carries out steps over one connection.
 pub(crate) struct Operator<'a> {

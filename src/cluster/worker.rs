@@ -30,6 +30,7 @@ impl ClusterWorker {
         let ground = Ground {
             cluster,
             blobs: &gateway.blobs,
+            gateway: &gateway.operations,
             fragments: Arc::new(store.clone()),
             host: &|workers| {
                 let metadata = cluster.metadata.clone();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::drives::{DriveHost, DriveSet, RetireDrives};
+use holdfast_admin::links::{ImportWorker, LinkWorker};
 use holdfast_admin::upkeep::{Upkeep, remember_orders};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::DriveDuty;
@@ -36,6 +37,8 @@ pub(crate) struct Worker {
 pub(crate) struct Ground<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) blobs: &'a Blobs,
+    /// The read and write paths, for imports and links.
+    pub(crate) gateway: &'a holdfast_gateway::ops::Gateway,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
     /// Starts what looks after them, and says who has them.
@@ -91,6 +94,8 @@ impl Worker {
         workers.start(spreader);
         let (lifecycle, lifecycle_report) = Lifecycle::new(metadata.clone());
         workers.start(lifecycle);
+        workers.start(ImportWorker::new(metadata.clone(), ground.gateway.clone()));
+        workers.start(LinkWorker::new(metadata.clone(), ground.gateway.clone()));
         start_chores(&workers, &ground, config);
         let webhooks = start_webhooks(&workers, &ground, config);
         let drives = start_drive_set(&workers, &ground, config, &placing.drain, host);

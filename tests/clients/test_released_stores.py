@@ -58,9 +58,20 @@ def compare(store, expected):
         check_access(store, **expected["access"])
     if "roles" in expected:
         check_roles(store, **expected["roles"])
+    if "links" in expected:
+        check_links(store, expected["links"])
     for bucket, objects in expected.get("history", {}).items():
         keys = [one["Key"] for one in store.s3.list_objects_v2(Bucket=bucket)["Contents"]]
         assert {key: store.send("GET", f"/{bucket}/{key}").decode() for key in keys} == objects
+
+
+def check_links(store, ids):
+    for bucket, status in [("imported", None), ("sent", "COMPLETED"), ("received", "REPLICA")]:
+        got = store.s3.get_object(Bucket=bucket, Key="a")
+        assert (got["Body"].read(), got["VersionId"], got.get("ReplicationStatus")) == (b"kept", ids[bucket], status)
+    [job] = json.loads(store.admin("import", "status", "--json"))["imports"]
+    assert (job["link"], job["phase"]) == ("old", "copied")
+    assert KEY in store.admin("link", "list")
 
 
 def check_roles(store, role, provider):

@@ -26,7 +26,7 @@ def test_rules_are_read_back_as_they_were_put(s3, bucket):
     rules = configuration(f"arn:aws:s3:{REGION}::{bucket}")
     s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=rules)
     for destination, reason in [(f"arn:aws:s3:::{bucket}@nowhere", f"InvalidArgument.*{REGION}"),
-                                ("arn:aws:s3:::backup", "NotImplemented.*another bucket")]:
+                                ("arn:aws:s3:::backup", "InvalidRequest")]:
         with pytest.raises(ClientError, match=reason):
             s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration=configuration(destination))
     assert s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"] == rules

@@ -179,8 +179,10 @@ class Serve(Store):
 class Cluster(Store):
     """Three zones, two gateways behind HAProxy, and a region `west` that has drives and no worker to fill them."""
 
+    database_kind = Database
+
     def start(self):
-        self.database = Database(self.folder / "database")
+        self.database = self.database_kind(self.folder / "database")
         self.environment |= {"HOLDFAST_METADATA_URL": self.database.url,
                              "HOLDFAST_MASTER_KEYS": "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="}
         self.shell("holdfast admin certs secret")

@@ -210,13 +210,26 @@ def test_the_charts_add_up_both_gateways(store, tab, bucket):
     expect(tab.region("Traffic").locator("figure h3")).to_have_text(["Requests", "Errors", "Throughput", "Replication lag"])
 
 
+def test_a_key_that_can_not_be_replicated_is_shown_as_text(store, tab, bucket):
+    on, copy = {"Status": "Enabled"}, f"{bucket}-copy"
+    store.s3.create_bucket(Bucket=copy)
+    for name in [bucket, copy]:
+        store.s3.put_bucket_versioning(Bucket=name, VersioningConfiguration=on)
+    store.s3.put_bucket_replication(Bucket=bucket, ReplicationConfiguration={
+        "Role": "", "Rules": [on | {"Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::{copy}"}}]})
+    store.s3.put_object(Bucket=bucket, Key="<b>x", Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey=b"k" * 32)
+    tab.open("links")
+    expect(tab.main).to_contain_text(re.compile(f"{copy}.*failing.*<b>x: .*SSE-C"))
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
 def test_no_page_is_wider_than_a_phone_or_fetches_from_another_host(store, new_tab, bucket):
     tab = new_tab(viewport={"width": 360, "height": 700}, color_scheme="dark")
     addresses = []
     tab.page.on("request", lambda request: addresses.append(request.url))
     tab.sign_in()
     for page in ["overview", "buckets", "browse", "settings", "history", "diff", "shares", "topology", "replication", "work",
-                 "access", "explain"]:
+                 "links", "access", "explain"]:
         tab.open(page, bucket=bucket)
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360, page
         assert tab.main.locator("h1").count() == 1, page

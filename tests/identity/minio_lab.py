@@ -32,7 +32,8 @@ class Minio(Store):
         self.environment |= {
             "MINIO_ROOT_USER": ROOT_KEY[0], "MINIO_ROOT_PASSWORD": ROOT_KEY[1], "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
             "MINIO_CI_CD": "1", "MC_HOST_old": f"http://{ROOT_KEY[0]}:{ROOT_KEY[1]}@{address}"}
-        self.run("minio", PROGRAMS / "minio", "server", "--address", address, "data")
+        self.command = [PROGRAMS / "minio", "server", "--address", address, "data"]
+        self.run("minio", *self.command)
         wait("MinIO", lambda: fetch(f"{self.s3_url}/minio/health/cluster")[0] == 200)
 
     def admin(self, words):

@@ -28,8 +28,8 @@ NODES = 9
 class ThreeServers(Database):
     """PostgreSQL with two standbys, of which any can lead."""
 
-    def __init__(self, folder):
-        super().__init__(folder, [free_port() for _ in "012"])
+    def __init__(self, folder, new_port=free_port):
+        super().__init__(folder, [new_port() for _ in "012"])
         self.add_standby("2")
         hosts = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
         self.url = f"postgres://holdfast@{hosts}/holdfast"

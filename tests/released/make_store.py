@@ -17,6 +17,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
 from typing import Any
@@ -166,6 +167,29 @@ def fill_roles(store: Served) -> dict[str, Any]:
     return {"role": "arn:aws:iam::100000000001:role/reader", "provider": provider["provider"]}
 
 
+def fill_links(store: Served) -> dict[str, str]:
+    """Stores an import that is copied but not finished, and a bucket with replicas. Returns a version id by bucket."""
+    s3, on = store.s3, {"Status": "Enabled"}
+    with tempfile.TemporaryDirectory() as folder:
+        source = Served(store.binary, f"{folder}/data")
+        for side, bucket in [(source.s3, "imported"), (s3, "sent"), (s3, "received")]:
+            side.create_bucket(Bucket=bucket)
+            side.put_bucket_versioning(Bucket=bucket, VersioningConfiguration=on)
+        kept, deleted = (source.s3.put_object(Bucket="imported", Key="a", Body=it)["VersionId"] for it in [b"kept", b"deleted"])
+        store.environment["HOLDFAST_REMOTE_SECRET_KEY"] = SECRET
+        store.admin("import", "start", "imported", "--link", "old", "--from", source.s3.meta.endpoint_url, "--allow-loopback",
+                    "--remote-access-key", KEY)
+        store.admin("import", "status", "--watch")
+        s3.delete_object(Bucket="imported", Key="a", VersionId=deleted)
+        source.stop()
+    s3.put_bucket_replication(Bucket="sent", ReplicationConfiguration={
+        "Role": "", "Rules": [on | {"Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::received"}}]})
+    sent = s3.put_object(Bucket="sent", Key="a", Body=b"kept")["VersionId"]
+    while s3.head_object(Bucket="sent", Key="a")["ReplicationStatus"] != "COMPLETED":
+        time.sleep(0.2)
+    return {"imported": kept, "sent": sent, "received": sent}
+
+
 def fill(store):
     """Stores one of everything; what is expected of it."""
     s3, objects = store.s3, []
@@ -262,7 +286,7 @@ def fill(store):
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
-            "roles": fill_roles(store),
+            "roles": fill_roles(store), "links": fill_links(store),
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 

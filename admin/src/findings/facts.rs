@@ -18,6 +18,7 @@ use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
 
 use super::history::{HistoryFacts, HistorySource};
+use super::links::LinkFacts;
 use super::repair_timer::RepairTimer;
 use crate::master_keys::{MasterKeys, secrets};
 use crate::sampled::Sampled;
@@ -98,6 +99,7 @@ pub(crate) struct Background {
     pub(crate) damaged_writes: u64,
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
+    pub(crate) links: LinkFacts,
     pub(crate) secret_warnings: Vec<String>,
     pub(crate) workers: Vec<WorkerView>,
 }
@@ -109,6 +111,7 @@ pub struct Sources {
     zone_gone_seconds: u64,
     secret_warnings: Sampled<Vec<String>>,
     history: HistorySource,
+    links: Sampled<LinkFacts>,
 }
 
 impl Sources {
@@ -121,6 +124,7 @@ impl Sources {
             zone_gone_seconds: config.zone_gone_seconds,
             secret_warnings: Sampled::default(),
             history: HistorySource::default(),
+            links: Sampled::default(),
         }
     }
 }
@@ -255,7 +259,11 @@ impl Admin {
             report.map(|report| secrets::warnings(&report))
         });
         let history = sources.history.read(&self.metadata);
-        let (secret_warnings, lags, history) = tokio::join!(secret_warnings, self.lags(), history);
+        let links = sources
+            .links
+            .get(QUERY_LIMIT, LinkFacts::read(self.metadata.clone()));
+        let (secret_warnings, lags, history, links) =
+            tokio::join!(secret_warnings, self.lags(), history, links);
         let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
         let drives = self.drives.drives();
         Background {
@@ -269,6 +277,7 @@ impl Admin {
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
             history,
+            links,
             secret_warnings,
             workers: self.upkeep.workers(),
         }

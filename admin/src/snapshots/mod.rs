@@ -24,7 +24,7 @@ use crate::route::Reply;
 const MAX_PAGE: usize = 500;
 
 /// The bucket of this name. The error names it, because a request may have several.
-async fn find_bucket(catalog: &Catalog, name: &str) -> Reply<Bucket> {
+pub(crate) async fn find_bucket(catalog: &Catalog, name: &str) -> Reply<Bucket> {
     let missing = || AdminError::not_found(format!("there is no bucket `{name}`"));
     if name.contains(char::is_control) {
         return Err(missing());
@@ -87,7 +87,11 @@ fn after_name(after: Option<&str>) -> Reply<&str> {
 }
 
 /// Cuts `found`, which was read with a limit of `limit + 1`, to a page. Returns the position of the next page.
-fn end_page<T>(found: &mut Vec<T>, limit: usize, position: fn(&T) -> String) -> Option<String> {
+pub(crate) fn end_page<T>(
+    found: &mut Vec<T>,
+    limit: usize,
+    position: fn(&T) -> String,
+) -> Option<String> {
     let has_more = found.len() > limit;
     found.truncate(limit);
     found.last().filter(|_| has_more).map(position)

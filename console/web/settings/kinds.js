@@ -136,7 +136,9 @@ export const REPLICATION = {
   }),
   describe(rule) {
     const arn = text(rule, "Destination > Bucket");
-    return [scope(rule), ": copy to ", h("strong", arn.split("@")[1] ?? arn.split(":")[3]), ".", disabled(rule)];
+    const [, , , region, , resource] = arn.split(":");
+    const place = resource.split("@")[1] ?? (region || `bucket ${resource}`);
+    return [scope(rule), ": copy to ", h("strong", place), ".", disabled(rule)];
   },
 };
 

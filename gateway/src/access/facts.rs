@@ -159,7 +159,7 @@ impl Facts {
     }
 
     /// A header's value. An empty one counts as absent, as it does for the operations.
-    pub(super) fn header(&self, name: HeaderName) -> Option<&str> {
+    pub(crate) fn header(&self, name: HeaderName) -> Option<&str> {
         let value = self.headers.get(&name).unwrap_or(Some(UNREADABLE));
         value.filter(|value| !value.is_empty())
     }
@@ -168,7 +168,7 @@ impl Facts {
         self.query.get(name).unwrap_or(Some(UNREADABLE))
     }
 
-    pub(super) fn version_id(&self) -> Option<&str> {
+    pub(crate) fn version_id(&self) -> Option<&str> {
         self.parameter("versionId")
     }
 

@@ -150,6 +150,33 @@ pub(crate) fn authorize_parsed(
     Ok(())
 }
 
+/// Requires the right to send a bucket's objects to `destination`, an ARN. Replication reads and writes with the
+/// owner's rights, so only a policy of the caller in the bucket's own account can allow it.
+pub(crate) fn authorize_destination(
+    request: &Request,
+    bucket: &BucketContext,
+    destination: &str,
+) -> Result<(), S3Error> {
+    let conditions = Check::new(request, None, None, None);
+    let decision = holdfast_identity::evaluate(&holdfast_identity::Query {
+        principal: &request.principal,
+        action: "holdfast:ReplicateTo",
+        resource: destination,
+        bucket: None,
+        object: None,
+        conditions: &conditions,
+    });
+    request.trail.decision(&decision);
+    if !decision.is_allowed() {
+        return Err(refusal(decision.client_message(), decision.to_string()));
+    }
+    if !is_own(request, bucket) {
+        let message = "Only the bucket's own account can replicate it to another bucket.";
+        return Err(S3Error::message(ErrorCode::AccessDenied, message));
+    }
+    Ok(())
+}
+
 /// The bucket of a copy's source, if it is not the request's own.
 pub(crate) fn other_source_bucket<'o>(
     operation: &'o Operation,

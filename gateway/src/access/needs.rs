@@ -213,7 +213,13 @@ pub(super) fn all(
     );
     let read = (is_conditional && facts.compares_etag())
         .then(|| self::main(Op::GetObject, version_id).action);
-    let added = added.into_iter().chain([read]).flatten();
+    let replicate = match kind {
+        Op::PutObject | Op::CompleteMultipartUpload => Some("s3:ReplicateObject"),
+        Op::DeleteObject => Some("s3:ReplicateDelete"),
+        _ => None,
+    };
+    let replicate = replicate.filter(|_| has(header::REPLICA));
+    let added = added.into_iter().chain([read, replicate]).flatten();
     std::iter::once(main).chain(added.map(move |action| Need { action, ..main }))
 }
 

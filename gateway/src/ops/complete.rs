@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CompleteUpload, Published};
+use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::model::{
     Bucket, CompletedUpload, Encryption, OpId, Part, Upload, UploadState, VersionId,
     VersionSelector,
@@ -205,6 +206,9 @@ impl Handler {
             condition: convert::stored_condition(&input.condition),
             origin: self.origin.clone(),
         };
+        if let Some(foreign) = &self.foreign {
+            return Box::pin(self.insert_foreign(foreign, ForeignWrite::Complete(command))).await;
+        }
         match self.group {
             Some(group) => self.metadata.stage_complete(group, command).await,
             None => self.metadata.complete_upload(command).await,

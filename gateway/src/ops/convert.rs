@@ -11,6 +11,7 @@ use holdfast_metadata::model::{
     Attributes, StoredChecksum, UploadChecksum, Version, VersionId as StoredVersionId,
     VersionSelector, Versioning,
 };
+use holdfast_metadata::snapshots::HistoryFlags;
 use uuid::Uuid;
 
 use crate::ops::error::corrupt;
@@ -56,6 +57,8 @@ pub(super) fn stored_attributes(
     Attributes {
         access: None,
         initiator: None,
+        has_foreign_etag: false,
+        provenance: None,
         headers,
         user: user.collect(),
         tags: stored_tags(&attributes.tags),
@@ -226,9 +229,12 @@ fn stored_etags(condition: &ETagCondition) -> EtagSet {
 ///
 /// # Errors
 /// `InvalidArgument` for an id that this store never gives out.
-pub(super) fn selector(version: Option<&VersionId>) -> Result<VersionSelector, S3Error> {
+pub(super) fn selector(
+    version: Option<&VersionId>,
+    bucket: HistoryFlags,
+) -> Result<VersionSelector, S3Error> {
     version.map_or(Ok(VersionSelector::Current), |id| {
-        stored_version_id(id).map(VersionSelector::Exact)
+        stored_version_id(id, bucket).map(VersionSelector::Exact)
     })
 }
 
@@ -236,13 +242,20 @@ pub(super) fn selector(version: Option<&VersionId>) -> Result<VersionSelector, S
 ///
 /// # Errors
 /// `InvalidArgument` for an id that this store never gives out.
-pub(super) fn stored_version_id(id: &VersionId) -> Result<StoredVersionId, S3Error> {
-    let hex_digits = |text: &str| text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    if id.is_null() || (id.as_str().len() == 32 && hex_digits(id.as_str())) {
+pub(super) fn stored_version_id(
+    id: &VersionId,
+    bucket: HistoryFlags,
+) -> Result<StoredVersionId, S3Error> {
+    if id.is_null() || is_own_version_id(id.as_str()) || bucket.has_foreign_ids {
         Ok(StoredVersionId(id.as_str().to_owned()))
     } else {
         Err(VersionId::invalid(id.as_str()))
     }
+}
+
+/// Whether it has the form of the ids that this store generates.
+pub(super) fn is_own_version_id(id: &str) -> bool {
+    id.len() == 32 && id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// A version's id as the edge writes it.
@@ -345,7 +358,10 @@ mod tests {
         let given = ["null", "0123456789abcdef0123456789abcdef"];
         for text in given {
             let id = VersionId::parse(text).unwrap();
-            assert_eq!(stored_version_id(&id).unwrap().0, text);
+            assert_eq!(
+                stored_version_id(&id, HistoryFlags::default()).unwrap().0,
+                text
+            );
         }
         for text in [
             "NULL",
@@ -353,7 +369,9 @@ mod tests {
             "0123456789ABCDEF0123456789ABCDEF",
             &"0".repeat(33),
         ] {
-            let error = stored_version_id(&VersionId::parse(text).unwrap()).unwrap_err();
+            let error =
+                stored_version_id(&VersionId::parse(text).unwrap(), HistoryFlags::default())
+                    .unwrap_err();
             assert_eq!(error.code(), ErrorCode::InvalidArgument, "{text}");
         }
         let uuid = Uuid::now_v7();

@@ -21,6 +21,7 @@ use super::Handler;
 use super::convert;
 use super::encryption::{Chosen, check_key};
 use super::error::{Target, unavailable};
+use super::import::is_at_source;
 use super::version::Found;
 use super::whole::whole;
 use crate::access;
@@ -82,7 +83,7 @@ impl Handler {
             let attributes = Self::copied_attributes(&input, &found, None);
             let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
             let plan = self.plan(policy.clone(), &bucket, &object)?;
-            if !is_as {
+            if !is_as || is_at_source(&found.version) {
                 match self
                     .copy_bytes(&input, &found, &plan, chosen, access.clone())
                     .await?
@@ -171,6 +172,7 @@ impl Handler {
             access,
             // The bytes are shared, and so is how they are encrypted.
             encryption: found.version.attributes.encryption.clone(),
+            has_foreign_etag: found.version.attributes.has_foreign_etag,
             ..Self::copied_attributes(input, found, checksum)
         };
         let command = CopyObject {
@@ -206,6 +208,8 @@ impl Handler {
                 storage_class: convert::stored_class(input.storage_class.as_ref()),
                 encryption: None,
                 access: None,
+                has_foreign_etag: false,
+                provenance: None,
                 ..found.version.attributes.clone()
             },
         };

@@ -17,6 +17,7 @@ use super::convert;
 use super::copy::of_source;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
+use super::import::is_at_source;
 use super::version::Found;
 use crate::s3::checksum::ChecksumHasher;
 use crate::s3::error::S3Error;
@@ -49,7 +50,7 @@ impl Handler {
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
             let is_as = chosen.is_as(found.version.attributes.encryption.as_ref());
-            if !is_as || !bucket.shares_with(&found.bucket) {
+            if !is_as || is_at_source(&found.version) || !bucket.shares_with(&found.bucket) {
                 let source = (&found, range);
                 let copied = self
                     .copy_part_bytes(&input, (&bucket, &upload), source, algorithm, &chosen)
@@ -187,6 +188,7 @@ fn known_digests(
     algorithm: ChecksumAlgorithm,
 ) -> Result<Option<(ETag, Checksum)>, S3Error> {
     let is_md5 = source.parts.is_none()
+        && !source.attributes.has_foreign_etag
         && source.etag.len() == 32
         && source.etag.bytes().all(|b| b.is_ascii_hexdigit());
     if *range != (0..source.size) || !is_md5 {

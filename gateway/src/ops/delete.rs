@@ -6,6 +6,7 @@
 use futures::StreamExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::DeleteObject;
+use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::model::{Bypass, OpId};
 
 use super::Handler;
@@ -81,15 +82,25 @@ impl Handler {
         bypass: Bypass,
     ) -> Result<DeleteObjectOutput, S3Error> {
         let target = Target::object(bucket, &object.key, object.version_id.as_ref());
+        let history = self.bucket_context(bucket).await?.bucket.history;
         let command = DeleteObject {
             op: OpId::generate(),
             bucket: bucket.as_str().to_owned(),
             key: object.key.as_bytes().to_vec(),
-            version: convert::selector(object.version_id.as_ref())?,
+            version: convert::selector(object.version_id.as_ref(), history)?,
             condition: convert::stored_condition(&object.condition),
             bypass,
             origin: self.origin.clone(),
         };
+        if let Some(foreign) = &self.foreign {
+            let inserted =
+                Box::pin(self.insert_foreign(foreign, ForeignWrite::Marker(command))).await;
+            let id = inserted.map_err(|error| target.error(error))?.version_id;
+            return Ok(DeleteObjectOutput {
+                version_id: convert::maybe_version_id(id.as_ref())?,
+                delete_marker: true,
+            });
+        }
         let deleted = match self.group {
             Some(_) if object.version_id.is_some() => {
                 return Err(S3Error::invalid_request(

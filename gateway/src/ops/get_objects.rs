@@ -262,6 +262,8 @@ impl Batch {
             let request = &gateway.request;
             let listed = Object::named(bucket, &self.bucket, &object.key, None);
             let row = by_key.as_ref().map(|rows| rows.get(object.key.as_bytes()));
+            // GetObject also looks at the source of an import.
+            let row = row.filter(|it| it.is_some() || !self.bucket.bucket.history.is_importing);
             let allowed = match row {
                 // GetObject authorizes the version that it finds.
                 None => access::authorize_listed(request, OperationKind::GetObject, listed),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{Published, PutObject};
 use holdfast_metadata::destinations::Candidate;
+use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
 use holdfast_metadata::regions::{BytesOf, Promise};
@@ -81,6 +82,9 @@ impl Handler {
 
     /// Publishes an object, or stages it if the request names a group.
     pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
+        if let Some(foreign) = &self.foreign {
+            return Box::pin(self.insert_foreign(foreign, ForeignWrite::Put(Box::new(put)))).await;
+        }
         match self.group {
             Some(group) => self.metadata.stage_put(group, put).await,
             None => self.metadata.put_object(put).await,

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use holdfast_erasure::Sharer;
+use holdfast_metadata::foreign::Foreign;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, ChangeCause, CommitMode, Origin};
 use holdfast_net::server::ClientKey;
@@ -27,6 +28,8 @@ pub(super) struct Handler {
     pub(super) commit: CommitMode,
     /// The atomic group in which the write is staged.
     pub(super) group: Option<Uuid>,
+    /// The identity of the version that an import or a link writes.
+    pub(super) foreign: Option<Arc<Foreign>>,
 }
 
 impl Handler {
@@ -44,6 +47,7 @@ impl Handler {
                 CommitWish::All => CommitMode::Sync,
             },
             group: request.group.map(|id| id.0),
+            foreign: None,
         }
     }
 

@@ -48,6 +48,8 @@ impl Handler {
     ) -> Result<ListPage, S3Error> {
         let page = if needs_history(name, bucket) {
             Box::pin(self.metadata.list_at(bucket, name.point(), query)).await
+        } else if bucket.history.is_importing {
+            return Ok(Box::pin(self.list_with_source(query, false)).await?);
         } else {
             self.metadata.list_objects(query).await
         };

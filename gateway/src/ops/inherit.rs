@@ -1,17 +1,18 @@
-//! Before a write changes a key of a fork, the fork copies in the object that it inherits under that key.
+//! Before a write changes a key of a fork or an import, the bucket copies in the object that it inherits under that key.
 //!
 //! Commands see only a bucket's own rows. Without the copy, a deleted object would stay visible and a condition would
 //! miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new write does not compile until its input
 //! implements [`Write`].
 
 use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::model::Bucket;
 
 use super::Handler;
 use super::error::Target;
 use crate::access::{self, Object};
 use crate::s3::error::S3Error;
 use crate::s3::name::{BucketName, ObjectKey, VersionId};
-use crate::s3::op::{self, ObjectToDelete};
+use crate::s3::op::{self, ObjectToDelete, WriteCondition};
 
 /// The input of an operation that writes.
 pub(super) trait Write {
@@ -22,18 +23,34 @@ pub(super) trait Write {
 /// The keys of a write, by how they are authorized.
 #[derive(Clone, Copy)]
 pub(super) enum Keys<'a> {
-    /// A key that the request's head has authorized.
-    One(&'a ObjectKey),
+    /// A key that the request's head names.
+    One(KeyWrite<'a>),
     /// The source and the destination of a rename.
     Two(&'a ObjectKey, &'a ObjectKey),
-    /// An object whose ACL and tags decide.
-    Stored(&'a ObjectKey, Option<&'a VersionId>),
     /// The keys of DeleteObjects, each of which is authorized by itself.
     Listed(&'a [ObjectToDelete]),
 }
 
+/// What a write does to one key.
+#[derive(Clone, Copy)]
+pub(super) enum KeyWrite<'a> {
+    /// Writes or deletes the object, or deletes the version of an id.
+    Replace(&'a ObjectKey, Option<&'a VersionId>, &'a WriteCondition),
+    /// Either key of a rename.
+    Rename(&'a ObjectKey),
+    /// Changes a version's tags, ACL or lock. Its own ACL and tags decide whether that is allowed.
+    Update(&'a ObjectKey, Option<&'a VersionId>),
+}
+
+impl<'a> KeyWrite<'a> {
+    pub(super) const fn key(self) -> &'a ObjectKey {
+        let (Self::Replace(key, ..) | Self::Rename(key) | Self::Update(key, _)) = self;
+        key
+    }
+}
+
 impl Handler {
-    /// Does nothing unless the write changes keys of a fork.
+    /// Does nothing unless the write changes keys of a fork or an import.
     pub(super) async fn inherit(
         &self,
         changed: Option<(&BucketName, Keys<'_>)>,
@@ -42,42 +59,61 @@ impl Handler {
             return Ok(());
         };
         let context = self.bucket_context(name).await?;
-        if !context.bucket.history.is_fork {
-            return Ok(());
+        let bucket = &context.bucket;
+        if bucket.history.is_fork {
+            Box::pin(self.inherit_in_fork(
+                name,
+                bucket,
+                &self.allowed_writes(name, &context, keys),
+            ))
+            .await?;
+        } else if bucket.history.is_importing {
+            Box::pin(self.import_before(name, bucket, &self.allowed_writes(name, &context, keys)))
+                .await?;
         }
-        Box::pin(self.inherit_in_fork(name, &context, keys)).await
+        Ok(())
+    }
+
+    fn allowed_writes<'a>(
+        &self,
+        name: &BucketName,
+        bucket: &BucketContext,
+        keys: Keys<'a>,
+    ) -> Vec<KeyWrite<'a>> {
+        match keys {
+            Keys::One(write) => vec![write],
+            Keys::Two(source, key) => [source, key].map(KeyWrite::Rename).into(),
+            Keys::Listed(objects) => {
+                let is_allowed = |object: &&ObjectToDelete| {
+                    let listed =
+                        Object::named(name, bucket, &object.key, object.version_id.as_ref());
+                    access::authorize_listed_delete(&self.request, listed, &object.condition)
+                        .is_ok()
+                };
+                let allowed = objects.iter().filter(is_allowed);
+                allowed
+                    .map(|it| KeyWrite::Replace(&it.key, it.version_id.as_ref(), &it.condition))
+                    .collect()
+            }
+        }
     }
 
     async fn inherit_in_fork(
         &self,
         name: &BucketName,
-        fork: &BucketContext,
-        keys: Keys<'_>,
+        fork: &Bucket,
+        writes: &[KeyWrite<'_>],
     ) -> Result<(), S3Error> {
-        let keys = match keys {
-            Keys::One(key) => vec![key],
-            Keys::Two(source, key) => vec![source, key],
-            Keys::Stored(key, version_id) => {
-                self.find(name, key, version_id).await?;
-                vec![key]
-            }
-            Keys::Listed(objects) => {
-                let is_allowed = |object: &&ObjectToDelete| {
-                    let listed = Object::named(name, fork, &object.key, object.version_id.as_ref());
-                    access::authorize_listed_delete(&self.request, listed, &object.condition)
-                        .is_ok()
-                };
-                objects
-                    .iter()
-                    .filter(is_allowed)
-                    .map(|it| &it.key)
-                    .collect()
-            }
-        };
-        let mut keys: Vec<_> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+        if let [KeyWrite::Update(key, version_id)] = writes {
+            self.find(name, key, *version_id).await?;
+        }
+        let mut keys: Vec<_> = writes
+            .iter()
+            .map(|it| it.key().as_bytes().to_vec())
+            .collect();
         keys.sort_unstable();
         keys.dedup();
-        let inherited = self.metadata.inherit(&fork.bucket, &keys).await;
+        let inherited = self.metadata.inherit(fork, &keys).await;
         inherited.map_err(|e| Target::bucket(name).error(e))
     }
 }
@@ -94,12 +130,14 @@ macro_rules! changes {
     };
 }
 
-changes!(PutObjectInput, CopyObjectInput, CompleteMultipartUploadInput, DeleteObjectInput
-    => |it| Some((&it.bucket, Keys::One(&it.key))));
+changes!(PutObjectInput, CopyObjectInput, CompleteMultipartUploadInput
+    => |it| Some((&it.bucket, Keys::One(KeyWrite::Replace(&it.key, None, &it.condition)))));
+changes!(DeleteObjectInput
+    => |it| Some((&it.bucket, Keys::One(KeyWrite::Replace(&it.key, it.version_id.as_ref(), &it.condition)))));
 changes!(RenameObjectInput => |it| Some((&it.bucket, Keys::Two(&it.source, &it.key))));
 changes!(DeleteObjectsInput => |it| Some((&it.bucket, Keys::Listed(&it.objects))));
 changes!(PutObjectTaggingInput, PutObjectAclInput, PutObjectRetentionInput, PutObjectLegalHoldInput
-    => |it| Some((&it.object.bucket, Keys::Stored(&it.object.key, it.object.version_id.as_ref()))));
+    => |it| Some((&it.object.bucket, Keys::One(KeyWrite::Update(&it.object.key, it.object.version_id.as_ref())))));
 // An upload changes its key when it is completed. A group's keys were inherited when its writes were staged.
 changes!(CreateMultipartUploadInput, UploadPartInput, UploadPartCopyInput, AbortMultipartUploadInput,
     CreateGroupInput, GroupInput => |_| None);

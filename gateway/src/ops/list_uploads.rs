@@ -1,6 +1,7 @@
 //! Listing of open uploads: by key, within a key by when they began.
 
 use holdfast_identity::BucketAccess;
+use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::model::Upload;
 use holdfast_metadata::{UploadEntry as FoundEntry, UploadPage};
 
@@ -57,6 +58,9 @@ fn shown(bucket: &BucketAccess, page: UploadPage) -> Result<ListMultipartUploads
     };
     for entry in page.entries {
         match entry {
+            // Some clients resume any upload that they find for their key.
+            FoundEntry::Upload(upload)
+                if upload.attributes.provenance == Some(Provenance::Import) => {}
             FoundEntry::Upload(upload) => output.uploads.push(upload_entry(bucket, upload)?),
             FoundEntry::CommonPrefix(prefix) => {
                 output.common_prefixes.push(convert::text(prefix)?);

@@ -24,7 +24,7 @@ impl Handler {
         let after_version = input
             .version_id_marker
             .as_ref()
-            .map(convert::stored_version_id)
+            .map(|id| convert::stored_version_id(id, context.bucket.history))
             .transpose()?;
         let Some(mut query) = list::query(
             context.bucket.id,
@@ -40,8 +40,12 @@ impl Handler {
                 .await?
         } else {
             query.after_version = after_version.filter(|_| query.after.is_some());
-            let page = self.metadata.list_versions(&query).await;
-            page.map_err(|e| Target::bucket(&input.bucket).error(e))?
+            if context.bucket.history.is_importing {
+                Box::pin(self.list_with_source(&query, true)).await?
+            } else {
+                let page = self.metadata.list_versions(&query).await;
+                page.map_err(|e| Target::bucket(&input.bucket).error(e))?
+            }
         };
         let next = page
             .entries

@@ -25,9 +25,11 @@ mod get_objects;
 mod group;
 mod handler;
 mod history;
+mod import;
 mod inherit;
 mod kms;
 mod lifecycle;
+mod link;
 mod list;
 mod list_uploads;
 mod list_versions;
@@ -42,6 +44,7 @@ mod put;
 mod quota;
 mod read;
 mod regions;
+mod remote;
 mod rename;
 mod replication;
 mod restore;
@@ -79,6 +82,8 @@ use crate::s3::time::Timestamp;
 pub(crate) use cors::stored_cors_rules;
 pub use debts::{DebtReporter, DebtWriter};
 pub(crate) use error::{metadata_failure, needs_upgrade};
+pub use import::{ImportOptions, ImportPreview};
+pub use remote::{Remote, TransferError};
 pub use stream_in::NewObject;
 pub(crate) use website::stored_website;
 
@@ -102,6 +107,7 @@ pub struct GatewayState {
     kms_failure: RecentFailure,
     has_kms_release: Arc<AtomicBool>,
     tasks: TaskTracker,
+    remotes: Arc<remote::Remotes>,
     batch_memory: Arc<get_objects::BatchMemory>,
     read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
@@ -148,6 +154,7 @@ impl Gateway {
             kms_failure: RecentFailure::default(),
             has_kms_release: Arc::default(),
             tasks: TaskTracker::new(),
+            remotes: Arc::default(),
             batch_memory: Arc::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
         };

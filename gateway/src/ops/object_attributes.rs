@@ -6,6 +6,7 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, corrupt};
+use super::import::is_at_source;
 use super::part::NoPartNumber;
 use super::version::{LOOKUPS, kept_changing};
 use crate::s3::error::S3Error;
@@ -65,12 +66,17 @@ impl Handler {
         let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
         // One more than is shown says whether there is more; a page of none, whether there is any.
         let limit = input.max_parts as usize;
-        let found = self
-            .metadata
-            .object_parts(version.uid, input.part_number_marker, limit + 1)
-            .await;
-        let mut found = found.map_err(|e| target.error(e))?;
-        if found.is_empty() {
+        let after = input.part_number_marker;
+        let mut found = if is_at_source(version) {
+            Box::pin(self.parts_at_source(version, after, limit + 1)).await?
+        } else {
+            let found = self
+                .metadata
+                .object_parts(version.uid, after, limit + 1)
+                .await;
+            found.map_err(|e| target.error(e))?
+        };
+        if found.is_empty() && !is_at_source(version) {
             // Behind the last part, or gone.
             let first = self.metadata.object_parts(version.uid, 0, 1).await;
             if first.map_err(|e| target.error(e))?.is_empty() {

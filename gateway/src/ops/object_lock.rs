@@ -190,7 +190,11 @@ impl Handler {
         carrier: Carrier,
     ) -> Result<(), S3Error> {
         let is_locked = is_asked || matches!(bucket.object_lock, BucketLock::On(Some(_)));
-        if !is_locked || has_digest(claims) || self.origin.cause == ChangeCause::Form {
+        if !is_locked
+            || has_digest(claims)
+            || self.origin.cause == ChangeCause::Form
+            || self.is_import()
+        {
             return Ok(());
         }
         Err(S3Error::invalid_request(match carrier {

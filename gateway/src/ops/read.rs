@@ -25,9 +25,12 @@ use super::Handler;
 use super::demand::CountedDownload;
 use super::encryption::Unopened;
 use super::error::{Target, corrupt, get_error};
+use super::import::is_at_source;
+use super::remote::TransferError;
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 use crate::s3::error::S3Error;
+use crate::s3::name::BucketName;
 use crate::s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Select};
 
 /// The stretch whose rows are read before the first block, where that one's is not known yet: at parts
@@ -94,6 +97,20 @@ impl Handler {
         Ok(opened.map(|(body, _)| body))
     }
 
+    /// The same for an import or a link, without authorization.
+    pub(super) async fn read_for_transfer(
+        &self,
+        bucket: &BucketName,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<ByteStream, TransferError> {
+        let key = self.key_of_read(&version.attributes, None).await?;
+        let opened = Box::pin(self.open(self.start_read(), version, range, key.as_ref())).await;
+        opened
+            .map_err(|failure| failure.of(&Target::bucket(bucket)))?
+            .ok_or(TransferError::Changed)
+    }
+
     /// The same, and the region that the first bytes came from.
     #[tracing::instrument(name = "open", level = "debug", skip_all, fields(?range))]
     async fn open_located(
@@ -111,6 +128,12 @@ impl Handler {
         let own = self.metadata.region();
         if range.is_empty() {
             return Ok(Some((stream::empty().boxed(), own.clone())));
+        }
+        if is_at_source(version) {
+            let body = Box::pin(self.read_at_source(version, range)).await;
+            return Ok(body
+                .map_err(|error| Failure::Source(error.into()))?
+                .map(|body| (body, own.clone())));
         }
         let has_first =
             |slice: &LocatedSlice| (slice.start..slice.start + slice.len).contains(&range.start);
@@ -424,6 +447,9 @@ pub(super) enum Failure {
     /// A blob is not what was sealed, although its fragments are what was written.
     #[error(transparent)]
     Tampered(#[from] Tampered),
+    /// The source of an import did not serve them.
+    #[error(transparent)]
+    Source(S3Error),
     /// The slices of a version leave a byte out.
     #[error("no slice holds byte {at} of the version")]
     Hole {
@@ -438,6 +464,7 @@ impl Failure {
         match self {
             Self::Bytes(error) => get_error(error),
             Self::Metadata(error) => target.error(error),
+            Self::Source(error) => error,
             wrong @ (Self::Key(_) | Self::Tampered(_) | Self::Hole { .. }) => corrupt(wrong),
         }
     }

@@ -1,11 +1,15 @@
-//! Put, Get and DeleteBucketReplication: rules that send a bucket's bytes to more regions than its policy does.
+//! Put, Get and DeleteBucketReplication: rules that send a bucket's bytes to more regions, or its objects to other buckets.
 
 use holdfast_metadata::destinations::{self, ObjectFilter};
+use holdfast_metadata::links::Destination;
+use holdfast_metadata::model::Versioning;
 use holdfast_types::Region;
 
 use super::Handler;
 use super::error::Target;
+use crate::access;
 use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::name::BucketName;
 use crate::s3::op::{BucketInput, PutBucketReplicationInput, ReplicationDocument, ReplicationRule};
 
 impl Handler {
@@ -15,6 +19,10 @@ impl Handler {
     ) -> Result<(), S3Error> {
         let target = Target::bucket(&input.bucket);
         let bucket = self.bucket(&input.bucket).await?;
+        for route in &input.routes {
+            self.check_route_to(&input.bucket, &route.destination)
+                .await?;
+        }
         let added = self.metadata.regions().await.map_err(|e| target.error(e))?;
         let mut regions = vec![self.region.clone()];
         regions.extend(added.into_iter().map(|region| region.name));
@@ -24,9 +32,12 @@ impl Handler {
             .into_iter()
             .map(|rule| self.stored_rule(rule, &regions));
         let rules = rules.collect::<Result<_, _>>()?;
-        let set = self
-            .metadata
-            .set_replication_rules(&bucket.name, rules, Some(input.document.0));
+        let set = self.metadata.set_replication_rules(
+            &bucket.name,
+            rules,
+            input.routes,
+            Some(input.document.0),
+        );
         set.await.map_err(|e| target.error(e))
     }
 
@@ -47,12 +58,52 @@ impl Handler {
         &self,
         input: BucketInput,
     ) -> Result<(), S3Error> {
-        let deleted = self
-            .metadata
-            .set_replication_rules(input.bucket.as_str(), Vec::new(), None);
+        let deleted = self.metadata.set_replication_rules(
+            input.bucket.as_str(),
+            Vec::new(),
+            Vec::new(),
+            None,
+        );
         deleted
             .await
             .map_err(|e| Target::bucket(&input.bucket).error(e))
+    }
+
+    async fn check_route_to(
+        &self,
+        name: &BucketName,
+        destination: &Destination,
+    ) -> Result<(), S3Error> {
+        let source = self.bucket_context(name).await?;
+        access::authorize_destination(
+            &self.request,
+            &source,
+            &format!("arn:aws:s3:::{destination}"),
+        )?;
+        if destination.link.is_some() {
+            return match source.bucket.owner.is_first() {
+                true => Ok(()),
+                false => Err(S3Error::message(
+                    ErrorCode::AccessDenied,
+                    "Only buckets of the first account can use links.",
+                )),
+            };
+        }
+        let found = self
+            .load_context(None, Some(&BucketName::parse(&destination.bucket)?))
+            .await?
+            .bucket;
+        match found.filter(|it| {
+            it.bucket.owner == source.bucket.owner && it.bucket.name == destination.bucket
+        }) {
+            Some(found) if found.bucket.versioning == Versioning::Enabled => Ok(()),
+            Some(_) => Err(S3Error::invalid_request(
+                "Destination bucket must have versioning enabled.",
+            )),
+            None => Err(S3Error::invalid_request(
+                "Destination bucket must exist, and belong to the same account.",
+            )),
+        }
     }
 
     /// `regions`: those that may have the bucket's bytes.

@@ -36,7 +36,7 @@ macro_rules! run {
     };
     // To its end, whoever leaves.
     (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
-        let handler = Handler::for_write($self, $context, cause(OperationKind::$name));
+        let handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
         // Boxed at once: it has many kilobytes, and each move would copy them.
         let work = Box::pin(async move {
             handler.inherit($input.changed_keys()).await?;

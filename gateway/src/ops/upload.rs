@@ -3,6 +3,7 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateUpload;
 use holdfast_metadata::destinations::Candidate;
+use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::model::{Attributes, Bucket, Upload, UploadState};
 
 use super::Handler;
@@ -37,6 +38,7 @@ impl Handler {
                 access,
                 initiator: owners::initiator(&context.access, self.request.identity()),
                 encryption: chosen.stored(),
+                provenance: self.is_import().then_some(Provenance::Import),
                 ..convert::stored_attributes(input.attributes, None, class)
             },
             checksum: input.checksum.map(convert::stored_upload_checksum),

@@ -12,13 +12,14 @@ use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
 use super::history::needs_history;
+use super::import::is_at_source;
 use super::object_lock;
 use crate::access::{self, Object};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::{BucketName, ObjectKey, PartNumber, VersionId};
 use crate::s3::op::{
     ByteRange, ChecksumType, GetObjectInput, HeadObjectInput, HeadObjectOutput, ObjectChecksum,
-    ObjectHead, OperationKind, ReplicationStatus, ResponseOverrides, Select, TagSet,
+    ObjectHead, OperationKind, ResponseOverrides, Select, TagSet,
 };
 use crate::s3::time::Timestamp;
 
@@ -89,11 +90,7 @@ impl Found {
             expiration: None,
             durable_in: self.durable_in.iter().map(Region::to_string).collect(),
             served_from: None,
-            replication: self.replication.map(|replication| match replication {
-                Replication::Pending => ReplicationStatus::Pending,
-                Replication::Completed => ReplicationStatus::Completed,
-                Replication::Failed => ReplicationStatus::Failed,
-            }),
+            replication: None,
         })
     }
 }
@@ -146,9 +143,13 @@ impl Handler {
         at: Option<u64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
-        let selector = convert::selector(version_id)?;
+        let selector = convert::selector(version_id, bucket.history)?;
         let found = if needs_history(bucket_name, bucket) {
             Box::pin(self.find_in_history((bucket_name, bucket), key, &selector, at, detail)).await
+        } else if bucket.history.is_importing
+            && let Some(found) = Box::pin(self.find_at_source(bucket, key, version_id)).await?
+        {
+            Ok(found)
         } else {
             self.metadata
                 .find_with(bucket_name.as_str(), key.as_bytes(), &selector, at, detail)
@@ -220,6 +221,9 @@ impl Handler {
         let mut head = ObjectHead {
             encryption,
             expiration: self.expiration_of(&found.bucket, &found.version).await,
+            replication: self
+                .replication_status(&found.bucket, &found.version, found.replication)
+                .await?,
             ..found.head()?
         };
         self.hide_unreadable(&mut head, found, input).await?;
@@ -284,6 +288,11 @@ impl Handler {
         number: PartNumber,
     ) -> Result<Option<ObjectPart>, S3Error> {
         let number = u32::from(number.get());
+        if is_at_source(version) {
+            return Ok(Box::pin(self.parts_at_source(version, number - 1, 1))
+                .await?
+                .pop());
+        }
         let part = self.metadata.object_part(version.uid, number).await;
         let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
         part.map_err(|e| target.error(e))

@@ -3,10 +3,11 @@
 //! Most operations are the store's method of their name, and `operations.rs` says how its answer is
 //! written. The functions below are those of which there is more to say.
 
+use holdfast_metadata::model::Versioning;
 use http::{Response, StatusCode};
 
 use super::error::{ErrorCode, S3Error};
-use super::header::DELETE_MARKER;
+use super::header::{DELETE_MARKER, REPLICA};
 use super::op::{
     BucketInput, CompleteMultipartUploadInput, DeleteObjectsInput, HeadBucketInput, ObjectBody,
     ObjectLock, ObjectLockInput, ObjectTaggingInput, Operation, OperationKind, PostObjectInput,
@@ -123,6 +124,27 @@ async fn post_object(mut asked: Asked<'_>, input: PostObjectInput) -> Answer {
         .service
         .post_object(asked.context, input.put.clone(), body);
     Ok(post::post_object(&input, &put.await?, asked.location))
+}
+
+/// Tells a link that asks whether the bucket takes replicas.
+async fn head_bucket(asked: Asked<'_>, input: HeadBucketInput) -> Answer {
+    let request = asked.context;
+    let mut response = response::head_bucket(&asked.service.head_bucket(request, input).await?);
+    let is_versioned = request
+        .bucket
+        .as_ref()
+        .is_some_and(|it| it.bucket.versioning == Versioning::Enabled);
+    if request.facts.header(REPLICA).is_some() {
+        let state = if is_versioned {
+            "accepted"
+        } else {
+            "unversioned"
+        };
+        response
+            .headers_mut()
+            .insert(REPLICA, http::HeaderValue::from_static(state));
+    }
+    Ok(response)
 }
 
 async fn delete_objects(asked: Asked<'_>, input: DeleteObjectsInput) -> Answer {

@@ -34,7 +34,6 @@ macro_rules! operations {
             /// Says whether a bucket is there.
             read HeadBucket(HeadBucketInput) -> HeadBucketOutput {
                 method: head_bucket,
-                answer: |_, bucket| response::head_bucket(&bucket),
             }
 
             /// Lists buckets.

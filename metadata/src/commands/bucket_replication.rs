@@ -9,6 +9,7 @@ use crate::commands::bucket_settings::SetBucketSetting;
 use crate::commands::{Apply, buckets, oldest_binary};
 use crate::destinations::{BucketReplication, ReplicationRule};
 use crate::error::MetadataError;
+use crate::links::{RoutePlan, routes};
 use crate::model::Bucket;
 use crate::regions::{Outage, RegionState};
 use crate::schema::OLDEST_WITH_RULES;
@@ -19,6 +20,7 @@ use crate::tables::searches;
 pub(crate) struct SetReplicationRules {
     pub(crate) document: SetBucketSetting,
     pub(crate) rules: Vec<ReplicationRule>,
+    pub(crate) routes: Vec<RoutePlan>,
 }
 
 #[async_trait]
@@ -36,6 +38,7 @@ impl Apply for SetReplicationRules {
             oldest_binary::require(tx, OLDEST_WITH_RULES).await?;
         }
         self.document.apply(tx).await?;
+        routes::replace(tx, &bucket, &self.routes, |it| !it.is_mirror()).await?;
         let before = std::mem::replace(&mut bucket.replication.rules, self.rules.clone());
         for rule in &mut bucket.replication.rules {
             // The next write may be dated by a process whose clock is a little behind.

@@ -12,6 +12,7 @@ use crate::commands::{rate_limits, release};
 use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
 use crate::identity::{bucket_access, reads};
+use crate::links::routes;
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
 use crate::snapshots::{HistoryFlags, forks, histories};
 use crate::sql::{Row, Statement, Tx, values};
@@ -106,6 +107,10 @@ impl Apply for DeleteBucket {
         if left.is_some() {
             return Err(MetadataError::BucketNotEmpty);
         }
+        if let Some(row) = crate::queries::buckets::of_id(tx, BucketId(bucket)).await? {
+            crate::imports::refuse_if_importing(&row, "be deleted")?;
+            routes::replace(tx, &row, &[], |_| true).await?;
+        }
         histories::end_with_bucket(tx, BucketId(bucket)).await?;
         forks::end_with_bucket(tx, BucketId(bucket)).await?;
         release::abort_all(tx, bucket).await?;
@@ -152,6 +157,7 @@ impl Apply for SetVersioning {
         let now = bucket.versioning;
         if self.versioning != now {
             forks::refuse_if_fork(&bucket, "versioning")?;
+            routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
         }
         if bucket.object_lock != BucketLock::Off && self.versioning != Versioning::Enabled {
             return Err(MetadataError::HasObjectLock);
@@ -187,6 +193,7 @@ impl Apply for Confine {
         let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
         if !self.regions.is_empty() && !admits_all {
             forks::refuse_if_fork(&bucket, "its data confined to regions")?;
+            routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
             let left = tx
                 .fetch_one(
                     "SELECT 1 FROM versions WHERE bucket_id = $1 UNION ALL \

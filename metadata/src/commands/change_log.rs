@@ -170,6 +170,8 @@ async fn pass_by_force(
         .collect::<Result<Vec<_>, _>>()?;
     // A change feed tells its own readers.
     late.retain(|it| !it.name.starts_with(crate::snapshots::feed::CONSUMER_PREFIX));
+    // Links compare instead.
+    late.retain(|it| it.name != crate::links::queue::CONSUMER);
     Ok(late)
 }
 

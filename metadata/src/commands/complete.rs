@@ -14,6 +14,7 @@ use crate::command::{CompleteUpload, Published, WriteCondition};
 use crate::commands::Apply;
 use crate::commands::drop_bytes::ROWS_AT_ONCE;
 use crate::commands::group_staging::{Staged, StagingRead};
+use crate::commands::insert_foreign::Content;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
 use crate::commands::publish::published;
@@ -193,6 +194,31 @@ impl Apply for Staged<CompleteUpload> {
 }
 
 impl CompleteUpload {
+    /// Checks the upload, whose lock the caller holds, and drops its unlisted parts.
+    pub(super) async fn content(
+        &self,
+        tx: &mut Tx<'_>,
+        bucket: &Bucket,
+    ) -> Result<Content, MetadataError> {
+        let mut reads = Reads::new();
+        let [upload, parts, lost_part] =
+            [self.upload_row(), self.stored_parts(), self.lost_part()].map(|it| reads.add(it));
+        let mut rows = tx.fetch_batch(&reads).await?;
+        let upload = self.read_upload(rows.row(upload))?;
+        if rows.row(lost_part).is_some() {
+            return Err(MetadataError::Lost);
+        }
+        Ok(Content {
+            size: self
+                .keep_listed_parts(tx, bucket, &rows.take(parts))
+                .await?,
+            parts: Some(self.parts.len() as u32),
+            etag: self.etag.clone(),
+            attributes: upload.attributes,
+            lock: upload.lock,
+        })
+    }
+
     fn upload_row(&self) -> Statement<'_> {
         Statement::new(
             "SELECT state, attributes, object_lock, created_ms FROM uploads \
@@ -281,7 +307,7 @@ impl CompleteUpload {
 
     /// Makes the version `uid` the owner of all that the upload's parts have, in their order; the
     /// upload remembers its `outcome`.
-    fn hand_over<'w>(
+    pub(super) fn hand_over<'w>(
         &'w self,
         uid: &'w Uuid,
         outcome: &'w String,

@@ -9,11 +9,13 @@ use crate::commands::condition;
 use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
-use crate::commands::write::{self, NewVersion, Removal};
+use crate::commands::write::{self, Changed, NewVersion, Removal};
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
-use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, Versioning};
+use crate::imports::overrides;
+use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
+use crate::tables::heads;
 
 #[async_trait]
 impl Apply for DeleteObject {
@@ -31,7 +33,14 @@ impl Apply for DeleteObject {
             None => Keys::KnownOrVersioned,
         };
         let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
-        let opened = open.run(tx).await?;
+        let mut opened = open.run(tx).await?;
+        if opened.head.is_none() && opened.bucket.history.is_importing {
+            // The key's lock orders this delete and the import of the key.
+            opened = Open::new(&self.bucket, &self.key, Keys::All)
+                .of_version(version)
+                .run(tx)
+                .await?;
+        }
         let existing = opened.existing.as_ref();
         condition::check_delete(&self.condition, existing)?;
         let mut writes = Writes::new();
@@ -117,8 +126,42 @@ impl DeleteObject {
                 let writing = opened.writing(&self.key)?;
                 write::remove(tx, writing, existing, self.removal(), writes).await
             }
-            None => tx.execute_batch(&writes).await,
+            None => {
+                let (bucket, names_null) = (
+                    &opened.bucket,
+                    self.version.exact().is_none_or(VersionId::is_null),
+                );
+                if bucket.history.is_importing
+                    && bucket.versioning == Versioning::Unversioned
+                    && names_null
+                {
+                    self.hide_at_source(tx, opened).await?;
+                }
+                tx.execute_batch(&writes).await
+            }
         }
+    }
+
+    /// Deletes an object that an import may still bring.
+    async fn hide_at_source(&self, tx: &mut Tx<'_>, opened: &Opened) -> Result<(), MetadataError> {
+        let (writing, bucket, null) = (
+            opened.writing(&self.key)?,
+            opened.bucket.id,
+            VersionId::null(),
+        );
+        let changed = Changed {
+            version_id: &null,
+            size: 0,
+            etag: "",
+            removed_lock: None,
+            storage_class: None,
+        };
+        let writes = [
+            overrides::insert(bucket, &self.key, &null.0, writing.head.last_modified_ms),
+            heads::queue(bucket, &self.key, tx.now_ms()),
+            changed.write(&writing, self.removal().logged),
+        ];
+        tx.execute_all(&writes).await
     }
 
     /// Puts a marker on the key; where versioning is suspended it takes the null version's place.

@@ -10,6 +10,7 @@ use crate::commands::quota::{self, Growth};
 use crate::commands::release::Place;
 use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
+use crate::imports::overrides;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
@@ -38,7 +39,7 @@ pub(crate) struct KeyChange<'c> {
     updates: Vec<Statement<'c>>,
     added: Option<Added<'c>>,
     changed: Changed<'c>,
-    logged: Logged<'c>,
+    logged: Option<Logged<'c>>,
     /// Statements that must see what the others have done.
     afterwards: Vec<Statement<'c>>,
 }
@@ -116,7 +117,7 @@ impl<'c> KeyChange<'c> {
                 storage_class: None,
                 removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
             },
-            logged: new.logged,
+            logged: Some(new.logged),
             afterwards,
         })
     }
@@ -129,8 +130,30 @@ impl<'c> KeyChange<'c> {
         how: Removal<'c>,
         disposal: Disposal,
     ) -> Result<Self, MetadataError> {
+        let mut change = Self::unlogged_removal(tx, writing, removed, how.bypass, disposal)?;
+        change.logged = Some(how.logged);
+        let Writing { bucket, key, head } = writing;
+        if bucket.history.is_importing {
+            change.updates.push(overrides::insert(
+                bucket.id,
+                key,
+                &removed.version_id.0,
+                head.last_modified_ms,
+            ));
+        }
+        Ok(change)
+    }
+
+    /// The same without a trace, for an import that takes back a version of its own.
+    pub(crate) fn unlogged_removal(
+        tx: &Tx<'_>,
+        writing: Writing<'c>,
+        removed: &'c Existing,
+        bypass: Bypass,
+        disposal: Disposal,
+    ) -> Result<Self, MetadataError> {
         let Writing { bucket, key, .. } = writing;
-        let unlocked = object_lock::release(tx, bucket, removed, how.bypass)?;
+        let unlocked = object_lock::release(tx, bucket, removed, bypass)?;
         let mut updates = Vec::new();
         if removed.version_id.is_null() && tx.has_regions() {
             updates.push(fallbacks::end(bucket.id, key));
@@ -144,7 +167,7 @@ impl<'c> KeyChange<'c> {
             updates.push(versions::promote_next(bucket.id, key, &removed.uid));
         }
         let gone = weight(removed.is_marker, removed.size);
-        let removed_lock = RemovedLock::of(&removed.lock, how.bypass);
+        let removed_lock = RemovedLock::of(&removed.lock, bypass);
         Ok(Self {
             growth: Growth {
                 versions: -gone.0,
@@ -163,7 +186,7 @@ impl<'c> KeyChange<'c> {
                 removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
                 ..removed.changed()
             },
-            logged: how.logged,
+            logged: None,
             afterwards: Vec::new(),
         })
     }
@@ -219,7 +242,10 @@ impl<'c> KeyChange<'c> {
                 added.due_ms,
             ));
         }
-        writes.push(self.changed.write(&self.writing, self.logged));
+        writes.extend(
+            self.logged
+                .map(|logged| self.changed.write(&self.writing, logged)),
+        );
         writes
     }
 }

@@ -29,6 +29,7 @@ pub(crate) mod fold;
 pub(crate) mod forget_region;
 pub(crate) mod group_commit;
 pub(crate) mod group_staging;
+pub(crate) mod insert_foreign;
 pub(crate) mod key_change;
 pub(crate) mod leases;
 pub(crate) mod lifecycle;

@@ -157,7 +157,7 @@ impl PutObject {
     }
 
     /// The object's bytes: the blob's, or as many of them as are taken.
-    fn size(&self) -> Result<u64, MetadataError> {
+    pub(super) fn size(&self) -> Result<u64, MetadataError> {
         let blob_len = self.blob.as_ref().map_or(0, NewBlob::content_len);
         match self.taken_len {
             None => Ok(blob_len),

@@ -27,7 +27,9 @@ pub(crate) struct Head {
     pub(crate) sequence: u64,
     pub(crate) last_modified_ms: u64,
     /// Under which transaction the change log has the change: see the schema.
-    transaction_id: u64,
+    pub(crate) transaction_id: u64,
+    /// The time of the change. A foreign version has another Last-Modified.
+    changed_ms: u64,
 }
 
 /// A version that is there, as far as a write must know it.
@@ -107,6 +109,7 @@ pub(crate) fn read_head(row: &Row) -> Result<Head, MetadataError> {
         sequence: row.number(0)?,
         last_modified_ms: row.number(1)?,
         transaction_id: row.number(2)?,
+        changed_ms: row.number(1)?,
     })
 }
 
@@ -303,7 +306,7 @@ impl Changed<'_> {
                 asked(|origin| &origin.principal),
                 asked(|origin| &origin.source_address),
                 asked(|origin| &origin.request_id),
-                head.last_modified_ms,
+                head.changed_ms,
                 head.transaction_id,
                 self.removed_lock.as_deref(),
                 self.storage_class

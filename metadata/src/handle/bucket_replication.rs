@@ -25,6 +25,7 @@ impl Metadata {
         &self,
         bucket: &str,
         rules: Vec<ReplicationRule>,
+        routes: Vec<crate::links::RoutePlan>,
         document: Option<String>,
     ) -> Result<()> {
         let document = SetBucketSetting {
@@ -32,7 +33,12 @@ impl Metadata {
             name: DOCUMENT.to_owned(),
             value: document,
         };
-        self.run(SetReplicationRules { document, rules }).await
+        self.run(SetReplicationRules {
+            document,
+            rules,
+            routes,
+        })
+        .await
     }
 
     /// The document that a bucket's replication rules were read from.

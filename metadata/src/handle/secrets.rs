@@ -8,6 +8,7 @@ use super::{Metadata, Result};
 use crate::commands::wrapping_key::{self, ConfirmShared};
 use crate::identity::resealing::{self, Reseal};
 use crate::identity::{SecretsReport, keys};
+use crate::links::registry;
 use crate::model::AccessKey;
 use crate::schema::OLDEST_WITH_IDENTITY;
 
@@ -58,7 +59,9 @@ impl Metadata {
         let Ok(to) = secrets.wrapping() else {
             return Ok(0);
         };
-        if query!(self.reader, resealing::pending(&secrets, &to))?.is_empty() {
+        if query!(self.reader, resealing::pending(&secrets, &to))?.is_empty()
+            && query!(self.reader, registry::not_sealed_by(&secrets, &to))?.is_empty()
+        {
             return Ok(0);
         }
         self.run(Reseal { secrets, to }).await

@@ -107,7 +107,8 @@ pub(crate) async fn is_any_sealed_by(
     tx: &mut Tx<'_>,
     master_key: &str,
 ) -> Result<bool, MetadataError> {
-    let sql = "SELECT 1 FROM access_keys WHERE substr(sealed_secret, 1, 16) = $1 LIMIT 1";
+    let sql = "SELECT 1 FROM access_keys WHERE substr(sealed_secret, 1, 16) = $1 \
+               UNION ALL SELECT 1 FROM links WHERE substr(sealed_secret, 1, 16) = $1 LIMIT 1";
     Ok(tx.fetch_one(sql, values![master_key]).await?.is_some())
 }
 

@@ -76,7 +76,7 @@ impl Apply for Reseal {
                 .execute(sql, values![id, &text, fingerprint.as_deref(), &first])
                 .await?;
         }
-        Ok(done)
+        Ok(done + crate::links::registry::reseal(tx, &self.secrets, &self.to).await?)
     }
 }
 

@@ -128,7 +128,9 @@ pub(crate) async fn versions(
              AND c.kind = CASE WHEN v.is_marker = 1 THEN 'marker' ELSE 'put' END LIMIT 1 OFFSET 0) \
              THEN 1 ELSE 0 END AS BIGINT), \
              (SELECT f.change_number FROM changes f ORDER BY f.change_number LIMIT 1), \
-             (SELECT f.at_ms FROM changes f ORDER BY f.change_number LIMIT 1) \
+             (SELECT f.at_ms FROM changes f ORDER BY f.change_number LIMIT 1), \
+             (SELECT o.uid FROM versions o WHERE o.bucket_id = v.bucket_id \
+             AND o.key = v.key AND o.sequence < v.sequence ORDER BY o.sequence DESC LIMIT 1) \
              FROM ",
                 versions_after!("$1", "$2", "$3", "$4"),
                 " AS v LEFT JOIN buckets b ON b.bucket_id = v.bucket_id \
@@ -168,6 +170,7 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
             number > 1 && (last_modified_ms <= at_ms || last_modified_ms > now_ms)
         }
     };
+    let is_above_foreign = row.optional_uuid(30)?.is_some_and(|uid| is_inherited(&uid));
     let audit = VersionAudit {
         uid: row.uuid(0)?,
         at: VersionCursor {
@@ -187,7 +190,8 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         is_altered: false,
         head,
         has_newer: row.number(15)? > sequence,
-        older_modified_ms: row.optional_small(16)?,
+        // Imported versions lie beneath newer ones, whatever their dates.
+        older_modified_ms: row.optional_small(16)?.filter(|_| !is_above_foreign),
         slices: span(row, 17)?,
         bad_slices: row.number(20)?,
         object_parts: span(row, 21)?,

@@ -229,6 +229,63 @@ pub(crate) async fn object_part(
     Ok(Some(part))
 }
 
+macro_rules! of_key {
+    ($rest:literal) => {
+        concat!(
+            "SELECT ",
+            version_columns!(),
+            " FROM versions WHERE bucket_id = $1 AND key = $2 AND ",
+            $rest
+        )
+    };
+}
+
+/// The key's newest version below `sequence` that is not dated after `until_ms`.
+pub(crate) async fn next_older(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    sequence: u64,
+    until_ms: u64,
+) -> Result<Option<Version>, MetadataError> {
+    let sql = of_key!("sequence < $3 AND last_modified_ms <= $4 ORDER BY sequence DESC LIMIT 1");
+    tx.fetch_one(sql, values![bucket.0, key, sequence, until_ms])
+        .await?
+        .as_ref()
+        .map(read)
+        .transpose()
+}
+
+/// The key's oldest version above `sequence`.
+pub(crate) async fn next_newer(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    sequence: u64,
+) -> Result<Option<Version>, MetadataError> {
+    let sql = of_key!("sequence > $3 ORDER BY sequence LIMIT 1");
+    tx.fetch_one(sql, values![bucket.0, key, sequence])
+        .await?
+        .as_ref()
+        .map(read)
+        .transpose()
+}
+
+/// The key's versions above `sequence`, the oldest first.
+pub(crate) async fn all_newer(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    sequence: u64,
+) -> Result<Vec<Version>, MetadataError> {
+    let sql = of_key!("sequence > $3 ORDER BY sequence");
+    tx.fetch(sql, values![bucket.0, key, sequence])
+        .await?
+        .iter()
+        .map(read)
+        .collect()
+}
+
 fn read_part(row: &Row) -> Result<ObjectPart, MetadataError> {
     Ok(ObjectPart {
         part_number: row.small(0)?,

@@ -134,17 +134,23 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0017_sessions.sql"),
     },
+    Step {
+        version: 18,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: include_str!("0018_links.sql"),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 18,
+        version: 19,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 19,
+        version: 20,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -175,6 +181,9 @@ pub(crate) const OLDEST_WITH_HISTORY: &str = "0.9.0";
 
 /// The oldest binary that knows roles and sessions: others would refuse a session, and leave it valid when they disable its key.
 pub(crate) const OLDEST_WITH_SESSIONS: &str = "0.10.0";
+
+/// The oldest binary that knows imports and links: others would not see objects that have not arrived.
+pub(crate) const OLDEST_WITH_LINKS: &str = "0.11.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");

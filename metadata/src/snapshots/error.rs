@@ -62,3 +62,10 @@ impl HistoryError {
         )
     }
 }
+
+impl crate::MetadataError {
+    /// The state of a bucket does not allow a change.
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        HistoryError::Conflict(message.into()).into()
+    }
+}

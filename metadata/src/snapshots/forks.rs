@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::histories::{self, HistoryRow, request_review, set_flags};
 use super::view::{MAX_LAYERS, PRESENT, View};
-use super::{Fork, ForkState, HistoryError, HistoryFlags, Point, cuts, listing, take};
+use super::{Fork, ForkState, HistoryFlags, Point, cuts, listing, take};
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
 use crate::commands::quota::{self, Growth};
@@ -30,10 +30,6 @@ use crate::tables::{slices, versions};
 
 /// Objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
-
-fn conflict(message: String) -> MetadataError {
-    HistoryError::Conflict(message).into()
-}
 
 /// Creates a private bucket with the owner, the storage policy and the default encryption of its base.
 pub(crate) struct CreateFork {
@@ -100,7 +96,7 @@ async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError>
     } else {
         return Ok(());
     };
-    Err(conflict(format!(
+    Err(MetadataError::conflict(format!(
         "bucket {} can't be forked because it {reason}",
         base.name
     )))
@@ -110,7 +106,7 @@ async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError>
 pub(crate) fn refuse_if_fork(bucket: &Bucket, change: &str) -> Result<(), MetadataError> {
     if bucket.history.is_fork || bucket.history.is_deleting {
         let name = &bucket.name;
-        return Err(conflict(format!(
+        return Err(MetadataError::conflict(format!(
             "a fork can't have {change}: first run `holdfast admin fork detach {name}`"
         )));
     }
@@ -213,8 +209,9 @@ impl Apply for Inherit {
     }
 }
 
-/// A time-ordered uid whose UUID version marks a version that the change log has no row for.
-fn inherited_uid() -> Uuid {
+/// A time-ordered uid whose UUID version marks a version that the change log need not have a row for: an inherited
+/// or a foreign one.
+pub(crate) fn inherited_uid() -> Uuid {
     let ordered = uuid::Builder::from_bytes(Uuid::now_v7().into_bytes());
     ordered.with_version(uuid::Version::Custom).into_uuid()
 }
@@ -282,7 +279,10 @@ impl Apply for EndFork {
             return Ok(());
         }
         if !fork.history.is_fork {
-            return Err(conflict(format!("bucket {} is not a fork", fork.name)));
+            return Err(MetadataError::conflict(format!(
+                "bucket {} is not a fork",
+                fork.name
+            )));
         }
         if self.state == ForkState::Detaching {
             let sql = "UPDATE forks SET state = 'detaching' WHERE bucket_id = $1";

@@ -123,7 +123,7 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
 }
 
 /// The caller holds the bucket's lock exclusively.
-pub(super) async fn set_flags(
+pub(crate) async fn set_flags(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
     flags: HistoryFlags,
@@ -141,6 +141,7 @@ async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow), 
     if bucket.history.is_deleting {
         return Err(MetadataError::NoSuchBucket);
     }
+    crate::imports::refuse_if_importing(&bucket, "have snapshots or history")?;
     oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
     set_flags(
         tx,

@@ -21,22 +21,46 @@ pub struct HistoryFlags {
     pub is_fork: bool,
     /// The bucket is a fork that is being deleted, and takes no new objects.
     pub is_deleting: bool,
+    /// Objects that are not here yet are read from the source of an import.
+    pub is_importing: bool,
+    /// It has or had an import, so its version ids can have any form.
+    pub has_foreign_ids: bool,
+    /// It replicates to another bucket.
+    pub has_routes: bool,
 }
 
 impl HistoryFlags {
     pub(crate) fn from_bits(bits: Option<u64>) -> Self {
-        let [is_on, is_full, is_fork, is_deleting] =
-            [1, 2, 4, 8].map(|bit| bits.unwrap_or(0) & bit != 0);
+        let [
+            is_on,
+            is_full,
+            is_fork,
+            is_deleting,
+            is_importing,
+            has_foreign_ids,
+            has_routes,
+        ] = [1, 2, 4, 8, 16, 32, 64].map(|bit| bits.unwrap_or(0) & bit != 0);
         Self {
             is_on,
             is_full,
             is_fork,
             is_deleting,
+            is_importing,
+            has_foreign_ids,
+            has_routes,
         }
     }
 
     pub(super) fn bits(self) -> Option<u64> {
-        let flags = [self.is_deleting, self.is_fork, self.is_full, self.is_on];
+        let flags = [
+            self.has_routes,
+            self.has_foreign_ids,
+            self.is_importing,
+            self.is_deleting,
+            self.is_fork,
+            self.is_full,
+            self.is_on,
+        ];
         let bits = flags
             .into_iter()
             .fold(0, |bits, flag| bits << 1 | u64::from(flag));

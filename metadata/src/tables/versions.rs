@@ -24,12 +24,23 @@ pub(crate) fn insert<'w>(
     attributes: &'w String,
     due_ms: Option<u64>,
 ) -> Statement<'w> {
-    let retention = version.lock.retention;
-    Statement::new(
-        "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, \
+    let sql = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, \
          is_marker, size, etag, last_modified_ms, parts, attributes, lifecycle_due_ms, \
          lock_mode, retain_until_ms, legal_hold) \
-         SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true",
+         SELECT $1, $2, $3, $4, $5, 1, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
+    insertion(sql, version, writing, attributes, due_ms)
+}
+
+fn insertion<'w>(
+    sql: &'static str,
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    date_ms: Option<u64>,
+) -> Statement<'w> {
+    let retention = version.lock.retention;
+    Statement::new(
+        sql,
         values![
             &version.uid,
             writing.bucket.id.0,
@@ -42,13 +53,32 @@ pub(crate) fn insert<'w>(
             writing.head.last_modified_ms,
             version.parts,
             attributes,
-            due_ms,
+            date_ms,
             retention.map(|retention| retention.mode.text()),
             retention.map(|retention| retention.until_ms),
             version.lock.legal_hold
         ],
     )
     .after_those_before()
+}
+
+/// Inserts a foreign version beneath others.
+pub(crate) fn insert_noncurrent<'w>(
+    version: &'w NewVersion<'w>,
+    writing: &Writing<'w>,
+    attributes: &'w String,
+    since_ms: u64,
+) -> Statement<'w> {
+    let sql = "INSERT INTO versions (uid, bucket_id, key, sequence, version_id, is_current, is_marker, size, etag, \
+               last_modified_ms, parts, attributes, noncurrent_since_ms, lock_mode, retain_until_ms, legal_hold) \
+               SELECT $1, $2, $3, $4, $5, 0, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15 WHERE true";
+    insertion(sql, version, writing, attributes, Some(since_ms))
+}
+
+/// `sealed` has the row's checksum.
+pub(crate) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
+    let sql = "UPDATE versions SET sequence = $2, attributes = $3 WHERE uid = $1";
+    Statement::new(sql, values![uid, sequence, sealed])
 }
 
 pub(crate) fn delete(uid: &Uuid) -> Statement<'_> {

@@ -148,7 +148,10 @@ fn rule(of: &str, objective_seconds: Option<u64>, from_ms: Option<u64>) -> Repli
 }
 
 async fn set_rules(world: &World, rules: Vec<ReplicationRule>) -> Result<(), MetadataError> {
-    world.metadata.set_replication_rules("b", rules, None).await
+    world
+        .metadata
+        .set_replication_rules("b", rules, Vec::new(), None)
+        .await
 }
 
 #[test]

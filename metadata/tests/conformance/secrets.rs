@@ -24,7 +24,7 @@ fn key(id: &str, description: &str) -> AccessKey {
 }
 
 /// Makes a new master key the one that wraps.
-async fn rotate(metadata: &Metadata, keyring: &Keyring) -> String {
+pub(crate) async fn rotate(metadata: &Metadata, keyring: &Keyring) -> String {
     let master = MasterKey::random(0);
     let id = master.id().to_string();
     metadata.admit_master_keys(vec![id.clone()]).await.unwrap();

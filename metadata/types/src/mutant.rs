@@ -110,6 +110,14 @@ pub enum Mutant {
     FreeSnapshotBytes,
     /// A snapshot counts as complete in a region once its blobs are queued.
     SnapshotCompleteWhenQueued,
+    /// An import brings back a version that a client has deleted.
+    ImportDeleted,
+    /// A key leaves a link's queue although it changed while it was sent.
+    LinkDropsChange,
+    /// A link that has fallen behind the change log compares nothing.
+    LinkIgnoresGap,
+    /// A replica always becomes the current version.
+    LastArrivalWins,
 }
 
 impl Mutant {
@@ -168,6 +176,10 @@ impl Mutant {
             Self::CutForEachKey => "cut-for-each-key",
             Self::FreeSnapshotBytes => "free-snapshot-bytes",
             Self::SnapshotCompleteWhenQueued => "snapshot-complete-when-queued",
+            Self::ImportDeleted => "import-deleted",
+            Self::LinkDropsChange => "link-drops-change",
+            Self::LinkIgnoresGap => "link-ignores-gap",
+            Self::LastArrivalWins => "last-arrival-wins",
         }
     }
 }

@@ -227,7 +227,10 @@ impl<'v> Plan<'v> {
         let encryption = attributes.encryption.as_ref();
         let is_keyed = matches!(encryption, Some(Encryption::CustomerKey { .. }));
         let is_hex = |text: &str| {
-            !is_keyed && text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit())
+            !is_keyed
+                && !attributes.has_foreign_etag
+                && text.len() == 32
+                && text.bytes().all(|b| b.is_ascii_hexdigit())
         };
         let etag = version.etag.as_str();
         let counted = etag

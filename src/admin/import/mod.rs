@@ -1,20 +1,76 @@
-//! `holdfast admin import`: takes over the users, groups, policies and keys of a MinIO.
+//! `holdfast admin import`: takes over the buckets of another store, and the users, groups, policies and keys of a MinIO.
 
 mod iam;
 mod minio_export;
 mod minio_policy;
 mod report;
+mod start;
+mod steps;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use holdfast_admin::links::imports::ImportOrder;
+use holdfast_metadata::imports::ImportPhase;
 
 use super::Admin;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportCommand {
+    /// Start to import buckets. Clients can use them at once: what has not arrived is read from the source.
+    Start(Box<start::ImportStartArgs>),
+    /// Show the progress of imports.
+    Status {
+        /// Only these buckets.
+        #[arg(value_name = "BUCKET")]
+        buckets: Vec<String>,
+        /// Wait until the running work has ended, and fail if keys are missing or differ.
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Copy what is still missing, and what was written directly to the source.
+    Sync {
+        #[command(flatten)]
+        buckets: Buckets,
+        /// Also copy versions again whose metadata, tags, lock or bytes differ. Reads everything on both sides.
+        #[arg(long)]
+        deep: bool,
+        /// Permanently remove imported versions that the source no longer has.
+        #[arg(long)]
+        delete: bool,
+    },
+    /// Compare every version with the source: ids, dates, metadata, tags, locks and bytes.
+    Verify {
+        #[command(flatten)]
+        buckets: Buckets,
+        /// Compare only the listings.
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Stop reading from the source, and start lifecycle and COMPLIANCE locks. Refuses while anything is missing.
+    Finish(Buckets),
+    /// Go back to the source: wait until it has all mirrored writes, then end the import. Stop the writers first.
+    Revert(Buckets),
+    /// End the mirror of a finished import, or give up an unfinished one. Nothing is deleted on either side.
+    Stop {
+        #[command(flatten)]
+        buckets: Buckets,
+        /// Also if the import is not finished.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Create MinIO's users, groups, policies and access keys, with their secrets. It can be repeated.
     Iam(ImportIamArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Buckets {
+    /// The buckets.
+    #[arg(value_name = "BUCKET", required_unless_present = "all")]
+    names: Vec<String>,
+    /// All buckets.
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
 }
 
 #[derive(Debug, Args)]
@@ -33,10 +89,35 @@ pub(crate) struct ImportIamArgs {
 }
 
 impl Admin {
-    pub(super) async fn import(
-        &self,
-        ImportCommand::Iam(args): ImportCommand,
-    ) -> anyhow::Result<()> {
+    pub(super) async fn import(&self, command: ImportCommand) -> anyhow::Result<()> {
+        let (buckets, order, goal) = match command {
+            ImportCommand::Iam(args) => return self.import_iam(args).await,
+            ImportCommand::Start(args) => return self.start_imports(*args).await,
+            ImportCommand::Status { buckets, watch } => {
+                return self.import_status(&buckets, watch).await;
+            }
+            ImportCommand::Revert(buckets) => return self.revert_imports(buckets).await,
+            ImportCommand::Stop { buckets, yes } => return self.stop_imports(buckets, yes).await,
+            ImportCommand::Sync {
+                buckets,
+                deep,
+                delete,
+            } => (
+                buckets,
+                ImportOrder::Sync { deep, delete },
+                ImportPhase::Copied,
+            ),
+            ImportCommand::Verify { buckets, quick } => (
+                buckets,
+                ImportOrder::Verify { quick },
+                ImportPhase::Verified,
+            ),
+            ImportCommand::Finish(buckets) => (buckets, ImportOrder::Finish, ImportPhase::Finished),
+        };
+        self.advance_imports(buckets, order, goal).await
+    }
+
+    async fn import_iam(&self, args: ImportIamArgs) -> anyhow::Result<()> {
         let export = minio_export::Export::read(&args.file, args.root_user.as_deref())?;
         let report = iam::import(self, &args, &export).await?;
         self.print_value(&report, report::Report::text)?;

@@ -157,15 +157,17 @@ pub struct ObjectHead {
     pub served_from: Option<String>,
 }
 
-/// Whether all regions have an object that are to get it.
+/// Whether an object is in all regions and buckets that are to get it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicationStatus {
     /// One lacks some of its bytes.
     Pending,
     /// All have them.
     Completed,
-    /// Some were lost with a region.
+    /// Some were lost with a region, or a link has set it aside.
     Failed,
+    /// It arrived over a link.
+    Replica,
 }
 
 impl ReplicationStatus {
@@ -176,6 +178,7 @@ impl ReplicationStatus {
             Self::Pending => "PENDING",
             Self::Completed => "COMPLETED",
             Self::Failed => "FAILED",
+            Self::Replica => "REPLICA",
         }
     }
 }

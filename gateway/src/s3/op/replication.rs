@@ -1,6 +1,8 @@
-//! Replication rules of a bucket. A destination is the bucket itself, in a region.
+//! Replication rules of a bucket. A destination is the bucket itself in a region, or another bucket.
 
 use std::collections::BTreeMap;
+
+use holdfast_metadata::links::RoutePlan;
 
 use crate::s3::name::BucketName;
 
@@ -9,8 +11,10 @@ use crate::s3::name::BucketName;
 pub struct PutBucketReplicationInput {
     /// The bucket.
     pub bucket: BucketName,
-    /// The enabled rules, the highest priority first.
+    /// The enabled rules that name a region, the highest priority first.
     pub rules: Vec<ReplicationRule>,
+    /// Those that name another bucket, by destination.
+    pub routes: Vec<RoutePlan>,
     /// The whole configuration.
     pub document: ReplicationDocument,
 }

@@ -201,6 +201,16 @@ pub fn post_object(
     object::of_form(bucket, key, fields)
 }
 
+/// The metadata and the lock in another store's response to a GET or HEAD.
+pub(crate) fn described_object(
+    headers: &Headers,
+) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {
+    Ok((
+        object::attributes(headers)?,
+        object_lock::of_headers(headers)?,
+    ))
+}
+
 impl Request<'_> {
     pub(super) fn bucket(&self) -> Result<BucketName, S3Error> {
         self.target.bucket().cloned().ok_or_else(no_such_resource)

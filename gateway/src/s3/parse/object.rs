@@ -67,7 +67,7 @@ pub(super) fn tagged_attributes(headers: &Headers) -> Result<ObjectAttributes, S
 }
 
 /// Content headers and user metadata.
-fn attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
+pub(super) fn attributes(headers: &Headers) -> Result<ObjectAttributes, S3Error> {
     let text = |name: &HeaderName| Ok::<_, S3Error>(headers.get(name)?.map(str::to_owned));
     Ok(ObjectAttributes {
         content: ContentHeaders {

@@ -1,10 +1,13 @@
 //! The document of a bucket's replication rules, in both of AWS's schemas: with `Prefix` (V1) or `Filter` (V2).
 //!
 //! All regions share one namespace, so deletes and changed metadata show everywhere whatever
-//! `DeleteMarkerReplication` and `ReplicaModifications` say. They, `Role`, `Account` and `Metrics` are only kept.
+//! `DeleteMarkerReplication` and `ReplicaModifications` say. Only a rule that names another bucket follows them.
+//! `Role`, `Account` and `Metrics` are only kept.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_metadata::links::{Destination, LinkRule, RoutePlan};
 
 use super::lifecycle::scope;
 use super::reader::Element;
@@ -12,7 +15,7 @@ use super::writer::XmlWriter;
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
 use crate::s3::op::{
-    LifecycleScope, PutBucketReplicationInput, ReplicationDocument, ReplicationRule,
+    LifecycleScope, PutBucketReplicationInput, ReplicationDocument, ReplicationRule, StorageClass,
 };
 use crate::s3::parse::{BodyUse, FromRequest, Request};
 
@@ -20,6 +23,8 @@ use crate::s3::parse::{BodyUse, FromRequest, Request};
 const MAX_RULES: usize = 1000;
 const MAX_ID_LEN: usize = 255;
 const MAX_PREFIX_LEN: usize = 1024;
+/// Each has a queue, and a receipt for each version.
+const MAX_DESTINATIONS: usize = 32;
 
 impl FromRequest for PutBucketReplicationInput {
     const BODY: BodyUse = BodyUse::CONFIGURATION;
@@ -32,7 +37,13 @@ impl FromRequest for PutBucketReplicationInput {
 struct Parsed {
     priority: Option<u32>,
     is_enabled: bool,
-    rule: ReplicationRule,
+    place: Place,
+    rule: LinkRule,
+}
+
+enum Place {
+    Region(String),
+    Bucket(Destination),
 }
 
 fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplicationInput, S3Error> {
@@ -71,11 +82,43 @@ fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplication
             });
         }
     });
+    let (rules, routes) = by_place(rules);
+    if routes.len() > MAX_DESTINATIONS {
+        return Err(S3Error::invalid_request(format!(
+            "A bucket replicates to at most {MAX_DESTINATIONS} other buckets."
+        )));
+    }
     Ok(PutBucketReplicationInput {
         bucket,
-        rules: rules.into_iter().map(|it| it.rule).collect(),
+        rules,
+        routes,
         document: ReplicationDocument(document),
     })
+}
+
+fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
+    let (mut of_regions, mut routes) = (Vec::new(), Vec::<RoutePlan>::new());
+    for Parsed { place, rule, .. } in rules {
+        match place {
+            Place::Region(region) => of_regions.push(ReplicationRule {
+                region,
+                prefix: rule.prefix,
+                tags: rule.tags,
+                minutes: rule.objective_seconds.map(|seconds| (seconds / 60) as u32),
+                existing_objects: rule.from_ms.is_none(),
+            }),
+            Place::Bucket(destination) => {
+                match routes.iter_mut().find(|it| it.destination == destination) {
+                    Some(route) => route.rules.push(rule),
+                    None => routes.push(RoutePlan {
+                        destination,
+                        rules: vec![rule],
+                    }),
+                }
+            }
+        }
+    }
+    (of_regions, routes)
 }
 
 /// The id of each rule. One that has none is given one, as at AWS.
@@ -106,25 +149,38 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         .transpose()?;
     let (prefix, tags) = selection(&mut element)?;
     let existing_objects = switch(&mut element, "ExistingObjectReplication")?;
-    switch(&mut element, "DeleteMarkerReplication")?;
+    let deletes = switch(&mut element, "DeleteMarkerReplication")?;
+    let mut modifies_replicas = false;
     if let Some(mut criteria) = element.take("SourceSelectionCriteria")? {
         switch(&mut criteria, "SseKmsEncryptedObjects")?;
-        switch(&mut criteria, "ReplicaModifications")?;
+        modifies_replicas = switch(&mut criteria, "ReplicaModifications")?;
         criteria.finish()?;
     }
     let to = element.require("Destination")?;
     element.finish()?;
-    let (region, minutes) = destination(to, bucket)?;
-    let rule = ReplicationRule {
-        region,
+    let (place, rule) = destination(to, bucket)?;
+    if let Place::Bucket(_) = place {
+        if modifies_replicas {
+            let message = "Changes to the tags and the lock of a replica are not sent back: disable ReplicaModifications.";
+            return Err(S3Error::not_implemented(message).with("Element", "ReplicaModifications"));
+        }
+        if deletes && !tags.is_empty() {
+            return Err(S3Error::invalid_request(
+                "A delete marker has no tags: a rule that filters by tags can't enable DeleteMarkerReplication.",
+            ));
+        }
+    }
+    let rule = LinkRule {
         prefix,
         tags,
-        minutes,
-        existing_objects,
+        deletes_from_ms: deletes.then_some(0),
+        from_ms: (!existing_objects).then_some(0),
+        ..rule
     };
     Ok(Parsed {
         priority,
         is_enabled,
+        place,
         rule,
     })
 }
@@ -159,15 +215,26 @@ fn selection(rule: &mut Element) -> Result<(String, BTreeMap<String, String>), S
     Ok((prefix, tags))
 }
 
-/// The region, and the minutes of `ReplicationTime`.
-fn destination(
-    mut element: Element,
-    bucket: &BucketName,
-) -> Result<(String, Option<u32>), S3Error> {
-    let region = region_of(element.require_text("Bucket")?.trim(), bucket)?;
+/// The place, and a rule with the storage class and `ReplicationTime`.
+fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, LinkRule), S3Error> {
+    let place = place_of(element.require_text("Bucket")?.trim(), bucket)?;
     let class = element.take_text("StorageClass")?.unwrap_or_default();
+    let class = Some(class.trim())
+        .filter(|it| !["", "STANDARD"].contains(it))
+        .map(StorageClass::parse)
+        .transpose()?;
+    let (is_region, reason) = match place {
+        Place::Region(_) => (
+            true,
+            "An object has the same storage class, owner and encryption in all regions",
+        ),
+        Place::Bucket(_) => (
+            false,
+            "A replica belongs to the account that writes it, and is encrypted with SSE-S3 if its source is encrypted",
+        ),
+    };
     for (name, is_asked) in [
-        ("StorageClass", !["", "STANDARD"].contains(&class.trim())),
+        ("StorageClass", is_region && class.is_some()),
         (
             "AccessControlTranslation",
             element.take("AccessControlTranslation")?.is_some(),
@@ -178,9 +245,7 @@ fn destination(
         ),
     ] {
         if is_asked {
-            let message = format!(
-                "An object has the same storage class, owner and encryption in all regions: leave out {name}."
-            );
+            let message = format!("{reason}: leave out {name}.");
             return Err(S3Error::not_implemented(message).with("Element", name));
         }
     }
@@ -199,14 +264,20 @@ fn destination(
         time.finish()?;
     }
     element.finish()?;
-    Ok((region, objective))
+    let rule = LinkRule {
+        class: class.map(|it| it.as_str().to_owned()),
+        objective_seconds: objective.map(|minutes| u64::from(minutes) * 60),
+        ..LinkRule::default()
+    };
+    Ok((place, rule))
 }
 
 /// The region of `arn:aws:s3:REGION::BUCKET`, or of `arn:aws:s3:::BUCKET@REGION` for tools that take only AWS's
-/// names in an ARN's region field.
-fn region_of(arn: &str, bucket: &BucketName) -> Result<String, S3Error> {
+/// names in an ARN's region field. Or another bucket: `arn:aws:s3:::OTHER`, or `arn:aws:s3:::LINK/OTHER`.
+fn place_of(arn: &str, bucket: &BucketName) -> Result<Place, S3Error> {
     let advice = format!(
-        "Name this bucket and a region: arn:aws:s3:::{}@REGION.",
+        "Write arn:aws:s3:::{}@REGION for a region, arn:aws:s3:::BUCKET for another bucket of this store, \
+         or arn:aws:s3:::LINK/BUCKET for a bucket at a link.",
         bucket.as_str()
     );
     let invalid = |what| S3Error::invalid_argument(format!("{what} {advice}"), "Bucket", arn);
@@ -219,13 +290,31 @@ fn region_of(arn: &str, bucket: &BucketName) -> Result<String, S3Error> {
         None => (resource, region),
     };
     if name != bucket.as_str() {
-        let message = format!("Replication to another bucket is not implemented. {advice}");
-        return Err(S3Error::not_implemented(message).with("Element", "Destination"));
+        let (link, name) = name
+            .split_once('/')
+            .map_or((None, name), |(link, name)| (Some(link), name));
+        let is_plain = |it: &str| {
+            (1..=255).contains(&it.len())
+                && it
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
+        };
+        if resource.contains('@')
+            || !is_plain(name)
+            || name.starts_with('.')
+            || !link.is_none_or(is_plain)
+        {
+            return Err(invalid("Invalid ARN."));
+        }
+        return Ok(Place::Bucket(Destination {
+            link: link.map(str::to_owned),
+            bucket: name.to_owned(),
+        }));
     }
     if region.is_empty() {
         return Err(invalid("The destination names no region."));
     }
-    Ok(region.to_owned())
+    Ok(Place::Region(region.to_owned()))
 }
 
 /// Whether an optional child that has only a `Status` is enabled.

@@ -53,7 +53,11 @@ impl Apply for ExamineVersion {
         let Some(found) = self.read(tx).await? else {
             return Ok(LifecycleTurn::Nothing);
         };
-        let Some(rules) = rules_of(tx, &bucket).await? else {
+        // The end of an import dates all versions again.
+        let Some(rules) = rules_of(tx, &bucket)
+            .await?
+            .filter(|_| !bucket.history.is_importing)
+        else {
             date(tx, &self.uid, None).await?;
             return Ok(LifecycleTurn::Nothing);
         };
@@ -215,7 +219,14 @@ async fn put_marker(
     current: &Existing,
 ) -> Result<(), MetadataError> {
     let uid = Uuid::now_v7();
-    let attributes = Attributes::default();
+    let attributes = Attributes {
+        provenance: writing
+            .bucket
+            .history
+            .has_routes
+            .then_some(crate::foreign::Provenance::Lifecycle),
+        ..Attributes::default()
+    };
     let marker = NewVersion {
         uid,
         version_id: write::new_version_id(writing.bucket.versioning, &uid),

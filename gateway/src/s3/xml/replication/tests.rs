@@ -55,8 +55,41 @@ fn enabled_rules_come_by_priority_and_all_are_kept() {
 }
 
 #[test]
+fn rules_for_other_buckets_are_grouped_by_destination() {
+    let to = |bucket: &str| V1.replace("north::films", &format!("::{bucket}"));
+    let input = parse(&["backup", "far/films", "backup"].map(to).concat()).unwrap();
+    let routes = input.routes.iter().map(|it| {
+        (
+            it.destination.link.as_deref(),
+            &*it.destination.bucket,
+            it.rules.len(),
+        )
+    });
+    assert_eq!(
+        Vec::from_iter(routes),
+        [(None, "backup", 2), (Some("far"), "films", 1)]
+    );
+    assert_eq!(input.rules, []);
+    for invalid in [
+        "far/",
+        "/films",
+        "far/..",
+        "far/a/b",
+        "far/a?b",
+        "backup@west",
+    ] {
+        assert_eq!(
+            parse(&to(invalid)).unwrap_err().code(),
+            ErrorCode::InvalidArgument,
+            "{invalid}"
+        );
+    }
+}
+
+#[test]
 fn what_would_not_be_done_is_refused() {
     for (from, to, code) in [
+        // Because of ReplicaModifications.
         ("films@west", "backup", ErrorCode::NotImplemented),
         ("films@west", "films", ErrorCode::InvalidArgument),
         ("arn:aws:s3:::", "", ErrorCode::InvalidArgument),

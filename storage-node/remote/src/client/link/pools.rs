@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use holdfast_net::client::{Connector, QueuedConnector};
 use hyper_util::client::legacy::{Builder, Client};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::client::sent::Sent;
 
@@ -44,10 +43,9 @@ impl Pools {
 }
 
 fn builder(max_idle: usize) -> Builder {
-    let mut builder = Client::builder(TokioExecutor::new());
+    let mut builder = holdfast_net::client::pool();
     builder
         .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_timer(TokioTimer::new())
         .pool_max_idle_per_host(max_idle);
     builder
 }

@@ -1,0 +1,96 @@
+//! Findings about imports, and about replication to other buckets.
+
+use holdfast_metadata::{Metadata, MetadataError};
+
+use super::Severity::Warning;
+use super::{Code, Facts, Finding};
+use crate::links::imports::ImportView;
+use crate::links::routes::RouteView;
+use crate::units::{count, duration};
+
+/// For rules without `ReplicationTime`.
+const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LinkFacts {
+    pub(crate) routes: Vec<RouteView>,
+    /// Those that still read from their source.
+    pub(crate) imports: Vec<ImportView>,
+}
+
+impl LinkFacts {
+    pub(super) async fn read(metadata: Metadata) -> Result<Self, MetadataError> {
+        let (routes, imports) =
+            tokio::try_join!(metadata.route_statuses(None), metadata.imports(None))?;
+        let imports = imports.into_iter().filter(|it| it.link.is_some());
+        Ok(Self {
+            routes: routes.into_iter().map(RouteView::from).collect(),
+            imports: imports
+                .map(|it| ImportView::new(it, metadata.now_ms()))
+                .collect(),
+        })
+    }
+}
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let Some(LinkFacts { routes, imports }) = facts.background.as_ref().map(|it| &it.links) else {
+        return Vec::new();
+    };
+    let routes = summary(routes.iter().filter_map(route_trouble)).map(|cause| {
+        let risk = "The destination lacks these changes. They stay queued, and are retried.";
+        Finding::new(
+            Warning,
+            Code::LinkFailing,
+            cause,
+            risk,
+            "`holdfast admin link status` shows the keys and the causes.",
+        )
+    });
+    let imports = summary(imports.iter().filter_map(import_trouble)).map(|cause| {
+        let risk = "Some objects are only at the source, so it must stay in service.";
+        Finding::new(
+            Warning,
+            Code::ImportFailing,
+            cause,
+            risk,
+            "`holdfast admin import status` shows the keys and the causes.",
+        )
+    });
+    routes.into_iter().chain(imports).collect()
+}
+
+fn summary(mut causes: impl Iterator<Item = String>) -> Option<String> {
+    let first = causes.next()?;
+    Some(match causes.count() {
+        0 => first,
+        more => format!("{first} (and {more} more)"),
+    })
+}
+
+fn route_trouble(route: &RouteView) -> Option<String> {
+    let trouble = match &route.error {
+        Some(error) => format!("is waiting: {error}"),
+        None if route.failed > 0 => format!("has set aside {}", count(route.failed, "key")),
+        None if route.lag_seconds
+            > route.objective_seconds.unwrap_or(DEFAULT_OBJECTIVE_SECONDS) =>
+        {
+            format!("is {} behind", duration(route.lag_seconds))
+        }
+        None => return None,
+    };
+    Some(format!(
+        "replication of bucket {} to {} {trouble}",
+        route.bucket, route.destination
+    ))
+}
+
+fn import_trouble(import: &ImportView) -> Option<String> {
+    let trouble = match &import.error {
+        Some(error) => format!("is waiting: {error}"),
+        None if import.problems > 0 => {
+            format!("has problems with {}", count(import.problems, "key"))
+        }
+        None => return None,
+    };
+    Some(format!("the import of bucket {} {trouble}", import.bucket))
+}

@@ -1,0 +1,342 @@
+//! Live imports of buckets from another S3 service.
+
+use holdfast_gateway::ops::ImportOptions;
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem, Pass};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::registry::{self, LinkFields};
+use super::routes::KeyProblem;
+use crate::endpoint::endpoints;
+use crate::error::AdminError;
+use crate::route::{Call, Reply};
+use crate::snapshots::find_bucket;
+use crate::{Admin, api, buckets};
+
+endpoints! {
+    /// Lists the buckets of another store.
+    FindImportBuckets: POST "/admin/v1/import-source/buckets",
+        LinkFields => SourceBucketsView, source_buckets, all_rights(), slow();
+    /// Checks one page of a bucket of another store, and changes nothing.
+    PreviewImport: POST "/admin/v1/import-source/preview",
+        PreviewRequest => PreviewView, preview, all_rights(), slow();
+    /// Starts to import a bucket. Clients can use it from then on.
+    StartImport(name): PUT "/admin/v1/imports/{name}",
+        NewImport => StartedView, start, created(), all_rights(), slow();
+    /// Lists the imports with their progress.
+    ListImports: GET "/admin/v1/imports",
+        () => ImportsView, list;
+    /// Starts another copy, a verification or the end of an import.
+    AdvanceImport(name): POST "/admin/v1/imports/{name}",
+        ImportOrder => ImportView, advance, accepted(), all_rights(), slow();
+}
+
+/// The buckets of another store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SourceBucketsView {
+    /// Their names.
+    pub buckets: Vec<String>,
+}
+
+/// A page of a dry run to make.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewRequest {
+    /// The other store.
+    pub source: LinkFields,
+    /// Its bucket.
+    pub bucket: String,
+    /// Settings to leave out, such as `lifecycle`.
+    #[serde(default)]
+    pub skip_settings: Vec<String>,
+    /// The `next` of the page before.
+    pub after: Option<String>,
+}
+
+/// A page of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviewView {
+    /// How the bucket's settings will differ; only on the first page.
+    pub notes: Vec<String>,
+    /// Reasons why the import would not start; likewise.
+    pub obstacles: Vec<String>,
+    /// Versions and delete markers.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Those that can't be imported.
+    pub problems: Vec<KeyProblem>,
+    /// `null` on the last page.
+    pub next: Option<String>,
+}
+
+/// An import to start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewImport {
+    /// The link that has a bucket of the same name.
+    pub link: String,
+    /// Settings to leave out, such as `lifecycle`.
+    #[serde(default)]
+    pub skip_settings: Vec<String>,
+    /// Whether writes and deletes are also sent to the source.
+    #[serde(default)]
+    pub mirror_back: bool,
+}
+
+/// An import that has started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StartedView {
+    /// How the bucket's settings differ from the source's.
+    pub notes: Vec<String>,
+}
+
+/// The next step of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
+pub enum ImportOrder {
+    /// Copies what is missing or was changed at the source.
+    Sync {
+        /// Also compares metadata, tags, locks and bytes.
+        #[serde(default)]
+        deep: bool,
+        /// Removes imported versions that the source has deleted.
+        #[serde(default)]
+        delete: bool,
+    },
+    /// Compares both sides.
+    Verify {
+        /// Only their listings.
+        #[serde(default)]
+        quick: bool,
+    },
+    /// After a verification: compares the listings again, and makes the bucket an ordinary one.
+    Finish,
+    /// Ends the import and its mirror, even if objects have not arrived.
+    Stop,
+}
+
+/// All imports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImportsView {
+    /// The oldest bucket first.
+    pub imports: Vec<ImportView>,
+}
+
+/// An import, with the results of its running or last pass.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImportView {
+    /// The bucket.
+    pub bucket: String,
+    /// The source; `null` once it is no longer read.
+    pub link: Option<String>,
+    /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
+    #[schemars(with = "String")]
+    pub phase: ImportPhase,
+    /// Versions and delete markers that the pass has handled.
+    pub versions_done: u64,
+    /// All of the source; 0 while they are counted.
+    pub versions_total: u64,
+    /// The size of `versions_done`.
+    pub bytes_done: u64,
+    /// The size of `versions_total`.
+    pub bytes_total: u64,
+    /// An estimate, from the pass's average speed.
+    pub left_seconds: Option<u64>,
+    /// Imported versions that the source has deleted since, and that are still here.
+    pub deleted_at_source: u64,
+    /// Keys that are missing or differ.
+    pub problems: u64,
+    /// The first of those. The log has all.
+    pub first_problems: Vec<KeyProblem>,
+    /// Why the pass is waiting.
+    pub error: Option<String>,
+}
+
+impl ImportView {
+    pub(crate) fn new(import: Import, now_ms: u64) -> Self {
+        let (job, tally) = (&import.job, import.job.pass.tally.clone());
+        // An object costs about as much as so many bytes.
+        let work = |versions: u64, bytes: u64| bytes as f64 + versions as f64 * 1e5;
+        let (done, total) = (
+            work(tally.versions, tally.bytes),
+            work(job.total_versions, job.total_bytes),
+        );
+        let seconds = now_ms.saturating_sub(job.pass.began_ms) as f64 / 1000.0;
+        let is_known =
+            job.phase.is_running() && job.pass.error.is_none() && 0.0 < done && done < total;
+        Self {
+            phase: job.phase,
+            versions_done: tally.versions,
+            versions_total: job.total_versions,
+            bytes_done: tally.bytes,
+            bytes_total: job.total_bytes,
+            left_seconds: is_known.then(|| (seconds * (total - done) / done).ceil() as u64),
+            deleted_at_source: tally.deleted_at_source,
+            problems: tally.problems,
+            first_problems: key_problems(tally.first_problems),
+            error: job.pass.error.clone(),
+            bucket: import.name,
+            link: import.link,
+        }
+    }
+}
+
+fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
+    problems
+        .into_iter()
+        .map(|it| KeyProblem {
+            key: it.key,
+            reason: it.reason,
+        })
+        .collect()
+}
+
+fn options(admin: &Admin, bucket: &str, skipped_settings: Vec<String>) -> Reply<ImportOptions> {
+    Ok(ImportOptions {
+        bucket: buckets::parse_name(bucket)?,
+        skipped_settings,
+        own_host_id: admin.facts.cluster.to_string(),
+    })
+}
+
+async fn source_buckets(
+    _: &Admin,
+    call: &Call<api::FindImportBuckets>,
+) -> Reply<SourceBucketsView> {
+    let buckets = call.body()?.open().await?.buckets().await?;
+    let refused =
+        || AdminError::invalid("the key may not list the buckets of the other store: name them");
+    Ok(SourceBucketsView {
+        buckets: buckets.ok_or_else(refused)?,
+    })
+}
+
+async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<PreviewView> {
+    let request = call.body()?;
+    let from = request
+        .after
+        .as_deref()
+        .map(serde_json::from_str)
+        .transpose();
+    let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
+    let options = options(admin, &request.bucket, request.skip_settings)?;
+    let page = admin
+        .gateway()
+        .preview_import(request.source.open().await?, options, from)
+        .await?;
+    Ok(PreviewView {
+        notes: page.notes,
+        obstacles: page.obstacles,
+        versions: page.versions,
+        bytes: page.bytes,
+        problems: key_problems(page.problems),
+        next: page.next.map(|next| serde_json::json!(next).to_string()),
+    })
+}
+
+async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedView> {
+    let (name, new) = (&call.params.name, call.body()?);
+    call.note_body();
+    let link = registry::require(admin, &new.link).await?.name;
+    let notes = admin
+        .gateway()
+        .start_import(
+            link,
+            options(admin, name, new.skip_settings)?,
+            new.mirror_back,
+        )
+        .await?;
+    tracing::info!(bucket = name, link = new.link, "started an import");
+    Ok(StartedView { notes })
+}
+
+async fn list(admin: &Admin, _: &Call<api::ListImports>) -> Reply<ImportsView> {
+    let imports = admin
+        .metadata
+        .imports(None)
+        .await?
+        .into_iter()
+        .filter(|it| !it.name.is_empty());
+    Ok(ImportsView {
+        imports: imports
+            .map(|it| ImportView::new(it, admin.metadata.now_ms()))
+            .collect(),
+    })
+}
+
+async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<ImportView> {
+    let (bucket, order) = (find_bucket(admin, &call.params.name).await?, call.body()?);
+    call.note_body();
+    let (metadata, name) = (&admin.metadata, &bucket.name);
+    loop {
+        let import = metadata.imports(Some(bucket.id)).await?.pop();
+        let mut import =
+            import.ok_or_else(|| AdminError::not_found(format!("bucket {name} has no import")))?;
+        let Some((phase, pass)) = next_phase(name, import.job.phase, order)? else {
+            return Ok(ImportView::new(import, metadata.now_ms()));
+        };
+        if !phase.is_detached() {
+            import.job.is_versioned |=
+                !import.job.is_current_only && admin.gateway().is_source_versioned(&import).await?;
+            import.job.pass = Pass {
+                began_ms: metadata.now_ms(),
+                ..pass
+            };
+        }
+        import.job.phase = phase;
+        // So an import outlives the loss of the region that began it.
+        if bucket.admits(metadata.region()) {
+            import.job.region = metadata.region().clone();
+        }
+        match metadata.begin_import_phase(&import).await {
+            Err(MetadataError::SourceChanged) => {}
+            begun => return Ok(begun.map(|()| ImportView::new(import, metadata.now_ms()))?),
+        }
+    }
+}
+
+/// `None` if there is nothing to do.
+fn next_phase(
+    name: &str,
+    now: ImportPhase,
+    order: ImportOrder,
+) -> Reply<Option<(ImportPhase, Pass)>> {
+    use ImportPhase::{
+        Copying, Counting, Finished, Finishing, Locking, Stopping, Verified, Verifying,
+    };
+    let refuse = |reason: &str| {
+        Err(AdminError::exists(format!(
+            "the import of bucket {name} {reason}"
+        )))
+    };
+    let begin = |phase, is_deep, deletes| {
+        Ok(Some((
+            phase,
+            Pass {
+                is_deep,
+                deletes,
+                ..Pass::default()
+            },
+        )))
+    };
+    match (order, now) {
+        (ImportOrder::Finish, Finished) => Ok(None),
+        (ImportOrder::Finish, Locking) => begin(Locking, false, false),
+        (ImportOrder::Stop, Locking) => {
+            refuse("is applying object locks: wait until it has finished")
+        }
+        (ImportOrder::Stop, _) => begin(Stopping, false, false),
+        (_, Locking | Finished | Stopping) => refuse("has ended"),
+        (ImportOrder::Sync { deep, delete }, _) => begin(Copying, deep, delete),
+        (_, Counting | Copying) => {
+            refuse("is still copying: follow it with `holdfast admin import status --watch`")
+        }
+        (ImportOrder::Verify { quick }, _) => begin(Verifying, !quick, false),
+        (ImportOrder::Finish, Verified | Finishing) => begin(Finishing, false, false),
+        (ImportOrder::Finish, _) => refuse(&format!(
+            "is not verified: `holdfast admin import verify {name}` must pass first"
+        )),
+    }
+}

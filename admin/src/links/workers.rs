@@ -1,0 +1,232 @@
+//! The workers `import` and `links`. Their steps only start and cancel [`Jobs`].
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_gateway::ops::Gateway;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::imports::{Import, ImportPhase};
+use holdfast_metadata::links::{Link, Route, RoutePlan};
+use holdfast_metadata::model::BucketId;
+use holdfast_replication::{Advance, Progress, WorkError, Worker};
+use uuid::Uuid;
+
+use super::jobs::Jobs;
+use crate::units::count;
+
+/// Each holds a few pages of its source's listing in memory.
+const IMPORTS_AT_ONCE: usize = 8;
+const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
+
+async fn pause(is_in_use: bool) {
+    tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
+}
+
+async fn links_by_name(metadata: &Metadata) -> Result<HashMap<Option<String>, Link>, WorkError> {
+    Ok(metadata
+        .links(None)
+        .await?
+        .into_iter()
+        .map(|it| (Some(it.name.clone()), it))
+        .collect())
+}
+
+/// Copies and verifies the buckets that are imported into its region.
+pub struct ImportWorker {
+    metadata: Metadata,
+    gateway: Gateway,
+    jobs: Jobs<BucketId, (u64, Option<Link>)>,
+    running: Vec<Import>,
+}
+
+impl ImportWorker {
+    /// The worker `import`.
+    #[must_use]
+    pub fn new(metadata: Metadata, gateway: Gateway) -> Self {
+        Self {
+            metadata,
+            gateway,
+            jobs: Jobs::new(),
+            running: Vec::new(),
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for ImportWorker {
+    fn name(&self) -> &'static str {
+        "import"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    fn is_regional(&self) -> bool {
+        true
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        self.jobs.collect();
+        self.running = self.metadata.imports(None).await?;
+        // The record of a deleted bucket has no name, and is cleaned up.
+        self.running.retain(|it| {
+            it.name.is_empty()
+                || it.job.phase.is_running() && it.job.region == *self.metadata.region()
+        });
+        if self.running.is_empty() {
+            self.jobs.cancel_all();
+            return Ok(Progress::Idle);
+        }
+        let links = links_by_name(&self.metadata).await?;
+        let settings = |import: &Import| (import.revision, links.get(&import.link).cloned());
+        self.jobs.keep_only(
+            &self
+                .running
+                .iter()
+                .map(|it| (it.bucket, settings(it)))
+                .collect(),
+        );
+        for import in &self.running {
+            let is_long = matches!(
+                import.job.phase,
+                ImportPhase::Counting | ImportPhase::Copying | ImportPhase::Verifying
+            );
+            // Buckets that are being finished do not wait for those that are being copied.
+            if self.jobs.running() < IMPORTS_AT_ONCE * if is_long { 1 } else { 2 } {
+                self.jobs.start(import.bucket, settings(import), || {
+                    self.gateway.clone().run_import(import.clone())
+                });
+            }
+        }
+        Ok(Progress::Idle)
+    }
+
+    async fn wait(&mut self) {
+        pause(!self.running.is_empty()).await;
+    }
+
+    fn lease_lost(&mut self) {
+        self.jobs.cancel_all();
+    }
+
+    fn set_paused(&mut self, paused: bool) {
+        if paused {
+            self.jobs.cancel_all();
+        }
+    }
+
+    fn doing(&self) -> String {
+        format!("working on {}", count(self.running.len() as u64, "bucket"))
+    }
+
+    fn advance(&self) -> Option<Advance> {
+        let jobs = self.running.iter().map(|it| &it.job);
+        let total = jobs.clone().map(|it| it.total_bytes).sum();
+        let done = jobs.map(|it| it.pass.tally.bytes.min(it.total_bytes)).sum();
+        (total > 0).then_some(Advance {
+            done,
+            total,
+            unit: "bytes",
+        })
+    }
+}
+
+/// Replicates buckets to other buckets.
+pub struct LinkWorker {
+    metadata: Metadata,
+    gateway: Gateway,
+    jobs: Jobs<Uuid, (RoutePlan, Option<Link>)>,
+    routes: usize,
+}
+
+impl LinkWorker {
+    /// The worker `links`.
+    #[must_use]
+    pub fn new(metadata: Metadata, gateway: Gateway) -> Self {
+        Self {
+            metadata,
+            gateway,
+            jobs: Jobs::new(),
+            routes: 0,
+        }
+    }
+}
+
+#[async_trait]
+impl Worker for LinkWorker {
+    fn name(&self) -> &'static str {
+        "links"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        Some(&mut self.metadata)
+    }
+
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        self.jobs.collect();
+        let has_changes = self.routes > 0 && self.metadata.feed_routes().await?;
+        let routes = self.metadata.routes(None).await?;
+        self.routes = routes.len();
+        let links = if routes.is_empty() {
+            HashMap::new()
+        } else {
+            links_by_name(&self.metadata).await?
+        };
+        let settings = |route: &Route| {
+            (
+                route.plan.clone(),
+                links.get(&route.plan.destination.link).cloned(),
+            )
+        };
+        self.jobs
+            .keep_only(&routes.iter().map(|it| (it.id, settings(it))).collect());
+        let now_ms = self.metadata.now_ms();
+        for route in routes {
+            // Not a mirror: its source may be in use again.
+            if !route.is_comparing
+                && !route.plan.is_mirror()
+                && route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS
+            {
+                self.metadata.compare_route(route.id).await?;
+            }
+            if route.is_comparing
+                || route.error.is_some()
+                || route.due_ms.is_some_and(|ms| ms <= now_ms)
+            {
+                self.jobs.start(route.id, settings(&route), || {
+                    self.gateway.clone().run_route(route)
+                });
+            }
+        }
+        let has_pruned = self.metadata.prune_routes().await?;
+        Ok(if has_changes || has_pruned {
+            Progress::Busy
+        } else {
+            Progress::Idle
+        })
+    }
+
+    async fn wait(&mut self) {
+        pause(self.routes > 0).await;
+    }
+
+    fn lease_lost(&mut self) {
+        self.jobs.cancel_all();
+    }
+
+    fn set_paused(&mut self, paused: bool) {
+        if paused {
+            self.jobs.cancel_all();
+        }
+    }
+
+    fn doing(&self) -> String {
+        format!(
+            "sending to {} of {}",
+            self.jobs.running(),
+            count(self.routes as u64, "destination")
+        )
+    }
+}

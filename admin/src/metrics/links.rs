@@ -1,0 +1,71 @@
+//! Imports, and replication to other buckets.
+
+use super::buckets::MAX_BUCKETS;
+use super::{Page, Row, gauge, label};
+use crate::findings::LinkFacts;
+use crate::links::imports::ImportView;
+use crate::links::routes::RouteView;
+
+pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
+    let rows: [Row<&RouteView>; 4] = [
+        gauge(
+            "holdfast_link_pending_keys",
+            "Keys that wait to be sent to the destination.",
+            |it| it.pending,
+        ),
+        gauge(
+            "holdfast_link_failed_keys",
+            "Keys that keep failing and are set aside.",
+            |it| it.failed,
+        ),
+        gauge(
+            "holdfast_link_lag_seconds",
+            "The age of the oldest change that has not been sent.",
+            |it| it.lag_seconds,
+        ),
+        gauge(
+            "holdfast_link_comparing",
+            "1 while a comparison may find more to send.",
+            |it| it.is_comparing.into(),
+        ),
+    ];
+    let routes = facts.routes.iter().take(MAX_BUCKETS);
+    page.show_each(
+        &rows,
+        routes.map(|it| {
+            (
+                [
+                    label("bucket", &it.bucket),
+                    label("destination", &it.destination),
+                ]
+                .join(","),
+                it,
+            )
+        }),
+    );
+    let rows: [Row<&ImportView>; 3] = [
+        gauge(
+            "holdfast_import_source_bytes",
+            "The size of the source bucket.",
+            |it| it.bytes_total,
+        ),
+        gauge(
+            "holdfast_import_done_bytes",
+            "Bytes that the running or last pass has handled.",
+            |it| it.bytes_done,
+        ),
+        gauge(
+            "holdfast_import_problem_keys",
+            "Keys that this pass found missing or different.",
+            |it| it.problems,
+        ),
+    ];
+    page.show_each(
+        &rows,
+        facts
+            .imports
+            .iter()
+            .take(MAX_BUCKETS)
+            .map(|it| (label("bucket", &it.bucket), it)),
+    );
+}

@@ -1,0 +1,91 @@
+// Imports from other stores, and replication to other buckets.
+
+import { admin, may } from "../lib/api.js";
+import { holdfast } from "../lib/commands.js";
+import { h, name } from "../lib/dom.js";
+import { bytes, count, duration, number } from "../lib/format.js";
+import { badge, card, commands, empty, header, live, notice, progress, prose, table } from "../lib/ui.js";
+
+async function load() {
+  const [{ imports }, { routes }] = await Promise.all([
+    may("ListImports") ? admin("GET", "imports") : { imports: [] },
+    admin("GET", "link-status"),
+  ]);
+  return { imports, routes };
+}
+
+export function linksPage() {
+  return [
+    header("Imports and links", "Buckets that come from another store, or that are replicated to another bucket."),
+    live(3, load, ({ imports, routes }) => [
+      imports.length > 0 && importsCard(imports),
+      routes.length > 0 && routesCard(routes),
+      !imports.length && !routes.length &&
+      empty(
+        "replication",
+        "No imports or links",
+        prose("move in with `holdfast admin import start`, or register a destination with `holdfast admin link add`."),
+      ),
+    ]),
+    commands({
+      "Imports": holdfast("import", "status"),
+      "Replication to other buckets": holdfast("link", "status"),
+    }),
+  ];
+}
+
+function importsCard(imports) {
+  const state = (it) => {
+    if (it.error) return badge("waiting", "warning");
+    if (it.problems && it.phase === "copied") return badge("incomplete", "warning");
+    return badge(it.phase, it.problems ? "warning" : it.phase === "finished" ? "good" : "info");
+  };
+  const advance = (it) =>
+    ["copying", "verifying", "finishing"].includes(it.phase) && it.bytes_total
+      ? progress({ done: it.bytes_done, total: it.bytes_total, unit: "bytes", eta_seconds: it.left_seconds })
+      : `${count(it.versions_done, "version")}, ${bytes(it.bytes_done)}`;
+  return card(
+    "Imports",
+    null,
+    table([
+      ["Bucket", (it) => name(it.bucket), "main"],
+      ["Source", (it) => it.link ?? "", "wide"],
+      ["State", state],
+      ["Progress", advance, "number"],
+    ], imports),
+    imports.map((it) => trouble(it.bucket, it.error, it.problems, it.first_problems)),
+  );
+}
+
+function routesCard(routes) {
+  const state = (it) => {
+    if (it.error || it.failed) return badge(it.error ? "waiting" : "failing", "warning");
+    if (it.is_comparing || it.pending) return badge(it.is_comparing ? "comparing" : "sending", "info");
+    return badge("up to date", "good");
+  };
+  return card(
+    "Replication to other buckets",
+    null,
+    table([
+      ["Bucket", (it) => name(it.bucket), "main"],
+      ["Destination", (it) => name(it.destination)],
+      ["State", state],
+      ["Pending", (it) => number(it.pending), "number wide"],
+      ["Failed", (it) => number(it.failed), "number wide"],
+      ["Lag", (it) => duration(it.lag_seconds), "number"],
+    ], routes),
+    routes.map((it) => trouble(`${it.bucket} to ${it.destination}`, it.error, it.failed, it.failures)),
+  );
+}
+
+function trouble(subject, error, total, keys) {
+  return [
+    error && notice("warning", `${subject} is waiting`, error),
+    total > 0 &&
+    notice(
+      "warning",
+      `${subject}: problems with ${count(total, "key")}`,
+      h("ul", keys.slice(0, 10).map((it) => h("li", name(it.key), `: ${it.reason}`))),
+    ),
+  ];
+}

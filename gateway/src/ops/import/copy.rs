@@ -1,0 +1,209 @@
+//! Copies one version from the source, by the gateway's ordinary operations.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace};
+use holdfast_metadata::model::Version;
+use http::Method;
+
+use super::source::Source;
+use crate::ops::copy_bytes::digested;
+use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, even_parts, retrying};
+use crate::ops::{Gateway, Handler, convert};
+use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
+use crate::s3::op::{
+    AbortMultipartUploadInput, BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim,
+    CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, DeleteObjectInput,
+    GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
+    WriteCondition, WriteEncryption,
+};
+
+struct VersionCopy<'a> {
+    handler: Handler,
+    source: &'a Source,
+    version: &'a Version,
+    key: ObjectKey,
+}
+
+impl Gateway {
+    pub(super) async fn copy_version(
+        &self,
+        source: &Source,
+        version: &Version,
+        mut place: ImportPlace,
+    ) -> Result<()> {
+        VersionId::parse(&version.version_id.0)?;
+        let key = ObjectKey::parse(&convert::text(version.key.clone())?)?;
+        let mut parts = source.parts(version).await?;
+        if parts.is_empty() && version.size > MAX_SINGLE_BODY_LEN {
+            parts = even_parts(version.size);
+        }
+        let method = if parts.is_empty() {
+            Method::GET
+        } else {
+            Method::HEAD
+        };
+        let object = match version.is_delete_marker {
+            true => None,
+            false => Some(source.open(method, version).await?),
+        };
+        place.lock = object.as_ref().map(|it| it.0.lock).unwrap_or_default();
+        let (mut handler, _) = self.as_owner(&source.name, source.bucket).await?;
+        handler.foreign = Some(Arc::new(Foreign {
+            version_id: version.version_id.clone(),
+            last_modified_ms: version.last_modified_ms,
+            etag: version.etag.clone(),
+            arrival: Arrival::Import(place),
+        }));
+        let copy = VersionCopy {
+            handler,
+            source,
+            version,
+            key,
+        };
+        match object {
+            None => copy.marker().await,
+            Some((description, bytes)) if parts.is_empty() => {
+                Box::pin(copy.whole(description, bytes)).await
+            }
+            Some((description, _)) => Box::pin(copy.in_parts(description, parts)).await,
+        }
+    }
+}
+
+impl VersionCopy<'_> {
+    async fn marker(self) -> Result<()> {
+        let input = DeleteObjectInput {
+            bucket: self.source.name.clone(),
+            key: self.key,
+            version_id: None,
+            condition: WriteCondition::Always,
+            bypass: GovernanceBypass::NotAsked,
+        };
+        Ok(self.handler.delete_object(input).await.map(drop)?)
+    }
+
+    async fn whole(self, description: Description, bytes: ByteStream) -> Result<()> {
+        let mut claims = no_claims();
+        // The checksum of a multipart object may be one of checksums.
+        if let Some(checksum) = description
+            .checksum
+            .clone()
+            .filter(|_| self.version.parts.is_none())
+        {
+            claims.checksum = ChecksumClaim::Value(checksum);
+        }
+        let body = digested(bytes, self.version.size, claims.clone());
+        let input = PutObjectInput {
+            bucket: self.source.name.clone(),
+            key: self.key,
+            encryption: encryption(&description),
+            attributes: description.attributes,
+            storage_class: description.class,
+            condition: WriteCondition::Always,
+            claims,
+            lock: ObjectLock::default(),
+            acl: None,
+        };
+        Ok(self.handler.put_object(input, body).await.map(drop)?)
+    }
+
+    async fn in_parts(self, description: Description, parts: Vec<Range<u64>>) -> Result<()> {
+        let (bucket, key) = (self.source.name.clone(), self.key.clone());
+        let input = CreateMultipartUploadInput {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            encryption: encryption(&description),
+            attributes: description.attributes,
+            storage_class: description.class,
+            acl: None,
+            checksum: None,
+            lock: ObjectLock::default(),
+        };
+        let upload_id = self.handler.create_multipart_upload(input).await?.upload_id;
+        let abort = AbortMultipartUploadInput {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            upload_id: upload_id.clone(),
+        };
+        let mut unfinished = Unfinished(Some((self.handler.clone(), abort)));
+        let (copy, id) = (&self, &upload_id);
+        let parts = stream::iter((1..).zip(parts))
+            .map(|(number, range)| retrying(move |_| copy.part(id, number, range.clone())));
+        let input = CompleteMultipartUploadInput {
+            bucket,
+            key,
+            parts: parts.buffered(PARTS_AT_ONCE).boxed().try_collect().await?,
+            upload_id: upload_id.clone(),
+            condition: WriteCondition::Always,
+            checksum: None,
+            checksum_type: None,
+            object_len: Some(self.version.size),
+            customer_key: None,
+        };
+        self.handler.complete_multipart_upload(input).await?;
+        unfinished.0 = None;
+        Ok(())
+    }
+
+    async fn part(
+        &self,
+        upload: &UploadId,
+        number: u32,
+        range: Range<u64>,
+    ) -> Result<CompletedPart> {
+        let part_number = PartNumber::new(number).ok_or(S3Error::new(ErrorCode::EntityTooLarge))?;
+        let input = UploadPartInput {
+            bucket: self.source.name.clone(),
+            key: self.key.clone(),
+            upload_id: upload.clone(),
+            part_number,
+            claims: no_claims(),
+            customer_key: None,
+        };
+        let len = range.end - range.start;
+        let body = digested(
+            self.source.read(self.version, range).await?,
+            len,
+            no_claims(),
+        );
+        let part = self.handler.upload_part(input, body).await?;
+        Ok(CompletedPart {
+            part_number,
+            etag: part.etag,
+            checksum: part.checksum,
+        })
+    }
+}
+
+/// Aborts an upload whose copy fails or is cancelled. After a crash it expires like any other.
+struct Unfinished(Option<(Handler, AbortMultipartUploadInput)>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some((handler, input)) = self.0.take() {
+            handler
+                .tasks
+                .clone()
+                .spawn(async move { handler.abort_multipart_upload(input).await });
+        }
+    }
+}
+
+const fn no_claims() -> BodyClaims {
+    BodyClaims {
+        md5: None,
+        checksum: ChecksumClaim::Algorithm(ChecksumAlgorithm::Crc64Nvme),
+    }
+}
+
+const fn encryption(description: &Description) -> WriteEncryption {
+    if description.is_encrypted {
+        WriteEncryption::ServerKey
+    } else {
+        WriteEncryption::BucketDefault
+    }
+}

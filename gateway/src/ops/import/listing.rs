@@ -1,0 +1,291 @@
+//! Listings that show a bucket and the source of its import as one.
+//!
+//! The source is read first, then which of its keys are decided here, then the rows here. Keys only move from there to
+//! here, so one that arrives meanwhile is found twice and never missed.
+
+use std::collections::BTreeMap;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use holdfast_metadata::imports::KeyState;
+use holdfast_metadata::model::{ListEntry, ListPage, ListQuery, Version};
+use holdfast_s3_client::{ListRequest, Marker, Page};
+
+use super::read_through::unless_ended;
+use super::source::{PAGE_LEN, Source};
+use crate::ops::error::unavailable;
+use crate::ops::remote::Result;
+use crate::ops::{Gateway, convert};
+
+const MAX_UNSORTED_PAGES: usize = 10;
+
+/// By key or common prefix.
+type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
+
+struct Merge<'a> {
+    gateway: &'a Gateway,
+    source: Source,
+    has_versions: bool,
+}
+
+impl Gateway {
+    /// A page of objects, or of versions.
+    pub(in crate::ops) async fn list_with_source(
+        &self,
+        query: &ListQuery,
+        has_versions: bool,
+    ) -> Result<ListPage> {
+        let merged = async {
+            Merge {
+                gateway: self,
+                source: self.source(query.bucket).await?,
+                has_versions,
+            }
+            .page(query.clone())
+            .await
+        };
+        match unless_ended(merged.await)? {
+            Some(page) => Ok(page),
+            None => self.list_own(query, has_versions).await,
+        }
+    }
+
+    async fn list_own(&self, query: &ListQuery, has_versions: bool) -> Result<ListPage> {
+        Ok(match has_versions {
+            true => self.metadata.list_versions(query).await?,
+            false => self.metadata.list_objects(query).await?,
+        })
+    }
+}
+
+impl Merge<'_> {
+    fn page(&self, query: ListQuery) -> BoxFuture<'_, Result<ListPage>> {
+        self.read_page(query).boxed()
+    }
+
+    async fn read_page(&self, mut query: ListQuery) -> Result<ListPage> {
+        let prefix = convert::text(query.prefix.clone())?;
+        let delimiter = query.delimiter.clone().map(convert::text).transpose()?;
+        let after =
+            String::from_utf8_lossy(query.after.as_deref().unwrap_or_default()).into_owned();
+        if after > prefix && !after.starts_with(&prefix) {
+            return self.gateway.list_own(&query, self.has_versions).await;
+        }
+        let mut list = ListRequest {
+            versions: self.has_versions && self.source.is_versioned,
+            prefix: &prefix,
+            delimiter: delimiter.as_deref(),
+            limit: (query.limit + 1).clamp(20, PAGE_LEN),
+            ..self.source.everything()
+        };
+        // MinIO refuses a marker outside the prefix.
+        let mut from = Marker {
+            key: if after < prefix { String::new() } else { after },
+            token: None,
+        };
+        let mut entries = match query.after_version.take().filter(|_| !from.key.is_empty()) {
+            Some(id) => self.older_versions(&from.key, &id.0).await?,
+            None => Vec::new(),
+        };
+        loop {
+            let mut page = self.source_page(list, &from).await?;
+            let is_new = |name: &str| query.after.as_deref() < Some(name.as_bytes());
+            page.keys.retain(|key, _| is_new(key));
+            page.prefixes.retain(|it| is_new(it));
+            let next = page.next.clone();
+            let (more, end) = self.merge(&query, page).await?;
+            entries.extend(more);
+            match (next, end) {
+                (Some(next), Some(end)) if entries.len() < query.limit && end.is_of_source => {
+                    (from, query.after, list.limit) = (next, Some(end.name), PAGE_LEN);
+                }
+                (_, Some(end)) if entries.is_empty() => query.after = Some(end.name),
+                (_, end) => {
+                    let truncated = end.is_some() || entries.len() > query.limit;
+                    entries.truncate(query.limit);
+                    return Ok(ListPage {
+                        entries,
+                        truncated,
+                        rows_visited: 0,
+                    });
+                }
+            }
+        }
+    }
+
+    /// The pages of an unsorted listing can't be merged one by one, so it is read to its end. After the copy, the
+    /// keys that a merge would miss are here.
+    async fn source_page(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page> {
+        if !self.source.is_unsorted || self.source.was_copied {
+            return self.source.list(list, from).await;
+        }
+        let (mut all, mut from) = (Page::default(), Marker::default());
+        for _ in 0..MAX_UNSORTED_PAGES {
+            let page = self
+                .source
+                .list(
+                    ListRequest {
+                        limit: PAGE_LEN,
+                        ..list
+                    },
+                    &from,
+                )
+                .await?;
+            all.keys.extend(page.keys);
+            all.prefixes.extend(page.prefixes);
+            let Some(next) = page.next else {
+                return Ok(all);
+            };
+            from = next;
+        }
+        Err(unavailable("The source of this bucket's import does not sort its listings. Until it is copied, list at most 10,000 entries: use a prefix.").into())
+    }
+
+    /// The entries up to the end of the shorter of the two pages, and that end unless both are the last.
+    async fn merge(&self, query: &ListQuery, page: Page) -> Result<(Vec<ListEntry>, Option<End>)> {
+        let last = page
+            .keys
+            .keys()
+            .chain(&page.prefixes)
+            .max()
+            .map(|it| it.as_bytes().to_vec());
+        let source_end = page.next.as_ref().map(|_| End {
+            name: last.or(query.after.clone()).unwrap_or_default(),
+            is_of_source: true,
+        });
+        let keys: Vec<&str> = page.keys.keys().map(String::as_str).collect();
+        let prefixes: Vec<&str> = page.prefixes.iter().map(String::as_str).collect();
+        let touched = self
+            .gateway
+            .metadata
+            .import_touched(query.bucket, &keys, &prefixes)
+            .await?;
+        let mut merged = if self.has_versions {
+            self.all_versions(&page).await?
+        } else {
+            let untouched = page
+                .keys
+                .iter()
+                .filter(|(key, _)| !touched.contains(key.as_bytes()));
+            untouched
+                .map(|(key, listed)| {
+                    (
+                        key.clone().into(),
+                        entries(self.source.versions(key, listed.clone())),
+                    )
+                })
+                .collect()
+        };
+
+        let own = self.gateway.list_own(query, self.has_versions).await?;
+        let own_end = own.entries.last().filter(|_| own.truncated).map(|it| End {
+            name: name_of(it).to_vec(),
+            is_of_source: false,
+        });
+        let end = source_end.into_iter().chain(own_end).min();
+        let is_on_page = |name: &[u8]| end.as_ref().is_none_or(|end| name <= &end.name[..]);
+        for group in own.entries.chunk_by(|a, b| name_of(a) == name_of(b)) {
+            merged
+                .entry(name_of(&group[0]).to_vec())
+                .or_insert_with(|| group.to_vec());
+        }
+        for prefix in page.prefixes.into_iter().map(String::into_bytes) {
+            if is_on_page(&prefix)
+                && !merged.contains_key(&prefix)
+                && (!touched.contains(&prefix) || self.has_any(&prefix).await?)
+            {
+                merged.insert(prefix.clone(), vec![ListEntry::CommonPrefix(prefix)]);
+            }
+        }
+        merged.retain(|name, _| is_on_page(name));
+        Ok((merged.into_values().flatten().collect(), end))
+    }
+
+    /// False if clients have deleted everything that the source has under a prefix.
+    async fn has_any(&self, prefix: &[u8]) -> Result<bool> {
+        let query = ListQuery {
+            bucket: self.source.bucket,
+            prefix: prefix.to_vec(),
+            delimiter: None,
+            after: None,
+            after_version: None,
+            limit: 1,
+        };
+        Ok(!self.page(query).await?.entries.is_empty())
+    }
+
+    /// The versions on both sides of each key on the page.
+    async fn all_versions(&self, page: &Page) -> Result<Entries> {
+        let mut listed: Vec<_> = page
+            .keys
+            .iter()
+            .map(|(key, it)| (key.as_str(), self.source.versions(key, it.clone())))
+            .collect();
+        if let Some((key, versions)) = listed
+            .last_mut()
+            .filter(|_| page.next.is_some() && self.source.is_versioned)
+        {
+            *versions = self.source.versions_of(key).await?;
+        }
+        let keys: Vec<_> = listed.iter().map(|it| it.0).collect();
+        let mut states = self
+            .gateway
+            .metadata
+            .import_states(self.source.bucket, &keys)
+            .await?;
+        let mut merged = Entries::new();
+        for (key, versions) in listed {
+            merged.insert(
+                key.into(),
+                entries(both_sides(
+                    states.remove(key.as_bytes()).unwrap_or_default(),
+                    versions,
+                )),
+            );
+        }
+        Ok(merged)
+    }
+
+    /// All versions if that of the id is gone, as in any bucket.
+    async fn older_versions(&self, key: &str, id: &str) -> Result<Vec<ListEntry>> {
+        let listed = self.source.versions_of(key).await?;
+        let mut versions = both_sides(
+            self.gateway.key_state(self.source.bucket, key).await?,
+            listed,
+        );
+        let first = versions
+            .iter()
+            .position(|it| it.version_id.0 == id)
+            .map_or(0, |at| at + 1);
+        Ok(entries(versions.split_off(first)))
+    }
+}
+
+/// The last name of a page that is truncated.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct End {
+    name: Vec<u8>,
+    is_of_source: bool,
+}
+
+fn both_sides(mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
+    let mut versions = std::mem::take(&mut state.versions);
+    let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
+    at_source.retain(|it| !here.contains(&it.version_id) && !state.is_overridden(&it.version_id.0));
+    versions.extend(at_source);
+    for (index, version) in versions.iter_mut().enumerate() {
+        version.is_current = index == 0;
+    }
+    versions
+}
+
+fn entries(versions: Vec<Version>) -> Vec<ListEntry> {
+    versions.into_iter().map(ListEntry::Version).collect()
+}
+
+fn name_of(entry: &ListEntry) -> &[u8] {
+    match entry {
+        ListEntry::Version(version) => &version.key,
+        ListEntry::CommonPrefix(prefix) => prefix,
+    }
+}

@@ -1,0 +1,282 @@
+//! The background work of an import: one walk over the source's listing for each phase.
+//!
+//! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
+//! resumes compares some keys again and copies none twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_metadata::imports::{
+    Import, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally,
+};
+use holdfast_metadata::model::Version;
+use holdfast_s3_client::Marker;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::source::{PAGE_LEN, Source};
+use super::sync_key::{KeySync, Mode, Outcome};
+use crate::ops::remote::{Result, TransferError, retrying};
+use crate::ops::{Gateway, convert};
+
+/// How far the pass runs ahead of a key that takes long.
+const KEYS_AHEAD: usize = 3 * PAGE_LEN;
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+const MAX_LISTED_PROBLEMS: usize = 50;
+
+/// A finished piece of a pass.
+enum Step {
+    Key {
+        key: String,
+        versions: u64,
+        bytes: u64,
+        outcome: Outcome,
+    },
+    PageEnd(PassCursor),
+}
+
+type Work = BoxFuture<'static, Result<Step>>;
+
+struct Walk {
+    gateway: Gateway,
+    source: Source,
+    /// `None` only counts.
+    mode: Option<Mode>,
+}
+
+impl Gateway {
+    /// Runs the import's phase to its end, and begins the next. Can be cancelled at any time.
+    pub fn run_import(self, mut import: Import) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let error = match self.run_phase(&mut import).await {
+                Ok(()) | Err(TransferError::Changed) => return Ok(()),
+                Err(error) => error,
+            };
+            import.job.pass.error = Some(error.to_string());
+            let _reported_by_the_worker_too = self.metadata.save_import(&import).await;
+            Err(error)
+        })
+    }
+
+    async fn run_phase(&self, import: &mut Import) -> Result<()> {
+        let phase = import.job.phase;
+        if phase.is_detached() {
+            while self.metadata.clean_up_import(import).await? {}
+            return Ok(());
+        }
+        self.walk(import).await?;
+        let mut next = import.clone();
+        let (job, tally) = (&mut next.job, &import.job.pass.tally);
+        (job.total_versions, job.total_bytes, job.pass.error) = (tally.versions, tally.bytes, None);
+        job.phase = match (phase, tally.problems) {
+            (ImportPhase::Counting, _) => {
+                job.pass = Pass {
+                    began_ms: self.metadata.now_ms(),
+                    ..Pass::default()
+                };
+                ImportPhase::Copying
+            }
+            (ImportPhase::Verifying, 0) => ImportPhase::Verified,
+            (ImportPhase::Finishing, 0) => ImportPhase::Locking,
+            (ImportPhase::Verifying | ImportPhase::Finishing, _) => ImportPhase::Differs,
+            _ => {
+                job.was_copied |= tally.problems == 0;
+                ImportPhase::Copied
+            }
+        };
+        tracing::info!(bucket = import.name, phase = ?job.phase, problems = tally.problems, "an import has entered its next phase");
+        Ok(self.metadata.begin_import_phase(&next).await?)
+    }
+
+    async fn walk(&self, import: &mut Import) -> Result<()> {
+        let source = Source {
+            is_throttled: true,
+            ..self.source_of(import).await?
+        };
+        let (phase, pass) = (import.job.phase, &mut import.job.pass);
+        let mode = Mode {
+            repairs: phase == ImportPhase::Copying,
+            is_deep: pass.is_deep,
+            deletes: pass.deletes,
+            is_current_only: false,
+        };
+        let walk = Arc::new(Walk {
+            gateway: self.clone(),
+            source,
+            mode: (phase != ImportPhase::Counting).then_some(mode),
+        });
+        let mut tally = pass.saved.clone();
+        let pages = stream::try_unfold(Some(pass.cursor.clone()), move |cursor| {
+            Arc::clone(&walk).page(cursor)
+        });
+        let mut steps = pages
+            .map_ok(|work| stream::iter(work).map(Ok::<Work, TransferError>))
+            .try_flatten()
+            .try_buffered(KEYS_AHEAD)
+            .boxed();
+        let mut timer =
+            tokio::time::interval_at(tokio::time::Instant::now() + SAVE_EVERY, SAVE_EVERY);
+        timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let step = tokio::select! {
+                step = steps.try_next() => step?,
+                _ = timer.tick() => {
+                    import.job.pass.tally = tally.clone();
+                    self.metadata.save_import(import).await?;
+                    continue;
+                }
+            };
+            let pass = &mut import.job.pass;
+            match step {
+                Some(Step::Key {
+                    key,
+                    versions,
+                    bytes,
+                    outcome,
+                }) => {
+                    pass.error = None;
+                    tally.versions += versions;
+                    tally.bytes += bytes;
+                    record(&mut tally, &import.name, key, outcome);
+                }
+                Some(Step::PageEnd(cursor)) => (pass.cursor, pass.saved) = (cursor, tally.clone()),
+                None => {
+                    pass.tally = tally;
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
+    tally.deleted_at_source += outcome.deleted_at_source;
+    if let Some(reason) = outcome.problem {
+        tracing::warn!(
+            bucket,
+            key,
+            reason,
+            "a key of an import is missing or differs"
+        );
+        tally.problems += 1;
+        if tally.first_problems.len() < MAX_LISTED_PROBLEMS {
+            tally.first_problems.push(ImportProblem { key, reason });
+        }
+    }
+}
+
+impl Walk {
+    /// The work for the page at `cursor`, and the next cursor.
+    async fn page(
+        self: Arc<Self>,
+        cursor: Option<PassCursor>,
+    ) -> Result<Option<(Vec<Work>, Option<PassCursor>)>> {
+        let Some(cursor) = cursor else {
+            return Ok(None);
+        };
+        let (source, metadata) = (&self.source, &self.gateway.metadata);
+        let from = Marker {
+            key: cursor.marker,
+            token: cursor.token,
+        };
+        let mut page = retrying(|_| source.list(source.everything(), &from)).await?;
+        let last = page
+            .keys
+            .keys()
+            .chain([&cursor.after])
+            .max()
+            .cloned()
+            .unwrap_or_default();
+        let next = page.next.map(|next| PassCursor {
+            marker: next.key,
+            token: next.token,
+            after: last.clone(),
+        });
+        let mut states = Default::default();
+        if self.mode.is_some() {
+            // Keys that the source has deleted are only here.
+            let until = if next.is_some() {
+                last.as_bytes()
+            } else {
+                &[0xFF]
+            };
+            for key in metadata
+                .imported_keys(source.bucket, cursor.after.as_bytes(), until)
+                .await?
+            {
+                page.keys.entry(convert::text(key)?).or_default();
+            }
+            let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
+            states = metadata.import_states(source.bucket, &keys).await?;
+        }
+        let mut work = Vec::<Work>::new();
+        for (key, listed) in page.keys {
+            let (versions, bytes) = (listed.len() as u64, listed.iter().map(|it| it.size).sum());
+            // The versions of a page's last key may continue on the next page. That key is listed again by itself.
+            let is_cut = source.is_versioned && next.is_some() && key == last;
+            let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_latest);
+            let state = states.remove(key.as_bytes()).unwrap_or_default();
+            let listed = is_complete.then(|| (source.versions(&key, listed), state));
+            let (walk, mode) = (Arc::clone(&self), self.mode.filter(|_| key != cursor.after));
+            work.push(Box::pin(async move {
+                let outcome = match mode {
+                    Some(mode) => {
+                        AbortOnDropHandle::new(tokio::spawn(walk.key(key.clone(), listed, mode)))
+                            .await??
+                    }
+                    None => Outcome::default(),
+                };
+                Ok(Step::Key {
+                    key,
+                    versions,
+                    bytes,
+                    outcome,
+                })
+            }));
+        }
+        work.extend(
+            next.clone()
+                .map(|next| std::future::ready(Ok(Step::PageEnd(next))).boxed()),
+        );
+        Ok(Some((work, next)))
+    }
+
+    /// An error stops the pass. A failure that concerns only this key is an outcome.
+    async fn key(
+        self: Arc<Self>,
+        key: String,
+        listed: Option<(Vec<Version>, KeyState)>,
+        mode: Mode,
+    ) -> Result<Outcome> {
+        let _slot = self.source.remote.slots.acquire().await;
+        let sync = KeySync {
+            gateway: &self.gateway,
+            source: &self.source,
+            key: &key,
+            mode,
+        };
+        let mut result = Box::pin(sync.run(listed)).await;
+        // The second round is for an outage that ended just before the probe.
+        for is_last in [false, true] {
+            match &result {
+                Err(TransferError::Local(error))
+                    if error.status() == 503 && mode.repairs && !mode.is_deep =>
+                {
+                    return result;
+                }
+                Err(TransferError::Remote(error)) => {
+                    self.source.probe().await?;
+                    if error.is_transient() && !is_last {
+                        result = Box::pin(sync.run(None)).await;
+                    }
+                }
+                _ => break,
+            }
+        }
+        Ok(result.unwrap_or_else(|error| Outcome {
+            problem: Some(error.to_string()),
+            deleted_at_source: 0,
+        }))
+    }
+}

@@ -1,0 +1,404 @@
+//! Reads from the source bucket of an import.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_metadata::imports::Import;
+use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
+use holdfast_s3_client::{Body, Error, ListRequest, Listed, Marker, Page, Request, Response};
+use http::Method;
+use uuid::Uuid;
+
+use crate::ops::remote::{Description, PARTS_AT_ONCE, Remote, Result, TransferError, is_ambiguous};
+use crate::ops::{Gateway, convert};
+use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::name::BucketName;
+use crate::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
+use crate::s3::time::Timestamp;
+
+pub(super) const PAGE_LEN: usize = 1000;
+
+/// A version of the source is a [`Version`] with the nil uid.
+#[derive(Clone)]
+pub(in crate::ops) struct Source {
+    pub(super) remote: Arc<Remote>,
+    /// On both sides.
+    pub(super) name: BucketName,
+    pub(super) bucket: BucketId,
+    pub(super) is_versioned: bool,
+    /// Its listings are not in the order of their keys.
+    pub(super) is_unsorted: bool,
+    /// Every key has been here at some time.
+    pub(super) was_copied: bool,
+    /// When the import began, by the source's clock.
+    pub(super) began_ms: u64,
+    /// False for clients' requests.
+    pub(super) is_throttled: bool,
+}
+
+impl Gateway {
+    /// `Changed` if the import has ended.
+    pub(in crate::ops) async fn source(&self, bucket: BucketId) -> Result<Source> {
+        let import = self.metadata.imports(Some(bucket)).await?.pop();
+        self.source_of(&import.ok_or(TransferError::Changed)?).await
+    }
+
+    pub(super) async fn source_of(&self, import: &Import) -> Result<Source> {
+        Ok(Source {
+            remote: self
+                .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
+                .await?,
+            name: BucketName::parse(&import.name)?,
+            bucket: import.bucket,
+            is_versioned: import.job.is_versioned,
+            is_unsorted: import.job.is_unsorted,
+            was_copied: import.job.was_copied,
+            began_ms: import.job.source_began_ms,
+            is_throttled: false,
+        })
+    }
+}
+
+impl Source {
+    pub(super) fn request(&self, method: Method, key: &str) -> Request {
+        self.remote.client.request(method, self.name.as_str(), key)
+    }
+
+    /// A listing of all versions.
+    pub(super) fn everything(&self) -> ListRequest<'_> {
+        ListRequest {
+            bucket: self.name.as_str(),
+            versions: self.is_versioned,
+            prefix: "",
+            delimiter: None,
+            limit: PAGE_LEN,
+        }
+    }
+
+    pub(super) async fn list(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page> {
+        match self.remote.client.list(list, from).await {
+            // MinIO refuses names that it can't store, such as `a//b`.
+            Err(error) if !list.prefix.is_empty() && is_invalid_name(&error) => Ok(Page::default()),
+            page => {
+                // A store may read the prefix as a path, and list keys that the client has no right to see.
+                let mut page = page?;
+                page.keys.retain(|key, _| key.starts_with(list.prefix));
+                page.prefixes.retain(|it| it.starts_with(list.prefix));
+                Ok(page)
+            }
+        }
+    }
+
+    /// Fails if the bucket can't be listed.
+    pub(super) async fn probe(&self) -> Result<()> {
+        self.list(
+            ListRequest {
+                limit: 2,
+                ..self.everything()
+            },
+            &Marker::default(),
+        )
+        .await
+        .map(drop)
+    }
+
+    pub(super) fn version(&self, key: &str, listed: Listed) -> Version {
+        let count = listed
+            .etag
+            .rsplit_once('-')
+            .and_then(|(_, count)| count.parse().ok());
+        let class = Description::known_class(listed.class.as_deref());
+        Version {
+            uid: Uuid::nil(),
+            bucket: self.bucket,
+            key: key.into(),
+            sequence: 0,
+            version_id: VersionId(listed.version_id),
+            is_current: listed.is_latest,
+            is_delete_marker: listed.is_marker,
+            size: listed.size,
+            etag: listed.etag,
+            last_modified_ms: listed.last_modified_ms,
+            parts: count.filter(|count| (1..=10_000).contains(count)),
+            attributes: Attributes {
+                storage_class: convert::stored_class(class.as_ref()),
+                ..Attributes::default()
+            },
+            lock: VersionLock::default(),
+        }
+    }
+
+    pub(super) fn versions(&self, key: &str, listed: Vec<Listed>) -> Vec<Version> {
+        listed.into_iter().map(|it| self.version(key, it)).collect()
+    }
+
+    /// All versions of a key, the newest first.
+    pub(super) async fn versions_of(&self, key: &str) -> Result<Vec<Version>> {
+        let mut list = ListRequest {
+            prefix: key,
+            delimiter: self.is_unsorted.then_some("/"),
+            limit: 20,
+            ..self.everything()
+        };
+        let (mut versions, mut from) = (Vec::new(), Marker::default());
+        loop {
+            let mut page = self.list(list, &from).await?;
+            versions.extend(page.keys.remove(key).unwrap_or_default());
+            match page.next {
+                Some(next) if page.keys.is_empty() || self.is_unsorted && versions.is_empty() => {
+                    (from, list.limit) = (next, PAGE_LEN)
+                }
+                _ => return Ok(self.versions(key, versions)),
+            }
+        }
+    }
+
+    /// The current version or the one of an id, with its attributes.
+    pub(super) async fn find(&self, key: &str, id: Option<&str>) -> Result<Option<Version>> {
+        if !self.is_versioned && id.is_some_and(|id| id != "null") {
+            return Ok(None);
+        }
+        if (is_ambiguous(key) || key.ends_with('/')) && self.versions_of(key).await?.is_empty() {
+            return Ok(None);
+        }
+        let head = self
+            .request(Method::HEAD, key)
+            .optional_query("versionId", id.filter(|_| self.is_versioned));
+        let response = match head.send().await {
+            Ok(response) => response,
+            Err(error)
+                if error.status() == Some(404)
+                    && error.header("x-amz-delete-marker") != Some("true") =>
+            {
+                return Ok(None);
+            }
+            // A delete marker, a name or an id that the source can't have, or SSE-C: a HEAD does not say which.
+            Err(error) if matches!(error.status(), Some(400 | 404 | 405)) => {
+                let mut versions = self.versions_of(key).await?.into_iter();
+                return match versions.find(|it| id.is_none_or(|id| it.version_id.0 == id)) {
+                    Some(found) if !found.is_delete_marker => Err(unreadable(error)),
+                    marker => Ok(marker),
+                };
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let date = response
+            .header("last-modified")
+            .and_then(Timestamp::from_http_date);
+        let listed = Listed {
+            version_id: response
+                .header("x-amz-version-id")
+                .filter(|_| self.is_versioned)
+                .unwrap_or("null")
+                .to_owned(),
+            is_latest: id.is_none(),
+            is_marker: false,
+            size: response
+                .number("content-length")
+                .ok_or_else(|| Error::Invalid("the response has no Content-Length".to_owned()))?,
+            etag: response
+                .header("etag")
+                .unwrap_or_default()
+                .trim_matches('"')
+                .to_owned(),
+            last_modified_ms: date.map_or(0, Timestamp::as_ms),
+            class: None,
+        };
+        let version = self.version(key, listed);
+        let description = self.description(&version, &response.headers).await?;
+        let mut attributes = description.stored();
+        attributes.encryption = description
+            .is_encrypted
+            .then_some(holdfast_metadata::model::Encryption::ServerKey);
+        Ok(Some(Version {
+            attributes,
+            lock: VersionLock::Known(description.lock),
+            ..version
+        }))
+    }
+
+    fn of_version(&self, method: Method, version: &Version) -> Request {
+        let id = self.is_versioned.then_some(version.version_id.0.as_str());
+        self.request(method, &String::from_utf8_lossy(&version.key))
+            .optional_query("versionId", id)
+    }
+
+    async fn description(
+        &self,
+        version: &Version,
+        response: &http::HeaderMap,
+    ) -> Result<Description> {
+        Description::read(response, self.of_version(Method::GET, version)).await
+    }
+
+    /// Sends a read of `version`. `Changed` if the response is about other bytes.
+    async fn send(version: &Version, request: Request) -> Result<Response> {
+        let response = request.send().await.map_err(unreadable)?;
+        match response.header("etag").map(|it| it.trim_matches('"')) {
+            Some(etag) if etag != version.etag && version.size > 0 => Err(TransferError::Changed),
+            _ => Ok(response),
+        }
+    }
+
+    /// A HEAD or a GET of the whole version.
+    pub(super) async fn open(
+        &self,
+        method: Method,
+        version: &Version,
+    ) -> Result<(Description, ByteStream)> {
+        let request = self
+            .of_version(method, version)
+            .header("x-amz-checksum-mode", "ENABLED");
+        let Response { headers, body } = Self::send(version, request).await?;
+        Ok((
+            self.description(version, &headers).await?,
+            self.exactly(body, version.size),
+        ))
+    }
+
+    pub(in crate::ops) async fn read(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<ByteStream> {
+        if range.is_empty() {
+            return Ok(stream::empty().boxed());
+        }
+        let is_whole = range == (0..version.size);
+        let header = (!is_whole).then(|| {
+            (
+                "range".to_owned(),
+                format!("bytes={}-{}", range.start, range.end - 1),
+            )
+        });
+        let response = Self::send(
+            version,
+            self.of_version(Method::GET, version).headers(header),
+        )
+        .await?;
+        if !is_whole && content_range(&response).as_ref() != Some(&range) {
+            return Err(Error::Invalid(
+                "the response has another range than the request".to_owned(),
+            )
+            .into());
+        }
+        Ok(self.exactly(response.body, range.end - range.start))
+    }
+
+    /// Ends with an error unless the body has `len` bytes.
+    fn exactly(&self, body: Body, len: u64) -> ByteStream {
+        let broken = |cause: &dyn std::fmt::Display| {
+            S3Error::message(
+                ErrorCode::IncompleteBody,
+                format!("The download from the source of the import failed: {cause}."),
+            )
+        };
+        let body = if self.is_throttled {
+            self.remote.throttle(body)
+        } else {
+            body
+        };
+        stream::try_unfold((body, len), move |(mut body, left)| async move {
+            match body.try_next().await.map_err(|error| broken(&error))? {
+                Some(piece) if piece.len() as u64 <= left => {
+                    let left = left - piece.len() as u64;
+                    Ok(Some((piece, (body, left))))
+                }
+                None if left == 0 => Ok(None),
+                _ => Err(broken(&"its length is not the listed one")),
+            }
+        })
+        .boxed()
+    }
+
+    /// `None` if the source does not serve this part.
+    async fn head_part(&self, version: &Version, number: u32) -> Result<Option<Response>> {
+        match self
+            .of_version(Method::HEAD, version)
+            .query("partNumber", &number.to_string())
+            .send()
+            .await
+        {
+            Err(error) if matches!(error.status(), Some(400 | 416 | 501)) => Ok(None),
+            response => Ok(Some(response.map_err(unreadable)?)),
+        }
+    }
+
+    /// The bytes of one part.
+    pub(in crate::ops) async fn part(
+        &self,
+        version: &Version,
+        number: u32,
+    ) -> Result<Option<Range<u64>>> {
+        match self
+            .head_part(version, number)
+            .await?
+            .map(|it| content_range(&it))
+        {
+            Some(None) => Ok(self
+                .parts(version)
+                .await?
+                .into_iter()
+                .nth(number as usize - 1)),
+            known => Ok(known.flatten()),
+        }
+    }
+
+    /// The bytes of each part. Empty if the version has none, or the source does not report valid ones.
+    pub(in crate::ops) async fn parts(&self, version: &Version) -> Result<Vec<Range<u64>>> {
+        let count = version.parts.unwrap_or(0);
+        let heads = stream::iter(1..=count).map(|number| self.head_part(version, number));
+        let mut heads = heads.buffered(PARTS_AT_ONCE).boxed();
+        let (mut parts, mut end) = (Vec::new(), 0);
+        while let Some(head) = heads.try_next().await? {
+            let least = if parts.len() + 1 == count as usize {
+                0
+            } else {
+                MIN_PART_LEN
+            };
+            let len = head.and_then(|it| it.number("content-length"));
+            let Some(len) = len
+                .filter(|len| (least..=MAX_SINGLE_BODY_LEN.min(version.size - end)).contains(len))
+            else {
+                return Ok(Vec::new());
+            };
+            parts.push(end..end + len);
+            end += len;
+        }
+        Ok(if end == version.size {
+            parts
+        } else {
+            Vec::new()
+        })
+    }
+}
+
+fn content_range(response: &Response) -> Option<Range<u64>> {
+    let (range, _) = response
+        .header("content-range")?
+        .strip_prefix("bytes ")?
+        .split_once('/')?;
+    let (first, last) = range.split_once('-')?;
+    Some(first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?).filter(|it| !it.is_empty())
+}
+
+fn is_invalid_name(error: &Error) -> bool {
+    [
+        "XMinioInvalidObjectName",
+        "XMinioInvalidResourceName",
+        "KeyTooLongError",
+    ]
+    .contains(&error.code())
+}
+
+/// The failure to read a version that the source has listed.
+fn unreadable(error: Error) -> TransferError {
+    match error.status() {
+        Some(404) => TransferError::Changed,
+        Some(400) => TransferError::Refused(format!(
+            "the source refuses to read it, as it does for SSE-C ({error}): copy it with a client that has its key"
+        )),
+        _ => error.into(),
+    }
+}

@@ -1,0 +1,238 @@
+//! The start of an import, and its dry run.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
+use holdfast_metadata::model::{BucketId, Version};
+use holdfast_s3_client::{ListRequest, Marker};
+use http::Method;
+
+use super::source::Source;
+use crate::ops::Gateway;
+use crate::ops::remote::{Remote, Result, TransferError};
+use crate::request::Request;
+use crate::s3::name::BucketName;
+use crate::s3::time::Timestamp;
+
+/// Versions that one call of the dry run checks.
+const PREVIEW_LEN: usize = 250;
+
+/// What an operator asks for.
+pub struct ImportOptions {
+    /// The bucket, on both sides.
+    pub bucket: BucketName,
+    /// Settings to leave out, by the name of their subresource.
+    pub skipped_settings: Vec<String>,
+    /// The `x-amz-id-2` of this store, which can't be its own source.
+    pub own_host_id: String,
+}
+
+impl ImportOptions {
+    fn is_current_only(&self) -> bool {
+        self.skipped_settings.iter().any(|it| it == "versioning")
+    }
+}
+
+/// One page of a dry run.
+#[derive(Default)]
+pub struct ImportPreview {
+    /// Differences that the operator should know; only on the first page.
+    pub notes: Vec<String>,
+    /// Reasons why the import would not start; likewise.
+    pub obstacles: Vec<String>,
+    /// Versions and delete markers.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Those that can't be imported.
+    pub problems: Vec<ImportProblem>,
+    /// The marker and the token of the next page.
+    pub next: Option<(String, Option<String>)>,
+}
+
+impl Source {
+    async fn connect(remote: Arc<Remote>, options: &ImportOptions) -> Result<Self> {
+        let mut source = Self {
+            remote,
+            name: options.bucket.clone(),
+            bucket: BucketId(0),
+            is_versioned: false,
+            is_unsorted: false,
+            was_copied: false,
+            began_ms: 0,
+            is_throttled: false,
+        };
+        source.is_versioned = !options.is_current_only() && source.read_versioning().await?;
+        source.probe().await?;
+        let head = source.request(Method::HEAD, "").send().await?;
+        if head.header("x-amz-id-2") == Some(&options.own_host_id) {
+            return Err(TransferError::Refused(
+                "the source is this store".to_owned(),
+            ));
+        }
+        source.is_unsorted = head
+            .header("server")
+            .is_some_and(|it| it.starts_with("SeaweedFS"));
+        if source.is_unsorted && source.is_versioned {
+            return Err(TransferError::Refused(
+                "SeaweedFS skips keys when it lists versions page by page: import the current objects with --skip-setting versioning".to_owned(),
+            ));
+        }
+        source.began_ms = head
+            .header("date")
+            .and_then(Timestamp::from_http_date)
+            .map_or(0, Timestamp::as_ms);
+        Ok(source)
+    }
+
+    async fn problem_of(&self, version: Version) -> Option<ImportProblem> {
+        let read = async {
+            let (description, _) = self.open(Method::HEAD, &version).await?;
+            if description.class.is_some_and(|it| it.is_archive()) {
+                drop(self.read(&version, 0..version.size.min(1)).await?);
+            }
+            Ok(())
+        };
+        let error = read
+            .await
+            .err()
+            .filter(|it| !matches!(it, TransferError::Changed))?;
+        Some(ImportProblem {
+            key: String::from_utf8_lossy(&version.key).into_owned(),
+            reason: error.to_string(),
+        })
+    }
+}
+
+// These futures are boxed, so that they are compiled here and not by their callers.
+impl Gateway {
+    /// Checks one page of the source, and changes nothing.
+    pub fn preview_import(
+        &self,
+        remote: Arc<Remote>,
+        options: ImportOptions,
+        from: Option<(String, Option<String>)>,
+    ) -> BoxFuture<'_, Result<ImportPreview>> {
+        Box::pin(async move {
+            let source = Source::connect(remote, &options).await?;
+            let mut preview = ImportPreview::default();
+            if from.is_none() {
+                let settings = source.read_settings(&options.skipped_settings).await?;
+                (preview.notes, preview.obstacles) = (settings.notes, settings.obstacles);
+                preview.obstacles.extend(
+                    self.empty_bucket(&options.bucket)
+                        .await
+                        .err()
+                        .map(|it| it.to_string()),
+                );
+            }
+            let (key, token) = from.unwrap_or_default();
+            let page = source
+                .list(
+                    ListRequest {
+                        limit: PREVIEW_LEN,
+                        ..source.everything()
+                    },
+                    &Marker { key, token },
+                )
+                .await?;
+            let mut versions: Vec<_> = page
+                .keys
+                .into_iter()
+                .flat_map(|(key, it)| source.versions(&key, it))
+                .collect();
+            (preview.versions, preview.bytes) = (
+                versions.len() as u64,
+                versions.iter().map(|it| it.size).sum(),
+            );
+            versions.retain(|it| !it.is_delete_marker);
+            let problems = stream::iter(versions)
+                .map(|it| source.problem_of(it))
+                .buffered(source.remote.parallel);
+            preview.problems = problems
+                .filter_map(std::future::ready)
+                .boxed()
+                .collect()
+                .await;
+            preview.next = page.next.map(|it| (it.key, it.token));
+            Ok(preview)
+        })
+    }
+
+    /// Creates the bucket unless it exists, gives it the source's settings, and starts the import. Returns notes.
+    pub fn start_import(
+        &self,
+        link: String,
+        options: ImportOptions,
+        mirrors_back: bool,
+    ) -> BoxFuture<'_, Result<Vec<String>>> {
+        Box::pin(async move {
+            let existing = self.empty_bucket(&options.bucket).await?;
+            let mut source = Source::connect(self.remote(&link).await?, &options).await?;
+            let settings = source.read_settings(&options.skipped_settings).await?;
+            if !settings.obstacles.is_empty() {
+                return Err(TransferError::Refused(settings.obstacles.join("; ")));
+            }
+            source.bucket = match existing {
+                Some(id) => id,
+                None => {
+                    self.own_bucket(
+                        &Request::internal("import", "import", self.now()),
+                        &source.name,
+                    )
+                    .await?
+                    .bucket
+                    .id
+                }
+            };
+            let job = ImportJob {
+                phase: ImportPhase::Counting,
+                region: self.metadata.region().clone(),
+                is_versioned: source.is_versioned,
+                is_current_only: options.is_current_only() || source.is_unsorted,
+                is_unsorted: source.is_unsorted,
+                was_copied: false,
+                source_began_ms: source.began_ms,
+                total_versions: 0,
+                total_bytes: 0,
+                pass: Pass {
+                    began_ms: self.metadata.now_ms(),
+                    ..Pass::default()
+                },
+            };
+            let start = async {
+                let notes = self.store_settings(&source, settings).await?;
+                self.metadata
+                    .start_import(source.name.as_str(), &link, job, mirrors_back)
+                    .await?;
+                Ok(notes)
+            };
+            let started = start.await;
+            if started.is_err() && existing.is_none() {
+                // To clients, an empty bucket would look as if their data were gone.
+                let _kept_if_in_use = self.metadata.delete_bucket(source.name.as_str()).await;
+            }
+            started
+        })
+    }
+
+    /// Whether the source has, or had, versioning by now.
+    pub fn is_source_versioned<'a>(&'a self, import: &'a Import) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async { self.source_of(import).await?.read_versioning().await })
+    }
+
+    /// `None` if there is no bucket of this name.
+    async fn empty_bucket(&self, name: &BucketName) -> Result<Option<BucketId>> {
+        let Some(found) = self.load_context(None, Some(name)).await?.bucket else {
+            return Ok(None);
+        };
+        self.as_owner(name, found.bucket.id)
+            .await?
+            .0
+            .check_region(&found.bucket)?;
+        self.metadata.check_importable(&found.bucket).await?;
+        Ok(Some(found.bucket.id))
+    }
+}

@@ -1,0 +1,225 @@
+//! Compares the versions of one key with the source's, and copies those that are missing or outdated.
+
+use std::collections::HashMap;
+
+use futures::TryStreamExt;
+use holdfast_metadata::foreign::ImportPlace;
+use holdfast_metadata::imports::KeyState;
+use holdfast_metadata::model::{RetentionMode, Version, VersionLock};
+use http::Method;
+
+use super::source::Source;
+use crate::ops::Gateway;
+use crate::ops::remote::{Result, TransferError, retrying};
+use crate::s3::checksum::ChecksumHasher;
+use crate::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Mode {
+    /// Copies instead of reporting.
+    pub(super) repairs: bool,
+    /// Compares more than a listing shows.
+    pub(super) is_deep: bool,
+    /// Removes versions that the source no longer has.
+    pub(super) deletes: bool,
+    pub(super) is_current_only: bool,
+}
+
+/// What remains different.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) problem: Option<String>,
+    pub(super) deleted_at_source: u64,
+}
+
+pub(super) struct KeySync<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) source: &'a Source,
+    pub(super) key: &'a str,
+    pub(super) mode: Mode,
+}
+
+impl KeySync<'_> {
+    /// `listed` has the source's versions from a listing of the bucket, and the state that was read after it. It is
+    /// used only if nothing is here or everything agrees: otherwise the difference may be the listing's age.
+    pub(super) async fn run(&self, listed: Option<(Vec<Version>, KeyState)>) -> Result<Outcome> {
+        let listed = &listed.filter(|(versions, state)| {
+            let imported = state.versions.iter().filter(|it| it.is_imported());
+            let agrees = imported
+                .map(listed_fields)
+                .eq(versions.iter().map(listed_fields));
+            agrees || state.is_detached() || state.versions.iter().all(|it| !it.is_imported())
+        });
+        retrying(|attempt| async move {
+            if let (0, Some((versions, state))) = (attempt, listed) {
+                return self.attempt(versions, state).await;
+            }
+            let state = self.gateway.key_state(self.source.bucket, self.key).await?;
+            if state.is_detached() {
+                return Ok(Outcome::default());
+            }
+            let outcome = self
+                .attempt(&self.source.versions_of(self.key).await?, &state)
+                .await?;
+            // The difference may be a write that was mirrored after the state was read.
+            if outcome.problem.is_some()
+                && self
+                    .gateway
+                    .key_state(self.source.bucket, self.key)
+                    .await?
+                    .is_detached()
+            {
+                return Ok(Outcome::default());
+            }
+            Ok(outcome)
+        })
+        .await
+    }
+
+    async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Outcome> {
+        let mut outcome = Outcome::default();
+        if state.is_detached() {
+            return Ok(outcome);
+        }
+        let mut here: HashMap<_, _> = state
+            .versions
+            .iter()
+            .map(|it| (&it.version_id, it))
+            .collect();
+        let newest = state
+            .versions
+            .iter()
+            .find(|it| it.is_imported())
+            .map(|it| it.uid);
+        let mut beneath = None;
+        for version in at_source {
+            let (id, own) = (&version.version_id, here.remove(&version.version_id));
+            let replaced_ms = own
+                .filter(|it| !it.is_imported())
+                .map(|it| it.last_modified_ms);
+            if let Some(changed_ms) = replaced_ms.max(state.overrides.get(&id.0).copied()) {
+                if self.is_conflict(version, own, changed_ms) {
+                    let advice = "write or delete the key here again to decide";
+                    outcome.problem = Some(format!(
+                        "it was changed both here and directly at the source: {advice}"
+                    ));
+                }
+                if !own.is_some_and(Version::is_imported) {
+                    continue;
+                }
+            } else if let Some(difference) = self.difference(version, own).await? {
+                if !self.mode.repairs {
+                    outcome.problem = Some(if id.is_null() {
+                        difference.to_owned()
+                    } else {
+                        format!("version {}: {difference}", id.0)
+                    });
+                    return Ok(outcome);
+                }
+                let place = ImportPlace {
+                    beneath,
+                    newest,
+                    replaces: own.map(|it| it.uid),
+                    ..ImportPlace::default()
+                };
+                Box::pin(self.gateway.copy_version(self.source, version, place)).await?;
+            }
+            if self.mode.is_current_only {
+                return Ok(outcome);
+            }
+            beneath = Some(id.clone());
+        }
+        here.retain(|id, version| version.is_imported() && !state.is_overridden(&id.0));
+        for deleted in here.into_values() {
+            match self.mode.deletes {
+                true => self.gateway.metadata.retract_imported(deleted).await?,
+                false => outcome.deleted_at_source += 1,
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Whether a client's change here hides a write to the source that it can't have been meant to replace.
+    fn is_conflict(&self, at_source: &Version, own: Option<&Version>, changed_ms: u64) -> bool {
+        match own.filter(|it| it.is_imported()) {
+            Some(retagged) => listed_fields(retagged) != listed_fields(at_source),
+            None => {
+                at_source.version_id.is_null()
+                    && at_source.last_modified_ms > changed_ms.max(self.source.began_ms)
+            }
+        }
+    }
+
+    async fn difference(
+        &self,
+        at_source: &Version,
+        own: Option<&Version>,
+    ) -> Result<Option<&'static str>> {
+        Ok(match own {
+            None => Some("it is missing here"),
+            Some(own) if listed_fields(own) != listed_fields(at_source) => {
+                Some("it was overwritten at the source")
+            }
+            Some(own) if self.mode.is_deep && !own.is_delete_marker => {
+                Box::pin(self.deep_difference(at_source, own)).await?
+            }
+            Some(_) => None,
+        })
+    }
+
+    async fn deep_difference(
+        &self,
+        at_source: &Version,
+        own: &Version,
+    ) -> Result<Option<&'static str>> {
+        let (mut description, theirs) = self.source.open(Method::GET, at_source).await?;
+        if let Some(retention) = description
+            .lock
+            .retention
+            .as_mut()
+            .filter(|it| it.mode == RetentionMode::Compliance)
+            && self.gateway.metadata.has_deferred_lock(own).await?
+        {
+            retention.mode = RetentionMode::Governance;
+        }
+        if !description.has_metadata(&own.attributes)
+            || description.stored().tags != own.attributes.tags
+            || VersionLock::Known(description.lock) != own.lock
+        {
+            // A client may have changed them here, and the mirror there.
+            if self
+                .gateway
+                .key_state(own.bucket, self.key)
+                .await?
+                .is_overridden(&own.version_id.0)
+            {
+                return Err(TransferError::Changed);
+            }
+            return Ok(Some("its metadata, tags or object lock differ"));
+        }
+        let (handler, _) = self.gateway.as_owner(&self.source.name, own.bucket).await?;
+        let ours = handler
+            .read_for_transfer(&self.source.name, own, 0..own.size)
+            .await?;
+        let (theirs, ours) = tokio::try_join!(checksum(theirs), checksum(ours))?;
+        Ok((theirs != ours).then_some("its bytes differ"))
+    }
+}
+
+fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
+    (
+        &version.version_id.0,
+        version.is_delete_marker,
+        version.size,
+        &version.etag,
+        version.last_modified_ms,
+    )
+}
+
+async fn checksum(mut bytes: ByteStream) -> Result<Checksum> {
+    let mut hasher = ChecksumHasher::new(ChecksumAlgorithm::Crc64Nvme);
+    while let Some(piece) = bytes.try_next().await? {
+        hasher.update(&piece);
+    }
+    Ok(hasher.finish())
+}

@@ -1,0 +1,171 @@
+//! Works off the queue of one route. A key is never visited twice at once, which keeps its versions in order.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use holdfast_metadata::links::{QueuedKey, Route};
+use holdfast_s3_client::{Request, Response};
+use http::Method;
+use tokio::task::JoinSet;
+
+use super::visit::Visit;
+use crate::ops::remote::{Remote, Result, TransferError};
+use crate::ops::{Gateway, convert};
+use crate::s3::header::REPLICA;
+use crate::s3::name::BucketName;
+
+/// How often the queue is read while only long transfers run.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// A route whose destination has responded.
+pub(super) struct OpenRoute {
+    gateway: Gateway,
+    pub(super) route: Route,
+    pub(super) name: BucketName,
+    pub(super) remote: Arc<Remote>,
+    /// The name of the source bucket in replicas, if the destination is a versioned bucket of a Holdfast.
+    pub(super) origin: Option<String>,
+    /// Whether the destination is known not to read keys as paths.
+    pub(super) has_literal_keys: bool,
+}
+
+impl Gateway {
+    /// Returns when no key is due, or when the destination as a whole fails. Can be cancelled at any time.
+    pub fn run_route(self, route: Route) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let (id, mut recorded) = (route.id, route.error.clone());
+            let run = async {
+                let open = OpenRoute::open(self.clone(), route).await?;
+                if recorded.take().is_some() {
+                    self.metadata.set_route_error(id, None).await?;
+                }
+                Arc::new(open).drain().await
+            };
+            let result = run.await;
+            let error = result.as_ref().err().map(ToString::to_string);
+            if error != recorded {
+                self.metadata.set_route_error(id, error).await?;
+            }
+            result
+        })
+    }
+}
+
+impl OpenRoute {
+    async fn open(gateway: Gateway, route: Route) -> Result<Self> {
+        let name = BucketName::parse(&route.name)?;
+        let remote = match &route.plan.destination.link {
+            Some(link) => gateway.remote(link).await?,
+            None => gateway.local_remote(gateway.existing_bucket(&name).await?.bucket.owner),
+        };
+        let mut open = Self {
+            gateway,
+            route,
+            name,
+            remote,
+            origin: None,
+            has_literal_keys: false,
+        };
+        let response = open.probe().await?;
+        open.has_literal_keys =
+            response.headers.contains_key(REPLICA) || response.header("server") == Some("AmazonS3");
+        if open.takes_replicas(&response) {
+            open.origin = Some(
+                open.gateway
+                    .metadata
+                    .replica_origin(open.route.bucket)
+                    .await?,
+            );
+        }
+        Ok(open)
+    }
+
+    pub(super) fn request(&self, method: Method, key: &str) -> Request {
+        self.remote
+            .client
+            .request(method, &self.route.plan.destination.bucket, key)
+    }
+
+    fn takes_replicas(&self, probed: &Response) -> bool {
+        probed.header(REPLICA.as_str()) == Some("accepted") && !self.route.plan.is_mirror()
+    }
+
+    async fn probe(&self) -> Result<Response> {
+        let advice = match self
+            .request(Method::HEAD, "")
+            .header(REPLICA.as_str(), "probe")
+            .send()
+            .await
+        {
+            Ok(response) => {
+                return Ok(response);
+            }
+            Err(error) if error.status() == Some(404) => "does not exist: create it",
+            Err(error) if error.status() == Some(403) => {
+                "refuses access: check the link's key, and its right s3:ListBucket"
+            }
+            Err(error) => return Err(error.into()),
+        };
+        Err(TransferError::Refused(format!(
+            "the destination bucket {advice}"
+        )))
+    }
+
+    async fn drain(self: Arc<Self>) -> Result<()> {
+        let (metadata, parallel) = (&self.gateway.metadata, self.remote.parallel);
+        let (mut visits, mut busy) = (JoinSet::new(), HashSet::new());
+        let mut is_comparing = self.route.is_comparing;
+        loop {
+            if busy.len() <= parallel {
+                let due = metadata.due_keys(&self.route, 3 * parallel).await?;
+                // A comparison adds keys only when few wait, so that it delays new writes little.
+                let has_room = due.len() < 3 * parallel;
+                for queued in due {
+                    if busy.insert(queued.key.clone()) {
+                        visits.spawn(Arc::clone(&self).visit(queued));
+                    }
+                }
+                if is_comparing && has_room {
+                    is_comparing = metadata.queue_compared_keys(self.route.id).await?;
+                    continue;
+                }
+            }
+            match tokio::time::timeout(POLL_EVERY, visits.join_next()).await {
+                Ok(Some(visited)) => drop(busy.remove(&visited??)),
+                Ok(None) => return Ok(()),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the key. An error is the destination's as a whole.
+    async fn visit(self: Arc<Self>, queued: QueuedKey) -> Result<Vec<u8>> {
+        let _slot = self.remote.slots.acquire().await;
+        let metadata = &self.gateway.metadata;
+        let (key, began_ms) = (convert::text(queued.key.clone())?, metadata.now_ms());
+        let (handler, bucket) = self.gateway.as_owner(&self.name, self.route.bucket).await?;
+        let visit = Visit {
+            to: &self,
+            handler,
+            bucket,
+            queued: &queued,
+            key: &key,
+        };
+        match Box::pin(visit.run()).await {
+            Ok(()) => metadata.finish_key(&queued, began_ms).await?,
+            Err(error) => {
+                if self.takes_replicas(&self.probe().await?) != self.origin.is_some() {
+                    return Err(TransferError::Refused(
+                        "the destination's versioning has changed".to_owned(),
+                    ));
+                }
+                let destination = &self.route.plan.destination;
+                tracing::warn!(bucket = self.route.name, key, %destination, %error, "a key could not be replicated");
+                metadata.fail_key(&queued, error.to_string()).await?;
+            }
+        }
+        Ok(queued.key)
+    }
+}

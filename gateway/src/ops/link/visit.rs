@@ -1,0 +1,273 @@
+//! Brings one key up to date at a route's destination.
+//!
+//! A request may have succeeded although its receipt was never stored. A Holdfast refuses a version id that it has.
+//! At any other store the current object is read first, and adopted if it is the version that would be sent.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::links::{QueuedKey, Receipt};
+use holdfast_metadata::model::{Encryption, Version};
+use holdfast_s3_client::{Request, Response};
+use http::Method;
+use uuid::Uuid;
+
+use super::receive::replica_id;
+use super::route::OpenRoute;
+use crate::ops::Handler;
+use crate::ops::remote::{Description, Result, TransferError, is_ambiguous};
+
+/// Sending a smaller replica twice costs less than a HEAD before each.
+const LOOK_FIRST_FROM: u64 = 1 << 20;
+
+type Receipts = HashMap<Uuid, Receipt>;
+
+pub(super) struct Visit<'a> {
+    pub(super) to: &'a OpenRoute,
+    pub(super) handler: Handler,
+    pub(super) bucket: Arc<BucketContext>,
+    pub(super) queued: &'a QueuedKey,
+    pub(super) key: &'a str,
+}
+
+impl Visit<'_> {
+    pub(super) async fn run(&self) -> Result<()> {
+        let (bucket, is_mirror) = (&self.bucket.bucket, self.to.route.plan.is_mirror());
+        let read = || {
+            self.handler
+                .metadata
+                .queued_key_state(bucket.id, self.queued)
+        };
+        let (mut versions, mut receipts) = read().await?;
+        if is_mirror {
+            // Without a client's change, a key that is missing here may only not have arrived.
+            if !self.queued.is_changed && versions.last().is_none_or(Version::is_imported) {
+                return Ok(());
+            }
+            if bucket.history.is_importing {
+                Box::pin(self.handler.detach_key(bucket, self.key)).await?;
+                versions = read().await?.0;
+            }
+            self.mirror(versions.last()).await?;
+        } else {
+            self.replicate(&versions, &mut receipts).await?;
+        }
+        for version in &versions {
+            receipts.remove(&version.uid);
+        }
+        for deleted in receipts.into_keys() {
+            self.store(deleted, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the destination's current object the same as here.
+    async fn mirror(&self, current: Option<&Version>) -> Result<()> {
+        let Some(object) = current.filter(|it| !it.is_delete_marker) else {
+            return self.delete_current().await.map(drop);
+        };
+        let receipt = self.deliver(object, None, &Receipts::new()).await?;
+        self.store(object.uid, Some(self.update(object, receipt).await?))
+            .await
+    }
+
+    /// Sends the versions that have no receipt, the oldest first.
+    async fn replicate(&self, versions: &[Version], receipts: &mut Receipts) -> Result<()> {
+        let plan = &self.to.route.plan;
+        let is_ordered_there = self.to.origin.is_some();
+        let newest_sent = versions
+            .iter()
+            .rposition(|it| receipts.get(&it.uid).is_some_and(|it| !it.is_skipped));
+        let mut refusal = None;
+        for (index, version) in versions.iter().enumerate() {
+            let Some(rule) = plan.rule_for(version) else {
+                continue;
+            };
+            let can_be_sent = is_ordered_there || Some(index) >= newest_sent;
+            let stored = receipts.get(&version.uid).cloned();
+            let is_valid = match &stored {
+                // At a destination without versions, only the newest can be checked.
+                Some(receipt)
+                    if self.queued.is_compared && (can_be_sent || receipt.id.is_some()) =>
+                {
+                    self.is_there(version, receipt).await?
+                }
+                stored => stored.is_some(),
+            };
+            let receipt = match stored.clone().filter(|_| is_valid) {
+                Some(receipt) if can_be_sent || receipt.id.is_some() => {
+                    self.update(version, receipt).await
+                }
+                Some(replaced) => Ok(Self::with_state_of(version, replaced)),
+                None if can_be_sent => {
+                    match self.deliver(version, rule.class.as_deref(), receipts).await {
+                        Ok(receipt) => self.update(version, receipt).await,
+                        failed => failed,
+                    }
+                }
+                None => Ok(Receipt {
+                    is_skipped: true,
+                    ..Receipt::default()
+                }),
+            };
+            match receipt {
+                Ok(receipt) if Some(&receipt) == stored.as_ref() => {}
+                Ok(receipt) => {
+                    self.store(version.uid, Some(receipt.clone())).await?;
+                    receipts.insert(version.uid, receipt);
+                }
+                // A version that can never be sent, or only lacks an update, does not hold up the newer ones.
+                Err(error) if is_valid || matches!(error, TransferError::Refused(_)) => {
+                    refusal = Some(error)
+                }
+                Err(error) => {
+                    if stored.is_some() {
+                        self.store(version.uid, None).await?;
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    async fn store(&self, uid: Uuid, receipt: Option<Receipt>) -> Result<()> {
+        Ok(self
+            .handler
+            .metadata
+            .set_receipt(self.queued, uid, receipt)
+            .await?)
+    }
+
+    pub(super) fn request(&self, method: Method, id: Option<&str>) -> Request {
+        self.to
+            .request(method, self.key)
+            .optional_query("versionId", id)
+    }
+
+    /// `None` if there is no such object.
+    async fn head(&self, id: Option<&str>) -> Result<Option<Response>> {
+        match self.request(Method::HEAD, id).send().await {
+            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(None),
+            response => Ok(Some(response?)),
+        }
+    }
+
+    async fn is_there(&self, version: &Version, receipt: &Receipt) -> Result<bool> {
+        if version.is_delete_marker || receipt.is_skipped {
+            // A Holdfast ignores a marker that it has. Elsewhere, another delete could hide someone else's write.
+            return Ok(self.to.origin.is_none() && !receipt.is_skipped);
+        }
+        Ok(self.head(receipt.id.as_deref()).await?.is_some_and(|it| {
+            it.number("content-length") == Some(version.size)
+                && Self::receipt_of(&it).etag == receipt.etag
+        }))
+    }
+
+    async fn deliver(
+        &self,
+        version: &Version,
+        class: Option<&str>,
+        receipts: &Receipts,
+    ) -> Result<Receipt> {
+        if self.bucket.is_backup(&version.key) {
+            return Err(TransferError::Refused(
+                "it is a metadata backup, which holds secrets and is not replicated".to_owned(),
+            ));
+        }
+        if matches!(
+            version.attributes.encryption,
+            Some(Encryption::CustomerKey { .. })
+        ) {
+            return Err(TransferError::Refused(
+                "it is encrypted with a customer's key (SSE-C), which the server does not have"
+                    .to_owned(),
+            ));
+        }
+        if self.to.origin.is_some() {
+            return self.deliver_replica(version, class).await;
+        }
+        if version.is_delete_marker {
+            return self.delete_current().await;
+        }
+        if self.may_hit_another_key() {
+            return Err(TransferError::Refused("the destination may take it for another key: it has a backslash, or an empty, `.` or `..` segment".to_owned()));
+        }
+        match self.adopt(version, None).await? {
+            Some(found) if found.id.is_none() || receipts.values().all(|it| it.id != found.id) => {
+                Ok(found)
+            }
+            _ => Box::pin(self.put(version, class)).await,
+        }
+    }
+
+    async fn deliver_replica(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
+        let id = replica_id(version);
+        if version.size >= LOOK_FIRST_FROM
+            && let Some(found) = self.adopt(version, Some(&id)).await?
+        {
+            return Ok(found);
+        }
+        let sent = match version.is_delete_marker {
+            true => self.delete(Some(version)).await,
+            false => Box::pin(self.put(version, class)).await,
+        };
+        match sent {
+            Ok(receipt) => Ok(Receipt {
+                etag: version.etag.clone(),
+                ..receipt
+            }),
+            Err(TransferError::Remote(error)) if error.status() == Some(412) => {
+                match version.is_delete_marker {
+                    true => Ok(Receipt {
+                        id: Some(id),
+                        ..Receipt::default()
+                    }),
+                    false => self.adopt(version, Some(&id)).await?.ok_or(error.into()),
+                }
+            }
+            failed => failed,
+        }
+    }
+
+    fn may_hit_another_key(&self) -> bool {
+        !self.to.has_literal_keys && is_ambiguous(self.key)
+    }
+
+    /// Adds no second delete marker.
+    async fn delete_current(&self) -> Result<Receipt> {
+        if self.may_hit_another_key() {
+            // No version of it was sent.
+            return Ok(Receipt::default());
+        }
+        match self.head(None).await? {
+            Some(_) => self.delete(None).await,
+            None => Ok(Receipt::default()),
+        }
+    }
+
+    /// A receipt for the destination's current object, or for its version `id`, if that is the same as `version`.
+    async fn adopt(&self, version: &Version, id: Option<&str>) -> Result<Option<Receipt>> {
+        let Some(response) = self.head(id).await? else {
+            return Ok(None);
+        };
+        let receipt = Self::receipt_of(&response);
+        if receipt.etag != version.etag || response.number("content-length") != Some(version.size) {
+            return Ok(None);
+        }
+        let found = Description::read(
+            &response.headers,
+            self.request(Method::GET, receipt.id.as_deref()),
+        )
+        .await?;
+        let is_same = id.is_some()
+            || found.has_metadata(&version.attributes)
+                && found.is_encrypted >= version.attributes.encryption.is_some();
+        Ok(is_same.then(|| Receipt {
+            tags: found.stored().tags,
+            lock: found.lock,
+            ..receipt
+        }))
+    }
+}

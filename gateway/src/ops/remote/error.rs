@@ -1,0 +1,92 @@
+//! Why a transfer from or to another store failed.
+
+use std::time::Duration;
+
+use holdfast_metadata::MetadataError;
+
+use crate::ops::error::{metadata_failure, unavailable};
+use crate::s3::error::{ErrorCode, S3Error};
+
+const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];
+
+/// See the module. The text is for operators: it can name the other store's address.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    /// The other store failed or refused.
+    #[error("request to the other store failed: {0}")]
+    Remote(#[from] holdfast_s3_client::Error),
+    /// This store failed or refused.
+    #[error("{}", .0.text())]
+    Local(S3Error),
+    /// It can't work until a person changes something.
+    #[error("{0}")]
+    Refused(String),
+    /// One side changed meanwhile, and has to be read again.
+    #[error("it changed during the transfer")]
+    Changed,
+}
+
+impl TransferError {
+    pub(in crate::ops) fn is_transient(&self) -> bool {
+        match self {
+            Self::Remote(error) => error.is_transient(),
+            Self::Local(error) => {
+                error.status().is_server_error() || error.code() == ErrorCode::IncompleteBody
+            }
+            Self::Refused(_) => false,
+            Self::Changed => true,
+        }
+    }
+}
+
+/// Repeats `attempt` for a few seconds while it fails with a transient error. Its argument counts from 0.
+pub(in crate::ops) async fn retrying<T, F>(attempt: impl Fn(usize) -> F) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>>,
+{
+    let mut number = 0;
+    loop {
+        match (Box::pin(attempt(number)).await, RETRY_AFTER_MS.get(number)) {
+            (Err(error), Some(ms)) if error.is_transient() => {
+                tokio::time::sleep(Duration::from_millis(*ms)).await
+            }
+            (result, _) => return result,
+        }
+        number += 1;
+    }
+}
+
+impl From<S3Error> for TransferError {
+    fn from(error: S3Error) -> Self {
+        match error.code() {
+            ErrorCode::PreconditionFailed => Self::Changed,
+            _ => Self::Local(error),
+        }
+    }
+}
+
+impl From<MetadataError> for TransferError {
+    fn from(error: MetadataError) -> Self {
+        match error {
+            MetadataError::SourceChanged => Self::Changed,
+            MetadataError::History(error) => Self::Refused(error.to_string()),
+            other => Self::Local(metadata_failure(other)),
+        }
+    }
+}
+
+impl From<tokio::task::JoinError> for TransferError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::Local(S3Error::internal(error))
+    }
+}
+
+/// For a client of a bucket that is being imported. It must never look like a missing object.
+impl From<TransferError> for S3Error {
+    fn from(error: TransferError) -> Self {
+        match error {
+            TransferError::Local(error) if error.code() != ErrorCode::IncompleteBody => error,
+            other => unavailable("The bucket is being imported, and its source could not serve this request. Please retry.").because(other),
+        }
+    }
+}

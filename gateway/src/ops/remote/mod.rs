@@ -1,0 +1,202 @@
+//! What imports and links share: connections to other stores, and requests in the name of a bucket's owner.
+
+mod description;
+mod error;
+mod local;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_identity::{Identity, Principal};
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::links::{Link, LinkSettings};
+use holdfast_metadata::model::{BucketId, ChangeCause};
+use holdfast_net::Allowance;
+use holdfast_s3_client::{Client, Endpoint, HttpTransport};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+pub(super) use self::description::Description;
+pub use self::error::TransferError;
+pub(super) use self::error::retrying;
+use super::{Gateway, Handler};
+use crate::request::Request;
+use crate::s3::error::S3Error;
+use crate::s3::name::BucketName;
+
+pub(super) type Result<T> = std::result::Result<T, TransferError>;
+
+/// Parts of one object that are transferred at once.
+pub(super) const PARTS_AT_ONCE: usize = 4;
+/// Under a limit, transfers take turns in such small pieces that none looks stalled.
+const THROTTLED_PIECE_LEN: usize = 16 << 10;
+/// Unused bandwidth is saved up for this long.
+const BURST: Duration = Duration::from_millis(250);
+
+/// Another store, with the limits that all background transfers to and from it share.
+pub struct Remote {
+    pub(super) client: Client,
+    /// One for each key that is being transferred.
+    pub(super) slots: Semaphore,
+    pub(super) parallel: usize,
+    bytes_per_second: Option<u64>,
+    spent_until: Mutex<Instant>,
+}
+
+/// The open links, each with the row that it was opened from.
+#[derive(Default)]
+pub(super) struct Remotes(tokio::sync::Mutex<HashMap<String, (Link, Arc<Remote>)>>);
+
+impl Remote {
+    /// Checks the settings. Sends nothing yet.
+    pub async fn open(settings: LinkSettings, secret_key: String) -> Result<Arc<Self>> {
+        let open = move || {
+            let transport = HttpTransport::new(&Endpoint {
+                url: &settings.url,
+                allowance: Allowance {
+                    private: settings.allow_private,
+                    loopback: settings.allow_loopback,
+                    link_local: false,
+                },
+                ca_pem: settings.ca_pem.as_deref(),
+                region: &settings.region,
+                access_key: &settings.access_key,
+                secret_key: &secret_key,
+            });
+            let transport = transport.map_err(|error| TransferError::Refused(error.to_string()))?;
+            Ok(Self::new(
+                Client::new(transport),
+                settings.parallel,
+                settings.bytes_per_second,
+            ))
+        };
+        tokio::task::spawn_blocking(open).await?
+    }
+
+    fn new(client: Client, parallel: usize, bytes_per_second: Option<u64>) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            slots: Semaphore::new(parallel),
+            parallel,
+            bytes_per_second,
+            spent_until: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Its buckets. `None` if the key is valid but may not list them.
+    pub async fn buckets(&self) -> Result<Option<Vec<String>>> {
+        match self.client.buckets().await {
+            Err(error) if error.code() == "AccessDenied" => Ok(None),
+            listed => Ok(Some(listed?)),
+        }
+    }
+
+    /// Slows `body` down to its share of the bandwidth limit.
+    pub(super) fn throttle<E: Send + 'static>(
+        self: &Arc<Self>,
+        body: BoxStream<'static, std::result::Result<Bytes, E>>,
+    ) -> BoxStream<'static, std::result::Result<Bytes, E>> {
+        let Some(rate) = self.bytes_per_second else {
+            return body;
+        };
+        let remote = Arc::clone(self);
+        let pieces = body.map_ok(|mut bytes| {
+            stream::iter(std::iter::from_fn(move || {
+                (!bytes.is_empty())
+                    .then(|| Ok(bytes.split_to(bytes.len().min(THROTTLED_PIECE_LEN))))
+            }))
+        });
+        let pay = move |piece: Bytes| {
+            let mut spent_until = remote
+                .spent_until
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let until = (*spent_until).max(Instant::now() - BURST)
+                + Duration::from_secs_f64(piece.len() as f64 / rate as f64);
+            *spent_until = until;
+            async move {
+                if until > Instant::now() {
+                    tokio::time::sleep_until(until).await;
+                }
+                Ok(piece)
+            }
+        };
+        pieces.try_flatten().and_then(pay).boxed()
+    }
+}
+
+impl Gateway {
+    /// The link of this name, with its current settings.
+    pub async fn remote(&self, name: &str) -> Result<Arc<Remote>> {
+        let link = self.metadata.links(Some(name)).await?.pop();
+        let link =
+            link.ok_or_else(|| TransferError::Refused(format!("there is no link {name}")))?;
+        let mut open = self.remotes.0.lock().await;
+        if let Some((_, remote)) = open.get(name).filter(|it| it.0 == link) {
+            return Ok(Arc::clone(remote));
+        }
+        let secret = self.metadata.link_secret(&link).ok_or_else(|| {
+            TransferError::Refused(format!(
+                "this process lacks the master key for the secret of link {name}: restore it, or give the secret again with `holdfast admin link update`"
+            ))
+        })?;
+        let remote = Remote::open(link.settings.clone(), secret).await?;
+        open.insert(name.to_owned(), (link, Arc::clone(&remote)));
+        Ok(remote)
+    }
+
+    pub(super) async fn existing_bucket(
+        &self,
+        name: &BucketName,
+    ) -> std::result::Result<Arc<BucketContext>, S3Error> {
+        let found = self.load_context(None, Some(name)).await?.bucket;
+        found.ok_or_else(|| S3Error::no_such_bucket(name))
+    }
+
+    fn owners_request(&self, bucket: Arc<BucketContext>) -> Request {
+        const NAME: &str = "holdfast-link";
+        Request {
+            principal: Principal::Signed(Arc::new(Identity::root(
+                bucket.access.owner.clone(),
+                NAME,
+            ))),
+            bucket: Some(bucket),
+            ..Request::internal(NAME, NAME, self.now())
+        }
+    }
+
+    /// A handler with the rights of the bucket's owner, and the bucket's current settings.
+    pub(super) async fn as_owner(
+        &self,
+        name: &BucketName,
+        id: BucketId,
+    ) -> Result<(Handler, Arc<BucketContext>)> {
+        let bucket = self.existing_bucket(name).await?;
+        if bucket.bucket.id != id {
+            return Err(S3Error::no_such_bucket(name).into());
+        }
+        let request = Arc::new(self.owners_request(Arc::clone(&bucket)));
+        Ok((
+            Handler::for_write(self, &request, ChangeCause::Request),
+            bucket,
+        ))
+    }
+}
+
+/// Splits an object that has no usable parts of its own.
+pub(super) fn even_parts(size: u64) -> Vec<std::ops::Range<u64>> {
+    let len = size.div_ceil(10_000).max(64 << 20);
+    (0..size.div_ceil(len))
+        .map(|index| index * len..size.min((index + 1) * len))
+        .collect()
+}
+
+/// Whether a store that treats keys as paths may take this key for another one, as in `public/../secret`.
+pub(super) fn is_ambiguous(key: &str) -> bool {
+    let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
+    key.contains('\\') || segments.any(|it| matches!(it.trim(), "" | "." | ".."))
+}

@@ -1,0 +1,251 @@
+//! Publishes a version with a given id, ETag and date, on top of its key's versions or between them.
+
+use async_trait::async_trait;
+
+use crate::command::Published;
+use crate::commands::lifecycle::Dating;
+use crate::commands::open::{BucketRead, Keys, Open, Opened};
+use crate::commands::outcomes::{self, Owner, Publishing};
+use crate::commands::publish::published;
+use crate::commands::quota::{self, Growth};
+use crate::commands::write::{self, Existing, NewVersion, Writing};
+use crate::commands::{Apply, locks, object_lock};
+use crate::destinations::Candidate;
+use crate::error::MetadataError;
+use crate::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
+use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
+use crate::regions::{BytesOf, Turn};
+use crate::snapshots::forks::inherited_uid;
+use crate::sql::{Counts, Reads, Tx, Writes, values};
+use crate::tables::copies::{self, Policies};
+use crate::tables::versions;
+use crate::{imports, links};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+pub(crate) struct InsertForeign {
+    pub(crate) foreign: Foreign,
+    pub(crate) write: ForeignWrite,
+}
+
+/// Where the version goes.
+pub(crate) enum Slot {
+    /// On top, like a client's write: with a row in the change log.
+    Logged,
+    /// On top, at this sequence and without a row in the change log.
+    Current {
+        sequence: u64,
+        replaced: Option<Existing>,
+    },
+    /// Beneath a version of this date, also without a row.
+    Noncurrent { sequence: u64, since_ms: u64 },
+}
+
+/// What the write itself says about the version.
+#[derive(Default)]
+pub(crate) struct Content {
+    pub(crate) size: u64,
+    pub(crate) parts: Option<u32>,
+    pub(crate) etag: String,
+    pub(crate) attributes: Attributes,
+    pub(crate) lock: LockState,
+}
+
+impl ForeignWrite {
+    fn fields(&self) -> (&OpId, &str, &[u8], &Origin, ChangeEvent) {
+        match self {
+            Self::Put(it) => (&it.op, &it.bucket, &it.key, &it.origin, ChangeEvent::Put),
+            Self::Complete(it) => (
+                &it.op,
+                &it.bucket,
+                &it.key,
+                &it.origin,
+                ChangeEvent::Complete,
+            ),
+            Self::Marker(it) => (&it.op, &it.bucket, &it.key, &it.origin, ChangeEvent::Marker),
+        }
+    }
+
+    async fn content(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<Content> {
+        match self {
+            Self::Put(put) => Ok(Content {
+                size: put.size()?,
+                parts: None,
+                etag: put.etag.clone(),
+                attributes: put.attributes.clone(),
+                lock: put.lock,
+            }),
+            Self::Complete(complete) => complete.content(tx, bucket).await,
+            Self::Marker(_) => Ok(Content::default()),
+        }
+    }
+}
+
+#[async_trait]
+impl Apply for InsertForeign {
+    type Outcome = Published;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    fn stores(&self) -> bool {
+        true
+    }
+
+    fn op(&self) -> Option<OpId> {
+        Some(*self.write.fields().0)
+    }
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<Published> {
+        let (foreign, (op, name, key, origin, event)) = (&self.foreign, self.write.fields());
+        let (blob, complete) = match &self.write {
+            ForeignWrite::Put(put) => (put.blob.as_ref(), None),
+            ForeignWrite::Complete(complete) => (None, Some(complete)),
+            ForeignWrite::Marker(_) => (None, None),
+        };
+        let mut reads = Reads::new();
+        let lock = complete
+            .map(|it| locks::upload_alone(&it.upload))
+            .or(outcomes::lock_of(blob));
+        let bucket = BucketRead::add(tx.pin, &mut reads, name, lock);
+        let open = Open::new(name, key, Keys::All).add_to(tx, &mut reads);
+        let opened = Opened::read(&mut tx.fetch_batch(&reads).await?, bucket, open)?;
+        let (bucket, mut writing) = (&opened.bucket, opened.writing(key)?);
+        copies::check_admitted(bucket, blob)?;
+        let (uid, is_marker) = (inherited_uid(), event == ChangeEvent::Marker);
+        let mut content = self.write.content(tx, bucket).await?;
+        content.attributes.has_foreign_etag = !is_marker && content.etag != foreign.etag;
+        let slot = match &foreign.arrival {
+            Arrival::Import(place) => {
+                content.attributes.provenance = Some(Provenance::Import);
+                content.lock =
+                    imports::place::defer_compliance(tx, &writing, &uid, place.lock).await?;
+                imports::place::find(
+                    tx,
+                    writing,
+                    &foreign.version_id,
+                    place,
+                    opened.existing.as_ref(),
+                )
+                .await?
+            }
+            Arrival::Replica { origin } => {
+                content.attributes.provenance = Some(Provenance::Replica(origin.as_str().into()));
+                if !is_marker {
+                    content.lock = object_lock::of_new(bucket, writing.head, &content.lock)?;
+                }
+                links::place::find(tx, writing, foreign, origin).await?
+            }
+        };
+        advance_clock(tx, &writing, foreign.last_modified_ms).await?;
+        writing.head.last_modified_ms = foreign.last_modified_ms;
+
+        let policies = Policies::fetch(tx).await?;
+        let owed = policies.owed(
+            bucket,
+            &Candidate::new(key, &content.attributes, content.size),
+        );
+        let new = NewVersion {
+            uid,
+            version_id: foreign.version_id.clone(),
+            is_marker,
+            size: content.size,
+            etag: if is_marker { "" } else { &foreign.etag },
+            of_parts: complete.map_or(0, |_| content.size),
+            parts: content.parts,
+            attributes: &content.attributes,
+            lock: content.lock,
+            is_owed: false,
+            logged: origin.logs(event),
+        };
+        let published = published(bucket, writing.head, new.version_id.clone(), new.etag);
+        let outcome = super::json(&CompletedUpload {
+            version_id: published.version_id.clone(),
+            etag: published.etag.clone(),
+            checksum: content.attributes.checksum.clone(),
+            group: None,
+        })?;
+        let publishing = Publishing::new(
+            tx,
+            op,
+            blob,
+            Owner {
+                uid: &uid,
+                part_number: None,
+                len: new.size,
+            },
+        )?;
+        let parts = complete.map(|it| (it, BytesOf::Upload(it.upload)));
+        let mut writes = Writes::new();
+        let publication = publishing.add_to(&mut writes);
+        writes.extend(
+            blob.map(|blob| owed.new_blob(blob, tx.now_ms()))
+                .unwrap_or_default(),
+        );
+        if let Some((complete, bytes)) = &parts {
+            writes.extend(owed.stored(bytes, Turn::Written, tx.now_ms()));
+            writes.extend(complete.hand_over(&uid, &outcome, tx.now_ms()));
+        }
+        let mut changed = slot
+            .fill(tx, writing, opened.existing.as_ref(), &new, writes)
+            .await?;
+        publication.check(tx, &mut changed).await?;
+        Ok(published)
+    }
+}
+
+/// Dates the key's next write after the foreign version, whatever this store's clock says.
+async fn advance_clock(tx: &mut Tx<'_>, writing: &Writing<'_>, past_ms: u64) -> Result<()> {
+    if past_ms >= writing.head.last_modified_ms {
+        let sql = "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2";
+        tx.execute(sql, values![writing.bucket.id.0, writing.key, past_ms + 1])
+            .await?;
+    }
+    Ok(())
+}
+
+impl Slot {
+    async fn fill(
+        &self,
+        tx: &mut Tx<'_>,
+        mut writing: Writing<'_>,
+        current: Option<&Existing>,
+        new: &NewVersion<'_>,
+        with: Writes<'_>,
+    ) -> Result<Counts> {
+        let (sequence, replaced, since_ms) = match self {
+            Self::Logged => return write::replace(tx, writing, current, new, with).await,
+            Self::Current { sequence, replaced } => (*sequence, replaced.as_ref(), None),
+            Self::Noncurrent { sequence, since_ms } => (*sequence, None, Some(*since_ms)),
+        };
+        writing.head.sequence = sequence;
+        let growth = Growth {
+            versions: (!new.is_marker).into(),
+            bytes: new.size.cast_signed(),
+            part_bytes: -new.of_parts.cast_signed(),
+        };
+        let bucket = writing.bucket;
+        quota::check(tx, bucket, growth).await?;
+        // The end of an import dates all its versions for lifecycle.
+        let has_lifecycle = bucket.lifecycle_generation != 0 && !bucket.history.is_importing;
+        let attributes = new.sealed_attributes(&writing)?;
+        let mut writes = with;
+        writes.extend(
+            replaced
+                .map(|it| versions::make_noncurrent(&it.uid, writing.head.last_modified_ms, None)),
+        );
+        writes.push(match since_ms {
+            Some(since_ms) => versions::insert_noncurrent(new, &writing, &attributes, since_ms),
+            None => versions::insert(new, &writing, &attributes, None),
+        });
+        writes.extend(quota::write(bucket, growth));
+        let changed = tx.execute_batch(&writes).await?;
+        if has_lifecycle {
+            let mut due =
+                Dating::of(tx, bucket)
+                    .await?
+                    .one_more_noncurrent(tx, bucket.id, writing.key);
+            due.push(versions::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
+            tx.fetch_in_turn(&due).await?;
+        }
+        Ok(changed)
+    }
+}

@@ -1,0 +1,89 @@
+//! Versions that were first written elsewhere, and keep their id, ETag and date here.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::command::{CompleteUpload, DeleteObject, PutObject};
+use crate::model::{LockState, Version, VersionId};
+use crate::snapshots::forks::is_inherited;
+
+/// The identity that a write gives its version instead of a new one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Foreign {
+    /// Its id.
+    pub version_id: VersionId,
+    /// Its Last-Modified.
+    pub last_modified_ms: u64,
+    /// Its ETag, which need not be an MD5.
+    pub etag: String,
+    /// How it is ordered among the key's versions.
+    pub arrival: Arrival,
+}
+
+/// How a foreign version arrives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Arrival {
+    /// From the source of an import.
+    Import(ImportPlace),
+    /// Over a link. Versions are ordered by date, then by origin.
+    Replica {
+        /// The store and bucket in which it was written.
+        origin: String,
+    },
+}
+
+/// The place of an imported version. The write fails with `SourceChanged` if the key is no longer as described.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImportPlace {
+    /// The next newer imported version.
+    pub beneath: Option<VersionId>,
+    /// The key's newest imported version when the source was listed.
+    pub newest: Option<Uuid>,
+    /// An outdated copy of the same version.
+    pub replaces: Option<Uuid>,
+    /// Its lock at the source.
+    pub lock: LockState,
+}
+
+/// The write that supplies a foreign version's content.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub enum ForeignWrite {
+    Put(Box<PutObject>),
+    Complete(CompleteUpload),
+    Marker(DeleteObject),
+}
+
+/// What created a version or an upload, where links and imports have to know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Provenance {
+    /// An import.
+    Import,
+    /// A link, from this origin.
+    Replica(Box<str>),
+    /// A lifecycle rule. Such delete markers are not replicated.
+    Lifecycle,
+}
+
+// A copy has the attributes of its source, so the provenance counts only together with the kind of uid.
+impl Version {
+    /// Whether an import created it.
+    #[must_use]
+    pub fn is_imported(&self) -> bool {
+        is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
+    }
+
+    /// Where it was written, if it arrived over a link.
+    #[must_use]
+    pub fn replica_origin(&self) -> Option<&str> {
+        match &self.attributes.provenance {
+            Some(Provenance::Replica(origin))
+                if is_inherited(&self.uid) && !self.version_id.is_null() =>
+            {
+                Some(origin)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Imports. All methods can fail with `Unavailable`, `Database` and `Corrupt`, and with `SourceChanged` if the import
+//! is no longer in the state that the caller read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{MAX_ROWS, Metadata, Result};
+use crate::command::Published;
+use crate::commands::insert_foreign::InsertForeign;
+use crate::foreign::{Foreign, ForeignWrite};
+use crate::imports::jobs::{self, BeginPhase, CleanUp, SaveProgress, StartImport};
+use crate::imports::overrides::{self, Override};
+use crate::imports::place::{self, Retract};
+use crate::imports::{Import, ImportJob, KeyState};
+use crate::model::{Bucket, BucketId, Version};
+
+/// Imports.
+impl Metadata {
+    /// Publishes an imported version or a replica. Fails as `write` would, whose condition is ignored.
+    pub async fn insert_foreign(&self, foreign: Foreign, write: ForeignWrite) -> Result<Published> {
+        if let ForeignWrite::Put(put) = &write
+            && let Some(blob) = &put.blob
+        {
+            self.number_drives(blob.drives()).await?;
+        }
+        self.run(InsertForeign { foreign, write }).await
+    }
+
+    /// Fails with the reason why an import into this bucket can't start.
+    pub async fn check_importable(&self, bucket: &Bucket) -> Result<()> {
+        query!(self.reader, jobs::check_importable(bucket))
+    }
+
+    /// Makes an empty bucket an overlay of the bucket of the same name at `link`.
+    pub async fn start_import(
+        &self,
+        bucket: &str,
+        link: &str,
+        job: ImportJob,
+        mirrors_back: bool,
+    ) -> Result<()> {
+        self.run(StartImport {
+            bucket: bucket.to_owned(),
+            link: link.to_owned(),
+            job,
+            mirrors_back,
+        })
+        .await
+    }
+
+    /// All imports, or that of one bucket.
+    pub async fn imports(&self, only: Option<BucketId>) -> Result<Vec<Import>> {
+        query!(self.reader, jobs::list(only))
+    }
+
+    /// Saves the progress of the running phase.
+    pub async fn save_import(&self, import: &Import) -> Result<()> {
+        self.run(SaveProgress(import.clone())).await
+    }
+
+    /// Begins the phase that the job names, and ends the running one.
+    pub async fn begin_import_phase(&self, import: &Import) -> Result<()> {
+        self.run(BeginPhase(import.clone())).await
+    }
+
+    /// One step of the phases `Locking` and `Stopping`. Returns whether more remain.
+    pub async fn clean_up_import(&self, import: &Import) -> Result<bool> {
+        self.run(CleanUp(import.clone())).await
+    }
+
+    /// The state of those `keys` that have one.
+    pub async fn import_states(
+        &self,
+        bucket: BucketId,
+        keys: &[&str],
+    ) -> Result<BTreeMap<Vec<u8>, KeyState>> {
+        query!(self.snapshot, overrides::states(bucket, keys))
+    }
+
+    /// Those `keys` that are decided here, and those `prefixes` under which a key is.
+    pub async fn import_touched(
+        &self,
+        bucket: BucketId,
+        keys: &[&str],
+        prefixes: &[&str],
+    ) -> Result<BTreeSet<Vec<u8>>> {
+        query!(self.reader, overrides::touched(bucket, keys, prefixes))
+    }
+
+    /// The first 10,000 keys in `(after, until]` that have an imported version.
+    pub async fn imported_keys(
+        &self,
+        bucket: BucketId,
+        after: &[u8],
+        until: &[u8],
+    ) -> Result<Vec<Vec<u8>>> {
+        query!(
+            self.reader,
+            overrides::imported_keys(bucket, after, until, MAX_ROWS)
+        )
+    }
+
+    /// Keeps the import from comparing or replacing a version, or with [`KeyState::ALL_VERSIONS`] any of the key.
+    pub async fn override_import(
+        &self,
+        bucket: BucketId,
+        key: &[u8],
+        version_id: &str,
+    ) -> Result<()> {
+        self.run(Override {
+            bucket,
+            key: key.to_vec(),
+            version_id: version_id.to_owned(),
+        })
+        .await
+    }
+
+    /// Removes an imported version that the source has deleted.
+    pub async fn retract_imported(&self, version: &Version) -> Result<()> {
+        self.run(Retract(version.clone())).await
+    }
+
+    /// Whether an imported version's retention becomes COMPLIANCE when the import finishes.
+    pub async fn has_deferred_lock(&self, version: &Version) -> Result<bool> {
+        query!(self.reader, place::is_deferred(version))
+    }
+}

@@ -1,0 +1,222 @@
+//! The start, the progress and the end of an import.
+
+use async_trait::async_trait;
+
+use super::place::RESERVED_SEQUENCES;
+use super::{Import, ImportJob, ImportPhase};
+use crate::commands::{Apply, buckets, json, write};
+use crate::error::MetadataError;
+use crate::links::{Destination, RoutePlan, registry, routes};
+use crate::model::{Bucket, BucketId, Retention, RetentionMode};
+use crate::snapshots::HistoryFlags;
+use crate::snapshots::histories::set_flags;
+use crate::sql::{Row, Tx, values};
+use crate::tables::{heads, versions};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// All imports, or that of one bucket.
+pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Import>> {
+    let sql = "SELECT imports.bucket_id, COALESCE(name, ''), link, revision, job FROM imports \
+               LEFT JOIN buckets ON buckets.bucket_id = imports.bucket_id \
+               WHERE imports.bucket_id BETWEEN $1 AND $2 ORDER BY imports.bucket_id";
+    let (first, last) = only.map_or((0, i64::MAX), |it| (it.0, it.0));
+    let read = |row: &Row| {
+        Ok(Import {
+            bucket: BucketId(row.signed(0)?),
+            name: row.text(1)?,
+            link: row.optional_text(2)?,
+            revision: row.number(3)?,
+            job: row.json(4)?,
+        })
+    };
+    tx.fetch(sql, values![first, last])
+        .await?
+        .iter()
+        .map(read)
+        .collect()
+}
+
+pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
+    let flags = bucket.history;
+    let sql = "SELECT 1 FROM versions WHERE bucket_id = $1 LIMIT 1";
+    let reason = if !list(tx, Some(bucket.id)).await?.is_empty() {
+        "already has an import"
+    } else if flags.is_on || flags.is_fork || flags.is_deleting || flags.has_routes {
+        "has history or replication to another bucket, or is a fork"
+    } else if tx.fetch_one(sql, values![bucket.id.0]).await?.is_some() {
+        "already has objects here"
+    } else {
+        return Ok(());
+    };
+    Err(MetadataError::conflict(format!(
+        "bucket {} {reason}: an import needs a new or empty bucket",
+        bucket.name
+    )))
+}
+
+pub(crate) struct StartImport {
+    pub(crate) bucket: String,
+    pub(crate) link: String,
+    pub(crate) job: ImportJob,
+    pub(crate) mirrors_back: bool,
+}
+
+#[async_trait]
+impl Apply for StartImport {
+    type Outcome = ();
+    const SHAPES_NEW_BYTES: bool = true;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
+        check_importable(tx, &bucket).await?;
+        registry::hold(tx, &self.link).await?;
+        if heads::floor(tx).await?.sequence < RESERVED_SEQUENCES {
+            heads::raise_floor(tx, RESERVED_SEQUENCES).await?;
+        }
+        let sql = "UPDATE heads SET last_sequence = $2 WHERE bucket_id = $1 AND last_sequence < $2";
+        tx.execute(sql, values![bucket.id.0, RESERVED_SEQUENCES])
+            .await?;
+        // The revision is above that of any earlier import of the bucket.
+        let (job, revision) = (json(&self.job)?, tx.now_ms());
+        let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
+        tx.execute(sql, values![bucket.id.0, &self.link, revision, &job])
+            .await?;
+        let flags = HistoryFlags {
+            is_importing: true,
+            has_foreign_ids: true,
+            ..bucket.history
+        };
+        set_flags(tx, &bucket, flags).await?;
+        bucket.history = flags;
+        let mirror = self.mirrors_back.then(|| RoutePlan {
+            destination: Destination {
+                link: Some(self.link.clone()),
+                bucket: bucket.name.clone(),
+            },
+            rules: Vec::new(),
+        });
+        routes::replace(tx, &bucket, mirror.as_slice(), RoutePlan::is_mirror).await
+    }
+}
+
+/// Saves the progress of a phase. `SourceChanged` if another phase has begun.
+pub(crate) struct SaveProgress(pub(crate) Import);
+
+#[async_trait]
+impl Apply for SaveProgress {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        update(tx, &self.0, self.0.revision).await
+    }
+}
+
+async fn update(tx: &mut Tx<'_>, import: &Import, revision: u64) -> Result<()> {
+    let link = import
+        .link
+        .as_deref()
+        .filter(|_| !import.job.phase.is_detached());
+    let sql = "UPDATE imports SET job = $3, revision = $4, link = $5 WHERE bucket_id = $1 AND revision = $2";
+    match tx
+        .execute(
+            sql,
+            values![
+                import.bucket.0,
+                import.revision,
+                &json(&import.job)?,
+                revision,
+                link
+            ],
+        )
+        .await?
+    {
+        0 => Err(MetadataError::SourceChanged),
+        _ => Ok(()),
+    }
+}
+
+/// Begins the job's phase. `SourceChanged` if another has begun since the import was read.
+pub(crate) struct BeginPhase(pub(crate) Import);
+
+#[async_trait]
+impl Apply for BeginPhase {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (import, phase) = (&self.0, self.0.job.phase);
+        if phase.is_detached()
+            && let Some(mut bucket) = buckets::lock_alone_by_id(tx, import.bucket).await?
+        {
+            if bucket.history.is_importing {
+                let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \
+                           after_upload = NULL, walked = 0 WHERE bucket_id = $1";
+                tx.execute(sql, values![bucket.id.0]).await?;
+                set_flags(
+                    tx,
+                    &bucket,
+                    HistoryFlags {
+                        is_importing: false,
+                        ..bucket.history
+                    },
+                )
+                .await?;
+                bucket.history.is_importing = false;
+            }
+            if phase == ImportPhase::Stopping {
+                routes::replace(tx, &bucket, &[], RoutePlan::is_mirror).await?;
+            }
+        }
+        update(tx, import, import.revision + 1).await
+    }
+}
+
+/// One step of the phases `Locking` and `Stopping`. Returns whether more remain.
+pub(crate) struct CleanUp(pub(crate) Import);
+
+#[async_trait]
+impl Apply for CleanUp {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        let id = self.0.bucket;
+        let finishes = buckets::lock_by_id(tx, id).await?.is_some()
+            && self.0.job.phase == ImportPhase::Locking;
+        update(tx, &self.0, self.0.revision).await?;
+        let sql = "SELECT key, uid, until_ms FROM import_locks WHERE bucket_id = $1 ORDER BY key, uid LIMIT 50";
+        let locks = tx.fetch(sql, values![id.0]).await?;
+        for row in &locks {
+            let (key, uid) = (row.bytes(0)?, row.uuid(1)?);
+            if finishes {
+                write::lock_key(tx, id, &key).await?;
+                let sql = "SELECT COALESCE(retain_until_ms, 0) FROM versions WHERE uid = $1";
+                if let Some(own) = tx.fetch_one(sql, values![&uid]).await? {
+                    let retention = Retention {
+                        mode: RetentionMode::Compliance,
+                        until_ms: row.number(2)?.max(own.number(0)?),
+                    };
+                    tx.execute_statement(&versions::set_retention(&uid, Some(retention)))
+                        .await?;
+                }
+            }
+            let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
+            tx.execute(sql, values![id.0, &key, &uid]).await?;
+        }
+        let sql = "DELETE FROM import_overrides WHERE bucket_id = $1 AND (key, version_id) IN \
+                   (SELECT key, version_id FROM import_overrides WHERE bucket_id = $1 ORDER BY key, version_id LIMIT 500)";
+        if tx.execute(sql, values![id.0]).await? > 0 || !locks.is_empty() {
+            return Ok(true);
+        }
+        if finishes {
+            let mut finished = self.0.clone();
+            finished.job.phase = ImportPhase::Finished;
+            update(tx, &finished, finished.revision + 1).await?;
+        } else {
+            tx.execute("DELETE FROM imports WHERE bucket_id = $1", values![id.0])
+                .await?;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,28 @@
+//! Buckets that are being imported from another S3 service. See `docs/adr/0026-imports-are-overlays.md`.
+//!
+//! - **A key's versions arrive newest first,** at sequences below those of all writes here. So the versions that are
+//!   here are always the newest ones, and ordinary commands find the true current version.
+//! - **Removing a version leaves an override,** which hides the source's and keeps it from being imported again.
+//! - **A key that has a version or an override is decided here.** The gateway therefore imports all versions of a key
+//!   before a client may delete one by its id.
+
+pub(crate) mod jobs;
+mod model;
+pub(crate) mod overrides;
+pub(crate) mod place;
+
+pub use model::{Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally};
+
+use crate::error::MetadataError;
+use crate::model::Bucket;
+
+/// Refuses a change that needs all of a bucket's objects to be here.
+pub(crate) fn refuse_if_importing(bucket: &Bucket, change: &str) -> Result<(), MetadataError> {
+    if !bucket.history.is_importing {
+        return Ok(());
+    }
+    let name = &bucket.name;
+    Err(MetadataError::conflict(format!(
+        "bucket {name} can't {change} during its import: see `holdfast admin import status {name}`"
+    )))
+}

@@ -1,0 +1,171 @@
+//! The state of an import.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{BucketId, Version};
+
+/// The import of one bucket, from the bucket of the same name at a link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Import {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// Its name; empty if it was deleted.
+    pub name: String,
+    /// The source; `None` once it is no longer consulted.
+    pub link: Option<String>,
+    /// Progress is saved only while this is unchanged.
+    pub revision: u64,
+    /// Its settings and progress.
+    pub job: ImportJob,
+}
+
+/// What the worker does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImportPhase {
+    /// Lists the source, to know the totals.
+    Counting,
+    /// Copies missing and changed versions.
+    Copying,
+    /// Nothing: a copy has ended, maybe with problems.
+    Copied,
+    /// Compares both sides.
+    Verifying,
+    /// Nothing: a comparison found no problem.
+    Verified,
+    /// Nothing: a comparison found problems.
+    Differs,
+    /// Compares the listings a last time.
+    Finishing,
+    /// Applies COMPLIANCE locks and removes the overrides.
+    Locking,
+    /// Nothing: the bucket is an ordinary one.
+    Finished,
+    /// Removes the import's rows.
+    Stopping,
+}
+
+impl ImportPhase {
+    /// Whether the worker has something to do.
+    #[must_use]
+    pub const fn is_running(self) -> bool {
+        !matches!(
+            self,
+            Self::Copied | Self::Verified | Self::Differs | Self::Finished
+        )
+    }
+
+    /// Whether requests no longer consult the source.
+    #[must_use]
+    pub const fn is_detached(self) -> bool {
+        matches!(self, Self::Locking | Self::Finished | Self::Stopping)
+    }
+}
+
+/// The column `job`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportJob {
+    /// See [`ImportPhase`].
+    pub phase: ImportPhase,
+    /// The region whose workers copy.
+    pub region: Region,
+    /// Whether the source's versions are imported.
+    pub is_versioned: bool,
+    /// Only current objects are, even if it has versioning.
+    pub is_current_only: bool,
+    /// Its listings are not in the order of their keys.
+    pub is_unsorted: bool,
+    /// A copy has ended without problems.
+    pub was_copied: bool,
+    /// When the import began, by the source's clock.
+    pub source_began_ms: u64,
+    /// The source's versions and delete markers at the last complete listing.
+    pub total_versions: u64,
+    /// Their size.
+    pub total_bytes: u64,
+    /// The running or last walk over the source.
+    pub pass: Pass,
+}
+
+/// One walk over the source's listing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pass {
+    /// Also compares metadata, tags, locks and bytes.
+    pub is_deep: bool,
+    /// Removes imported versions that the source no longer has.
+    pub deletes: bool,
+    /// When it was ordered.
+    pub began_ms: u64,
+    /// Where it resumes.
+    pub cursor: PassCursor,
+    /// The results up to the cursor.
+    pub saved: Tally,
+    /// The results so far.
+    pub tally: Tally,
+    /// Why it is waiting.
+    pub error: Option<String>,
+}
+
+/// The start of a page of the source's listing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PassCursor {
+    /// The source's key marker.
+    pub marker: String,
+    /// Its continuation token or version id marker.
+    pub token: Option<String>,
+    /// The greatest key of the pages before.
+    pub after: String,
+}
+
+/// The results of a pass.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    /// Versions and delete markers that were listed.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Imported versions that are still here, but no longer at the source.
+    pub deleted_at_source: u64,
+    /// Keys that are missing or differ.
+    pub problems: u64,
+    /// The first of those.
+    pub first_problems: Vec<ImportProblem>,
+}
+
+/// A key that is missing or differs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportProblem {
+    /// The key.
+    pub key: String,
+    /// The reason, for an operator.
+    pub reason: String,
+}
+
+/// Everything that this store has of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyState {
+    /// The newest first.
+    pub versions: Vec<Version>,
+    /// When each version id was overridden.
+    pub overrides: BTreeMap<String, u64>,
+}
+
+impl KeyState {
+    /// The id in an override of all versions.
+    pub const ALL_VERSIONS: &str = "";
+
+    /// Whether the source has no say about this key any more.
+    #[must_use]
+    pub fn is_detached(&self) -> bool {
+        self.overrides.contains_key(Self::ALL_VERSIONS)
+    }
+
+    /// Whether the source's version of this id was deleted or changed here.
+    #[must_use]
+    pub fn is_overridden(&self, version_id: &str) -> bool {
+        self.is_detached() || self.overrides.contains_key(version_id)
+    }
+}

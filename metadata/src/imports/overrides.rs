@@ -1,0 +1,180 @@
+//! Which keys and versions of an importing bucket no longer come from the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+
+use super::KeyState;
+use super::place::RESERVED_SEQUENCES;
+use crate::commands::{Apply, buckets, write};
+use crate::error::MetadataError;
+use crate::model::BucketId;
+use crate::queries::versions::{self, version_columns};
+use crate::sql::{Column, ListSql, Statement, Tx, list, values};
+use crate::tables::heads;
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// The caller holds the key's lock.
+pub(crate) fn insert<'w>(
+    bucket: BucketId,
+    key: &'w [u8],
+    version_id: &'w str,
+    at_ms: u64,
+) -> Statement<'w> {
+    Statement::new(
+        "INSERT INTO import_overrides (bucket_id, key, version_id, at_ms) VALUES ($1, $2, $3, $4) \
+         ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET at_ms = excluded.at_ms",
+        values![bucket.0, key, version_id, at_ms],
+    )
+}
+
+pub(crate) async fn exists(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    version_id: &str,
+) -> Result<bool> {
+    let sql = "SELECT 1 FROM import_overrides WHERE bucket_id = $1 AND key = $2 AND version_id IN ($3, '')";
+    Ok(!tx
+        .fetch(sql, values![bucket.0, key, version_id])
+        .await?
+        .is_empty())
+}
+
+/// [`insert`] as a command of its own.
+pub(crate) struct Override {
+    pub(crate) bucket: BucketId,
+    pub(crate) key: Vec<u8>,
+    pub(crate) version_id: String,
+}
+
+#[async_trait]
+impl Apply for Override {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let Self {
+            bucket,
+            key,
+            version_id,
+        } = self;
+        if !buckets::lock_by_id(tx, *bucket)
+            .await?
+            .is_some_and(|it| it.history.is_importing)
+        {
+            return Ok(());
+        }
+        let at_ms = write::lock_key(tx, *bucket, key).await?.last_modified_ms;
+        let writes = [
+            insert(*bucket, key, version_id, at_ms),
+            heads::queue(*bucket, key, tx.now_ms()),
+        ];
+        tx.execute_all(&writes).await
+    }
+}
+
+/// The overrides are deleted after an import, so their absence means something only while it runs.
+async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
+    let sql = "SELECT 1 FROM imports WHERE bucket_id = $1 AND link IS NOT NULL";
+    tx.fetch_one(sql, values![bucket.0])
+        .await?
+        .map(drop)
+        .ok_or(MetadataError::SourceChanged)
+}
+
+/// The state of those `keys` that have one. The transaction must see one snapshot.
+pub(crate) async fn states(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    keys: &[&str],
+) -> Result<BTreeMap<Vec<u8>, KeyState>> {
+    const KEYS: &[Column] = &[Column::Bytes("wanted")];
+    static VERSIONS: ListSql = ListSql::new(
+        KEYS,
+        concat!(
+            "SELECT ",
+            version_columns!(),
+            " FROM versions WHERE bucket_id = $2 AND key {IN_LIST} ORDER BY key, sequence DESC"
+        ),
+    );
+    static OVERRIDES: ListSql = ListSql::new(
+        KEYS,
+        "SELECT key, version_id, at_ms FROM import_overrides WHERE bucket_id = $2 AND key {IN_LIST}",
+    );
+    require_attached(tx, bucket).await?;
+    let (keys, dialect) = (
+        list(keys.iter().map(|key| [hex::encode(key)]))?,
+        tx.dialect(),
+    );
+    let mut states = BTreeMap::<_, KeyState>::new();
+    for row in tx
+        .fetch(VERSIONS.text(dialect), values![&keys, bucket.0])
+        .await?
+    {
+        let version = versions::read(&row)?;
+        states
+            .entry(version.key.clone())
+            .or_default()
+            .versions
+            .push(version);
+    }
+    for row in tx
+        .fetch(OVERRIDES.text(dialect), values![&keys, bucket.0])
+        .await?
+    {
+        states
+            .entry(row.bytes(0)?)
+            .or_default()
+            .overrides
+            .insert(row.text(1)?, row.number(2)?);
+    }
+    Ok(states)
+}
+
+/// Those `keys` that have a version or an override, and those `prefixes` under which a key has one.
+pub(crate) async fn touched(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    keys: &[&str],
+    prefixes: &[&str],
+) -> Result<BTreeSet<Vec<u8>>> {
+    static SQL: ListSql = ListSql::new(
+        &[Column::Bytes("low"), Column::Bytes("high")],
+        "SELECT low FROM listed WHERE \
+         (SELECT key FROM versions WHERE bucket_id = $2 AND key >= low ORDER BY key LIMIT 1) < high OR \
+         (SELECT key FROM import_overrides WHERE bucket_id = $2 AND key >= low ORDER BY key LIMIT 1) < high",
+    );
+    // No UTF-8 text has the byte FF.
+    let range = |name: &str, end| [hex::encode(name), hex::encode(name) + end];
+    let ranges = list(
+        keys.iter()
+            .map(|it| range(it, "00"))
+            .chain(prefixes.iter().map(|it| range(it, "ff"))),
+    )?;
+    let rows = tx
+        .fetch(SQL.text(tx.dialect()), values![&ranges, bucket.0])
+        .await?;
+    require_attached(tx, bucket).await?;
+    rows.iter().map(|row| row.bytes(0)).collect()
+}
+
+/// The first keys in `(after, until]` that have an imported version.
+pub(crate) async fn imported_keys(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    after: &[u8],
+    until: &[u8],
+    limit: usize,
+) -> Result<Vec<Vec<u8>>> {
+    let sql = "SELECT DISTINCT key FROM versions WHERE bucket_id = $1 AND key > $2 AND key <= $3 AND sequence < $4 \
+               ORDER BY key LIMIT $5";
+    let rows = tx
+        .fetch(
+            sql,
+            values![bucket.0, after, until, RESERVED_SEQUENCES, limit],
+        )
+        .await?;
+    rows.iter().map(|row| row.bytes(0)).collect()
+}

@@ -1,0 +1,192 @@
+//! The place of an imported version among those of its key.
+
+use async_trait::async_trait;
+use holdfast_types::mutant::{self, Mutant};
+use uuid::Uuid;
+
+use super::overrides;
+use crate::commands::drop_bytes::Disposal;
+use crate::commands::insert_foreign::Slot;
+use crate::commands::key_change::KeyChange;
+use crate::commands::write::{self, Existing, Writing};
+use crate::commands::{Apply, buckets};
+use crate::error::MetadataError;
+use crate::foreign::ImportPlace;
+use crate::model::{
+    BucketLock, Bypass, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
+};
+use crate::queries::versions;
+use crate::sql::{Tx, Writes, values};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// Imported versions have lower sequences, and all other versions of their bucket higher ones.
+pub(crate) const RESERVED_SEQUENCES: u64 = 1 << 36;
+/// The room that the newest version of a listing leaves for the older ones that follow it.
+const GAP: u64 = 1 << 24;
+
+pub(crate) async fn find(
+    tx: &mut Tx<'_>,
+    writing: Writing<'_>,
+    id: &VersionId,
+    place: &ImportPlace,
+    current: Option<&Existing>,
+) -> Result<Slot> {
+    let Writing { bucket, key, .. } = writing;
+    let is_overridden = overrides::exists(tx, bucket.id, key, &id.0).await?
+        && !mutant::active(Mutant::ImportDeleted);
+    if !bucket.history.is_importing || is_overridden {
+        return Err(MetadataError::SourceChanged);
+    }
+    if bucket.versioning == Versioning::Unversioned && !id.is_null() {
+        return Err(MetadataError::conflict(
+            "the source has versioning by now: enable it here too",
+        ));
+    }
+    if current.is_none() && place.beneath.is_none() {
+        return Ok(Slot::Current {
+            sequence: GAP,
+            replaced: None,
+        });
+    }
+    let existing = write::exact(tx, bucket.id, key, id).await?;
+    let newest = versions::next_older(tx, bucket.id, key, RESERVED_SEQUENCES, u64::MAX).await?;
+    if existing.as_ref().map(|it| it.uid) != place.replaces
+        || place.beneath.is_none() && newest.map(|it| it.uid) != place.newest
+    {
+        return Err(MetadataError::SourceChanged);
+    }
+    if let Some(outdated) = existing {
+        remove(tx, writing, outdated).await?;
+    }
+    let limit = match &place.beneath {
+        Some(id) => {
+            match versions::version(tx, bucket.id, key, &VersionSelector::Exact(id.clone())).await {
+                Ok(newer) if newer.is_imported() => newer.sequence,
+                Ok(_) | Err(MetadataError::NoSuchVersion) => {
+                    return Err(MetadataError::SourceChanged);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        None => RESERVED_SEQUENCES,
+    };
+    let older = versions::next_older(tx, bucket.id, key, limit, u64::MAX).await?;
+    let floor = older.as_ref().map_or(0, |it| it.sequence);
+    let sequence = if place.beneath.is_some() {
+        limit - 1
+    } else {
+        floor + GAP
+    };
+    if !(floor + 1..limit).contains(&sequence) {
+        return Err(MetadataError::conflict(
+            "the source has a new version between two that are already imported",
+        ));
+    }
+    Ok(
+        match (
+            versions::next_newer(tx, bucket.id, key, sequence).await?,
+            older,
+        ) {
+            (Some(newer), _) => Slot::Noncurrent {
+                sequence,
+                since_ms: newer.last_modified_ms,
+            },
+            (None, Some(older)) => Slot::Current {
+                sequence,
+                replaced: write::exact(tx, bucket.id, key, &older.version_id).await?,
+            },
+            (None, None) => Slot::Current {
+                sequence,
+                replaced: None,
+            },
+        },
+    )
+}
+
+/// Turns COMPLIANCE into GOVERNANCE until the import finishes, so that a failed import can still be deleted.
+pub(crate) async fn defer_compliance(
+    tx: &mut Tx<'_>,
+    writing: &Writing<'_>,
+    uid: &Uuid,
+    mut lock: LockState,
+) -> Result<LockState> {
+    if !lock.is_empty() && writing.bucket.object_lock == BucketLock::Off {
+        return Err(MetadataError::NoObjectLock);
+    }
+    if let Some(retention) = lock
+        .retention
+        .as_mut()
+        .filter(|it| it.mode == RetentionMode::Compliance)
+    {
+        retention.mode = RetentionMode::Governance;
+        let sql =
+            "INSERT INTO import_locks (bucket_id, key, uid, until_ms) VALUES ($1, $2, $3, $4)";
+        tx.execute(
+            sql,
+            values![writing.bucket.id.0, writing.key, uid, retention.until_ms],
+        )
+        .await?;
+    }
+    Ok(lock)
+}
+
+/// Whether [`defer_compliance`] changed this version's lock.
+pub(crate) async fn is_deferred(tx: &mut Tx<'_>, version: &Version) -> Result<bool> {
+    let sql = "SELECT 1 FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
+    Ok(tx
+        .fetch_one(sql, values![version.bucket.0, &version.key, &version.uid])
+        .await?
+        .is_some())
+}
+
+/// Removes an outdated copy. Its lock is the source's: a lock that a client sets here comes with an override.
+async fn remove(tx: &mut Tx<'_>, writing: Writing<'_>, mut outdated: Existing) -> Result<()> {
+    outdated.lock = Default::default();
+    KeyChange::unlogged_removal(tx, writing, &outdated, Bypass::No, Disposal::Now)?
+        .run(tx, Writes::new())
+        .await
+        .map(drop)
+}
+
+/// Removes an imported version that the source has deleted, unless a client has changed it here.
+pub(crate) struct Retract(pub(crate) Version);
+
+#[async_trait]
+impl Apply for Retract {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let Version {
+            bucket,
+            key,
+            version_id,
+            uid,
+            ..
+        } = &self.0;
+        let bucket = buckets::lock_by_id(tx, *bucket)
+            .await?
+            .filter(|it| it.history.is_importing);
+        let bucket = bucket.ok_or(MetadataError::SourceChanged)?;
+        let head = write::lock_key(tx, bucket.id, key).await?;
+        match write::exact(tx, bucket.id, key, version_id).await? {
+            Some(found)
+                if found.uid == *uid
+                    && !overrides::exists(tx, bucket.id, key, &version_id.0).await? =>
+            {
+                remove(
+                    tx,
+                    Writing {
+                        bucket: &bucket,
+                        key,
+                        head,
+                    },
+                    found,
+                )
+                .await
+            }
+            _ => Err(MetadataError::SourceChanged),
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Replication to other buckets, here or at another S3 service. See `docs/adr/0027-links-replicate-state.md`.
+//!
+//! A *link* is a service with a key for it. A *route* is a bucket and one destination. The change log only says which
+//! keys to visit. What to send follows from a key's versions and the route's *receipts* for them, so a repeated visit
+//! sends nothing twice.
+
+mod model;
+pub(crate) mod place;
+pub(crate) mod queue;
+pub(crate) mod registry;
+pub(crate) mod routes;
+pub(crate) mod status;
+
+pub use model::{
+    Conflict, Destination, Link, LinkRule, LinkSettings, QueuedKey, Receipt, Route, RoutePlan,
+    RouteStatus,
+};

@@ -1,0 +1,217 @@
+//! Links, routes and their state.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::foreign::Provenance;
+use crate::model::{BucketId, LockState, Version, VersionLock};
+
+/// Another S3 service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Link {
+    /// Its name in replication rules.
+    pub name: String,
+    /// How it is reached.
+    pub settings: LinkSettings,
+    pub(crate) sealed_secret: String,
+}
+
+/// How a service is reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkSettings {
+    /// Its address.
+    pub url: String,
+    /// The region of signatures.
+    pub region: String,
+    /// The public half of the key.
+    pub access_key: String,
+    /// Certificates to trust instead of the machine's.
+    pub ca_pem: Option<String>,
+    /// Whether the address may be in a private network.
+    pub allow_private: bool,
+    /// Whether it may be a loopback address.
+    pub allow_loopback: bool,
+    /// The limit for all background transfers.
+    pub bytes_per_second: Option<u64>,
+    /// Keys that are transferred at once.
+    pub parallel: usize,
+}
+
+/// A bucket that receives replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Destination {
+    /// `None` for this store.
+    pub link: Option<String>,
+    /// Its name there.
+    pub bucket: String,
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.link {
+            Some(link) => write!(f, "{link}/{}", self.bucket),
+            None => f.write_str(&self.bucket),
+        }
+    }
+}
+
+/// An enabled replication rule that names another bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkRule {
+    /// Keys that begin with this.
+    pub prefix: String,
+    /// Objects that have all these tags.
+    pub tags: BTreeMap<String, String>,
+    /// Delete markers from this time on follow; `None`: none do. The time is set as for `from_ms`.
+    pub deletes_from_ms: Option<u64>,
+    /// The storage class of replicas.
+    pub class: Option<String>,
+    /// `ReplicationTime`.
+    pub objective_seconds: Option<u64>,
+    /// Only versions from this time on. Any value stands for the time at which the rule is first stored.
+    pub from_ms: Option<u64>,
+}
+
+/// What a bucket sends to one destination.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutePlan {
+    /// The destination.
+    pub destination: Destination,
+    /// The highest priority first. None for the mirror of an import.
+    pub rules: Vec<LinkRule>,
+}
+
+impl RoutePlan {
+    /// Whether it keeps the current objects of an import's source up to date.
+    #[must_use]
+    pub const fn is_mirror(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// The rule by which a version is sent. A replica is never sent on, so routes can form a cycle.
+    #[must_use]
+    pub fn rule_for(&self, version: &Version) -> Option<&LinkRule> {
+        let attributes = &version.attributes;
+        if version.replica_origin().is_some()
+            || attributes.provenance == Some(Provenance::Lifecycle)
+        {
+            return None;
+        }
+        let rule = self.rules.iter().find(|rule| {
+            version.key.starts_with(rule.prefix.as_bytes())
+                && rule
+                    .tags
+                    .iter()
+                    .all(|(key, value)| attributes.tags.get(key) == Some(value))
+                && rule.from_ms <= Some(version.last_modified_ms)
+        });
+        rule.filter(|rule| {
+            !version.is_delete_marker
+                || rule
+                    .deletes_from_ms
+                    .is_some_and(|ms| ms <= version.last_modified_ms)
+        })
+    }
+
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.is_mirror()
+            || self
+                .rules
+                .iter()
+                .any(|rule| key.starts_with(rule.prefix.as_bytes()))
+    }
+}
+
+/// A row of `link_routes`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// Its id.
+    pub id: Uuid,
+    /// The source bucket.
+    pub bucket: BucketId,
+    /// Its name.
+    pub name: String,
+    /// What it sends.
+    pub plan: RoutePlan,
+    /// Whether a comparison still has keys to queue.
+    pub is_comparing: bool,
+    /// When the last comparison began.
+    pub compared_ms: u64,
+    /// When its next key is due.
+    pub due_ms: Option<u64>,
+    /// Why the destination takes nothing.
+    pub error: Option<String>,
+}
+
+/// A route's backlog. Counts stop at [`crate::model::MOST_COUNTED`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteStatus {
+    /// The route.
+    pub route: Route,
+    /// Keys that wait, failed ones included.
+    pub pending: u64,
+    /// Keys that are set aside.
+    pub failed: u64,
+    /// The age of the oldest change that has not been sent.
+    pub lag_ms: u64,
+}
+
+/// A row of `link_queue`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueuedKey {
+    /// The route.
+    pub route: Uuid,
+    /// The key.
+    pub key: Vec<u8>,
+    /// Whether the change log named it.
+    pub is_changed: bool,
+    /// Whether its receipts are to be checked at the destination.
+    pub is_compared: bool,
+    pub(crate) stamp: u64,
+    pub(crate) attempts: u32,
+}
+
+/// The state of a version that a destination has acknowledged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Receipt {
+    /// Its version id there.
+    pub id: Option<String>,
+    /// Its ETag there.
+    pub etag: String,
+    /// Its tags.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// Its lock.
+    #[serde(skip_serializing_if = "LockState::is_empty")]
+    pub lock: LockState,
+    /// It is not there and can't be sent, because it would hide a newer version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped: bool,
+}
+
+impl Receipt {
+    /// Whether the version's tags and lock are as they were sent.
+    #[must_use]
+    pub fn is_up_to_date(&self, version: &Version) -> bool {
+        self.tags == version.attributes.tags && VersionLock::Known(self.lock) == version.lock
+    }
+}
+
+/// Two concurrent writes to a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Conflict {
+    /// Its place in the list, which is by time.
+    pub id: Uuid,
+    /// The key.
+    pub key: Vec<u8>,
+    /// The replica that arrived as a noncurrent version.
+    pub loser: String,
+    /// The version above it.
+    pub winner: String,
+    /// When the replica arrived.
+    pub at_ms: u64,
+}

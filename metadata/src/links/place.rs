@@ -1,0 +1,162 @@
+//! The place of a replica among the versions of its key.
+//!
+//! Last-Modified is a hybrid logical clock for each key: it never goes back, and a write here is dated after every
+//! replica that has arrived. Versions are ordered by it, then by origin, then as their origin sent them. So stores that
+//! have the same versions have them in the same order.
+
+use holdfast_types::mutant::{self, Mutant};
+use uuid::Uuid;
+
+use crate::commands::insert_foreign::Slot;
+use crate::commands::oldest_binary;
+use crate::commands::write::{self, Writing};
+use crate::error::MetadataError;
+use crate::foreign::Foreign;
+use crate::imports::refuse_if_importing;
+use crate::model::{BucketId, ChangeEvent, Version, Versioning};
+use crate::queries::row_check::{self, Columns};
+use crate::queries::versions;
+use crate::schema::OLDEST_WITH_LINKS;
+use crate::sql::{Tx, values};
+use crate::tables;
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// The free sequences below a version that was moved, for the replicas that follow after a partition.
+const GAP: u64 = 1 << 12;
+/// A replica's date is also that of the key's next writes, so a wrong clock must not move it far.
+const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
+
+/// Names this store and one of its buckets.
+pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
+    let row = tx
+        .fetch_one(
+            "SELECT value FROM settings WHERE name = 'cluster'",
+            values![],
+        )
+        .await?;
+    let fixed: serde_json::Value = row.map(|row| row.json(0)).transpose()?.unwrap_or_default();
+    Ok(format!(
+        "{}/{}",
+        fixed["cluster"].as_str().unwrap_or_default(),
+        bucket.0
+    ))
+}
+
+/// `PreconditionFailed` if the key already has the version.
+pub(crate) async fn find(
+    tx: &mut Tx<'_>,
+    writing: Writing<'_>,
+    replica: &Foreign,
+    origin: &str,
+) -> Result<Slot> {
+    let (bucket, key, at_ms) = (writing.bucket.id, writing.key, replica.last_modified_ms);
+    check(tx, &writing, replica).await?;
+    let own = own_origin(tx, bucket).await?;
+    let origin_of = |version: &Version| version.replica_origin().unwrap_or(&own).to_owned();
+    let mut older = versions::next_older(tx, bucket, key, u64::MAX, at_ms).await?;
+    while let Some(tied) =
+        older.take_if(|it| it.last_modified_ms == at_ms && origin_of(it).as_str() > origin)
+    {
+        older = versions::next_older(tx, bucket, key, tied.sequence, at_ms).await?;
+    }
+    let floor = older.map_or(0, |it| it.sequence);
+    let newer = versions::next_newer(tx, bucket, key, floor).await?;
+    let Some(newer) = newer.filter(|_| !mutant::active(Mutant::LastArrivalWins)) else {
+        return Ok(Slot::Logged);
+    };
+    if origin_of(&newer) != origin {
+        let sql = "INSERT INTO link_conflicts (bucket_id, uid, key, loser, winner, at_ms) VALUES ($1, $2, $3, $4, $5, $6)";
+        let now_ms = tx.now_ms();
+        tx.execute(
+            sql,
+            values![
+                bucket.0,
+                &Uuid::now_v7(),
+                key,
+                &replica.version_id.0,
+                &newer.version_id.0,
+                now_ms
+            ],
+        )
+        .await?;
+    }
+    // A replica that was deleted and is sent again must be above that delete in the change log.
+    let sql = "SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND version_id = $3 LIMIT 1";
+    let was_deleted = tx
+        .fetch_one(sql, values![bucket.0, key, &replica.version_id.0])
+        .await?
+        .is_some();
+    let mut sequence = floor + 1;
+    if sequence == newer.sequence || was_deleted {
+        move_up(tx, writing, floor).await?;
+        sequence = writing.head.sequence;
+    }
+    // From its arrival, so that lifecycle does not remove the loser of a conflict at once.
+    Ok(Slot::Noncurrent {
+        sequence,
+        since_ms: tx.now_ms(),
+    })
+}
+
+async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Result<()> {
+    let bucket = writing.bucket;
+    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
+    refuse_if_importing(bucket, "receive replicas")?;
+    if bucket.versioning != Versioning::Enabled {
+        return Err(MetadataError::conflict(format!(
+            "bucket {} needs versioning to receive replicas",
+            bucket.name
+        )));
+    }
+    if replica.last_modified_ms > tx.now_ms() + MAX_AHEAD_MS {
+        return Err(MetadataError::conflict(
+            "the replica is dated more than a day ahead: check the clocks of both stores",
+        ));
+    }
+    match write::exact(tx, bucket.id, writing.key, &replica.version_id).await? {
+        Some(_) => Err(MetadataError::PreconditionFailed {
+            condition: "x-amz-holdfast-replica",
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Gives the versions above `floor` sequences above the head's. Each is logged again, without a notification.
+async fn move_up(tx: &mut Tx<'_>, writing: Writing<'_>, floor: u64) -> Result<()> {
+    let Writing { bucket, key, head } = writing;
+    let mut sequence = head.sequence;
+    for mut version in versions::all_newer(tx, bucket.id, key, floor).await? {
+        sequence += GAP;
+        version.sequence = sequence;
+        let sealed = row_check::sealed(&Columns::from(&version), &version.attributes)?;
+        tx.execute_statement(&tables::versions::set_sequence(
+            &version.uid,
+            sequence,
+            &sealed,
+        ))
+        .await?;
+        let event = if version.is_delete_marker {
+            ChangeEvent::Marker
+        } else {
+            ChangeEvent::Put
+        };
+        let sql = "INSERT INTO changes (transaction_id, bucket_id, key, sequence, kind, event, version_id, size, etag, at_ms, notification) \
+                   SELECT $2, bucket_id, key, sequence, $3, $4, version_id, size, etag, $5, 0 FROM versions WHERE uid = $1";
+        tx.execute(
+            sql,
+            values![
+                &version.uid,
+                head.transaction_id,
+                event.kind().text(),
+                event.text(),
+                head.last_modified_ms
+            ],
+        )
+        .await?;
+    }
+    let sql = "UPDATE heads SET last_sequence = $3 WHERE bucket_id = $1 AND key = $2";
+    tx.execute(sql, values![bucket.id.0, key, sequence])
+        .await
+        .map(drop)
+}

@@ -1,0 +1,279 @@
+//! The keys that routes have to visit, and the receipts for their versions.
+//!
+//! The position in the change log moves in the transaction that queues the keys. A key has one row however often it
+//! changes, so a destination that is offline holds back neither the log nor more than a row for each key.
+
+use std::collections::{BTreeMap, HashMap};
+
+use async_trait::async_trait;
+use holdfast_types::mutant::{self, Mutant};
+use uuid::Uuid;
+
+use super::routes::{self, RouteChange};
+use super::{QueuedKey, Receipt, Route};
+use crate::commands::change_log::{PassChanges, read_consumer};
+use crate::commands::{Apply, json, notifications};
+use crate::error::MetadataError;
+use crate::model::{BucketId, Version};
+use crate::notification::ChangeConsumer;
+use crate::queries::{housekeeping, versions};
+use crate::sql::{Column, ListSql, Row, Tx, list, values};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// The reader of the change log for all routes. A webhook's name has no slash.
+pub(crate) const CONSUMER: &str = "links/";
+const ROWS_AT_ONCE: usize = 500;
+/// A key is set aside after so many failures in a row.
+const ATTEMPTS: u32 = 3;
+const LONGEST_PAUSE_MS: u64 = 3_600_000;
+
+/// `None` if changes may have been missed.
+async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
+    let sql = "SELECT name, transaction_id, change_number, skipped, skipped_ms FROM change_consumers \
+               WHERE name = $1 AND skipped_ms IS NULL";
+    tx.fetch_one(sql, values![CONSUMER])
+        .await?
+        .as_ref()
+        .map(read_consumer)
+        .transpose()
+}
+
+pub(super) async fn has_missed_changes(tx: &mut Tx<'_>) -> Result<bool> {
+    Ok(consumer(tx).await?.is_none())
+}
+
+pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
+    match consumer(tx).await? {
+        Some(consumer) => Ok(!housekeeping::changes(tx, consumer.cursor, 1)
+            .await?
+            .is_empty()),
+        None => Ok(true),
+    }
+}
+
+/// Queues the keys of the next changes. Returns whether more may follow.
+pub(crate) struct Feed;
+
+#[async_trait]
+impl Apply for Feed {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        let Some(consumer) = consumer(tx).await? else {
+            return resynchronize(tx).await.map(|()| true);
+        };
+        let changes = housekeeping::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
+        // Read after the changes, so that it has every route that is older than one of them.
+        for route in routes::list(tx, None).await? {
+            let own = changes
+                .iter()
+                .rev()
+                .filter(|it| it.bucket == route.bucket && route.plan.covers(&it.key));
+            let now_ms = tx.now_ms();
+            let keys = own
+                .map(|it| (it.key.clone(), Some(it.at_ms.min(now_ms))))
+                .collect();
+            enqueue(tx, &route.id, keys).await?;
+        }
+        if let Some(last) = changes.last() {
+            PassChanges {
+                consumer: consumer.name,
+                cursor: last.cursor,
+            }
+            .apply(tx)
+            .await?;
+        }
+        Ok(changes.len() == ROWS_AT_ONCE)
+    }
+}
+
+/// The log was trimmed before its changes were read.
+async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
+    notifications::register(tx, CONSUMER).await?;
+    tx.execute(
+        "UPDATE change_consumers SET skipped_ms = NULL WHERE name = $1",
+        values![CONSUMER],
+    )
+    .await?;
+    for route in routes::list(tx, None).await? {
+        if !mutant::active(Mutant::LinkIgnoresGap) {
+            RouteChange::Compare(route.id).apply(tx).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Each key comes with the time of its change, or with none to be compared.
+async fn enqueue(
+    tx: &mut Tx<'_>,
+    route: &Uuid,
+    keys: BTreeMap<Vec<u8>, Option<u64>>,
+) -> Result<()> {
+    static SQL: ListSql = ListSql::new(
+        &[
+            Column::Bytes("wanted"),
+            Column::Number("at_ms"),
+            Column::Number("compares"),
+        ],
+        "INSERT INTO link_queue (route_id, key, stamp, changed_ms, is_compared, due_ms, attempts) \
+         SELECT $2, wanted, $3, at_ms, compares, $3, 0 FROM listed WHERE true \
+         ON CONFLICT (route_id, key) DO UPDATE SET stamp = link_queue.stamp + 1, \
+         changed_ms = COALESCE(link_queue.changed_ms, excluded.changed_ms), \
+         is_compared = link_queue.is_compared | excluded.is_compared, \
+         due_ms = CASE WHEN link_queue.due_ms < $3 THEN link_queue.due_ms ELSE $3 END",
+    );
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let keys = list(
+        keys.iter()
+            .map(|(key, at_ms)| (hex::encode(key), at_ms, u8::from(at_ms.is_none()))),
+    )?;
+    let now_ms = tx.now_ms();
+    tx.execute(SQL.text(tx.dialect()), values![&keys, route, now_ms])
+        .await
+        .map(drop)
+}
+
+/// Queues the next keys of a comparison. Returns whether more may follow.
+pub(crate) struct QueueCompared(pub(crate) Uuid);
+
+#[async_trait]
+impl Apply for QueueCompared {
+    type Outcome = bool;
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
+        let sql = "SELECT bucket_id, compare_after, plan FROM link_routes \
+                   WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after IS NOT NULL FOR UPDATE";
+        let Some(route) = tx.fetch_one(sql, values![&self.0]).await? else {
+            return Ok(false);
+        };
+        let plan: super::RoutePlan = route.json(2)?;
+        let sql = "SELECT key, last_modified_ms FROM heads WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT $3";
+        let rows = tx
+            .fetch(
+                sql,
+                values![route.signed(0)?, &route.bytes(1)?, ROWS_AT_ONCE],
+            )
+            .await?;
+        let from_ms = plan.rules.iter().map(|it| it.from_ms).min().flatten();
+        let mut keys = BTreeMap::new();
+        for row in &rows {
+            let key = row.bytes(0)?;
+            if plan.covers(&key) && from_ms <= Some(row.number(1)?) {
+                keys.insert(key, None);
+            }
+        }
+        enqueue(tx, &self.0, keys).await?;
+        let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
+            tx.execute(
+                "UPDATE link_routes SET compare_after = NULL WHERE route_id = $1",
+                values![&self.0],
+            )
+            .await?;
+            return Ok(false);
+        };
+        let sql = "UPDATE link_routes SET compare_after = $2 WHERE route_id = $1";
+        tx.execute(sql, values![&self.0, &last.bytes(0)?]).await?;
+        Ok(true)
+    }
+}
+
+/// The keys that have waited longest. None once the route's rules have changed.
+pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
+    let sql = "SELECT key, changed_ms, is_compared, stamp, attempts FROM link_queue \
+               WHERE route_id = $1 AND due_ms <= $2 ORDER BY due_ms LIMIT $3";
+    let now_ms = tx.now_ms();
+    let rows = tx.fetch(sql, values![&route.id, now_ms, limit]).await?;
+    if !routes::list(tx, Some(route.bucket))
+        .await?
+        .iter()
+        .any(|it| it.id == route.id && it.plan == route.plan)
+    {
+        return Ok(Vec::new());
+    }
+    let read = |row: &Row| {
+        Ok(QueuedKey {
+            route: route.id,
+            key: row.bytes(0)?,
+            is_changed: row.optional_number(1)?.is_some(),
+            is_compared: row.truth(2)?,
+            stamp: row.number(3)?,
+            attempts: row.small(4)?,
+        })
+    };
+    rows.iter().map(read).collect()
+}
+
+/// A key's versions, the oldest first, and the route's receipts by uid.
+pub(crate) async fn key_state(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    queued: &QueuedKey,
+) -> Result<(Vec<Version>, HashMap<Uuid, Receipt>)> {
+    let sql = "SELECT uid, receipt FROM link_receipts WHERE route_id = $1 AND key = $2";
+    let rows = tx.fetch(sql, values![&queued.route, &queued.key]).await?;
+    let receipts = rows
+        .iter()
+        .map(|row| Ok((row.uuid(0)?, row.json(1)?)))
+        .collect::<Result<_>>()?;
+    Ok((
+        versions::all_newer(tx, bucket, &queued.key, 0).await?,
+        receipts,
+    ))
+}
+
+/// Records a step of the visit to a key.
+pub(crate) enum Visit {
+    /// Stores or removes the receipt for a version.
+    Receipt(QueuedKey, Uuid, Option<Receipt>),
+    /// The key, as it was at this time, is at the destination.
+    Done(QueuedKey, u64),
+    Failed(QueuedKey, String),
+}
+
+#[async_trait]
+impl Apply for Visit {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (Self::Receipt(queued, ..) | Self::Done(queued, _) | Self::Failed(queued, _)) = self;
+        let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());
+        match self {
+            Self::Receipt(_, uid, Some(receipt)) => {
+                let sql = "INSERT INTO link_receipts (route_id, key, uid, receipt) SELECT route_id, $2, $3, $4 FROM link_routes \
+                           WHERE route_id = $1 AND bucket_id IS NOT NULL ON CONFLICT (route_id, key, uid) DO UPDATE SET receipt = $4";
+                tx.execute(sql, values![route, key, uid, &json(receipt)?])
+                    .await?;
+            }
+            Self::Receipt(_, uid, None) => {
+                let sql = "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";
+                tx.execute(sql, values![route, key, uid]).await?;
+            }
+            Self::Done(_, as_of_ms) => {
+                let stamp = queued.stamp + u64::from(mutant::active(Mutant::LinkDropsChange));
+                let sql = "DELETE FROM link_queue WHERE route_id = $1 AND key = $2 AND stamp <= $3";
+                if tx.execute(sql, values![route, key, stamp]).await? == 0 {
+                    // It changed during the visit, and goes to the end of the queue.
+                    let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
+                               changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";
+                    tx.execute(sql, values![route, key, now_ms, *as_of_ms])
+                        .await?;
+                }
+            }
+            Self::Failed(_, error) => {
+                let attempts = queued.attempts + 1;
+                let due_ms = now_ms + LONGEST_PAUSE_MS.min(250 << attempts.min(20));
+                let error = (attempts >= ATTEMPTS).then_some(error.as_str());
+                let sql = "UPDATE link_queue SET attempts = $3, due_ms = $4, error = $5 WHERE route_id = $1 AND key = $2";
+                tx.execute(sql, values![route, key, attempts, due_ms, error])
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

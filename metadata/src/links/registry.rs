@@ -1,0 +1,142 @@
+//! The table `links`, and the encryption of its secrets.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_sealing::MasterKey;
+
+use super::{Link, LinkSettings};
+use crate::commands::{Apply, json, oldest_binary, sealing};
+use crate::error::MetadataError;
+use crate::identity::PlainReason;
+use crate::identity::secrets::Secrets;
+use crate::schema::OLDEST_WITH_LINKS;
+use crate::sql::{Row, Tx, values};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// All links, or the one of a name.
+pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<&str>) -> Result<Vec<Link>> {
+    let sql =
+        "SELECT name, detail, sealed_secret FROM links WHERE name BETWEEN $1 AND $2 ORDER BY name";
+    let rows = tx
+        .fetch(sql, values![only.unwrap_or(""), only.unwrap_or("~")])
+        .await?;
+    let read = |row: &Row| {
+        Ok(Link {
+            name: row.text(0)?,
+            settings: row.json(1)?,
+            sealed_secret: row.text(2)?,
+        })
+    };
+    rows.iter().map(read).collect()
+}
+
+/// Keeps a link from being removed until the transaction ends.
+pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
+    let row = tx
+        .fetch_one(
+            "SELECT 1 FROM links WHERE name = $1 FOR UPDATE",
+            values![name],
+        )
+        .await?;
+    row.map(drop).ok_or_else(|| {
+        MetadataError::conflict(format!(
+            "there is no link {name}: see `holdfast admin link list`"
+        ))
+    })
+}
+
+/// What a secret is bound to. No access key has a space.
+fn owner(name: &str) -> String {
+    format!("link {name}")
+}
+
+pub(crate) fn open_secret(secrets: &Secrets, link: &Link) -> Option<String> {
+    secrets
+        .keyring
+        .get()?
+        .open_secret(&owner(&link.name), &link.sealed_secret)
+        .ok()
+}
+
+/// The links whose secrets can be put under `to`, with those secrets.
+pub(crate) async fn not_sealed_by(
+    tx: &mut Tx<'_>,
+    secrets: &Secrets,
+    to: &MasterKey,
+) -> Result<Vec<(String, Link)>> {
+    let links = list(tx, None)
+        .await?
+        .into_iter()
+        .filter(|it| !it.sealed_secret.starts_with(to.id().as_str()));
+    Ok(links
+        .filter_map(|link| Some((open_secret(secrets, &link)?, link)))
+        .collect())
+}
+
+/// The caller holds the master key.
+pub(crate) async fn reseal(tx: &mut Tx<'_>, secrets: &Secrets, to: &MasterKey) -> Result<u64> {
+    let mut done = 0;
+    for (secret, link) in not_sealed_by(tx, secrets, to).await? {
+        let sealed = to.seal_secret(&owner(&link.name), &secret);
+        let sql = "UPDATE links SET sealed_secret = $3 WHERE name = $1 AND sealed_secret = $2";
+        done += tx
+            .execute(sql, values![&link.name, &link.sealed_secret, &sealed])
+            .await?;
+    }
+    Ok(done)
+}
+
+/// Adds or replaces a link.
+pub(crate) struct PutLink {
+    pub(crate) name: String,
+    pub(crate) settings: LinkSettings,
+    pub(crate) secret: String,
+    pub(crate) secrets: Arc<Secrets>,
+}
+
+#[async_trait]
+impl Apply for PutLink {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
+        let is_shared =
+            self.secrets.plain_reason(tx).await? != Some(PlainReason::MasterKeyNotShared);
+        let master = self.secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {
+            MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
+        })?;
+        sealing::hold_key(tx, master.id().as_str()).await?;
+        let sealed = master.seal_secret(&owner(&self.name), &self.secret);
+        let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
+                   ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";
+        tx.execute(sql, values![&self.name, &json(&self.settings)?, &sealed])
+            .await
+            .map(drop)
+    }
+}
+
+/// Removes a link that nothing uses.
+pub(crate) struct RemoveLink(pub(crate) String);
+
+#[async_trait]
+impl Apply for RemoveLink {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let name = &self.0;
+        hold(tx, name).await?;
+        let sql = "SELECT name FROM buckets WHERE bucket_id IN \
+                   (SELECT bucket_id FROM imports WHERE link = $1 UNION SELECT bucket_id FROM link_routes WHERE link = $1) LIMIT 1";
+        if let Some(row) = tx.fetch_one(sql, values![name]).await? {
+            return Err(MetadataError::conflict(format!(
+                "bucket {} uses link {name} for an import, a mirror or a replication rule",
+                row.str(0)?
+            )));
+        }
+        tx.execute("DELETE FROM links WHERE name = $1", values![name])
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,262 @@
+//! The table `link_routes`. A bucket's routes change under its exclusive lock.
+
+use async_trait::async_trait;
+use uuid::Uuid;
+
+use super::queue::CONSUMER;
+use super::{Route, RoutePlan, registry};
+use crate::commands::{Apply, json, notifications, oldest_binary};
+use crate::error::MetadataError;
+use crate::imports::refuse_if_importing;
+use crate::model::{Bucket, BucketId, Versioning};
+use crate::schema::OLDEST_WITH_LINKS;
+use crate::snapshots::HistoryFlags;
+use crate::snapshots::histories::set_flags;
+use crate::sql::{Row, Tx, values};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// How long a conflict is listed.
+const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
+
+/// All routes, or those of one bucket.
+pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Route>> {
+    let sql = "SELECT route_id, routes.bucket_id, name, plan, compare_after, compared_ms, error, \
+               (SELECT MIN(due_ms) FROM link_queue WHERE link_queue.route_id = routes.route_id) \
+               FROM link_routes AS routes JOIN buckets ON buckets.bucket_id = routes.bucket_id \
+               WHERE routes.bucket_id BETWEEN $1 AND $2 ORDER BY routes.bucket_id, route_id";
+    let (first, last) = only.map_or((0, i64::MAX), |it| (it.0, it.0));
+    let read = |row: &Row| {
+        Ok(Route {
+            id: row.uuid(0)?,
+            bucket: BucketId(row.signed(1)?),
+            name: row.text(2)?,
+            plan: row.json(3)?,
+            is_comparing: row.optional_bytes(4)?.is_some(),
+            compared_ms: row.number(5)?,
+            error: row.optional_text(6)?,
+            due_ms: row.optional_number(7)?,
+        })
+    };
+    tx.fetch(sql, values![first, last])
+        .await?
+        .iter()
+        .map(read)
+        .collect()
+}
+
+/// Makes `plans` those routes of the bucket that `is_affected` selects. A destination that stays keeps its backlog.
+pub(crate) async fn replace(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    plans: &[RoutePlan],
+    is_affected: fn(&RoutePlan) -> bool,
+) -> Result<()> {
+    if plans.is_empty() && !bucket.history.has_routes {
+        return Ok(());
+    }
+    let (mut old, others): (Vec<_>, Vec<_>) = list(tx, Some(bucket.id))
+        .await?
+        .into_iter()
+        .partition(|it| is_affected(&it.plan));
+    for plan in plans {
+        if others
+            .iter()
+            .any(|it| it.plan.destination == plan.destination)
+        {
+            let (name, destination) = (&bucket.name, &plan.destination);
+            return Err(MetadataError::conflict(format!(
+                "the import of bucket {name} still mirrors to {destination}"
+            )));
+        }
+        check(tx, bucket, plan).await?;
+        let before = old
+            .extract_if(.., |it| it.plan.destination == plan.destination)
+            .next();
+        store(tx, bucket.id, plan.clone(), before).await?;
+    }
+    for route in &old {
+        tx.execute(
+            "UPDATE link_routes SET bucket_id = NULL, link = NULL WHERE route_id = $1",
+            values![&route.id],
+        )
+        .await?;
+    }
+    let has_routes = !(plans.is_empty() && others.is_empty());
+    set_flags(
+        tx,
+        bucket,
+        HistoryFlags {
+            has_routes,
+            ..bucket.history
+        },
+    )
+    .await
+}
+
+async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
+    oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
+    if let Some(link) = &plan.destination.link {
+        registry::hold(tx, link).await?;
+    }
+    if !bucket.regions.is_empty() {
+        return Err(MetadataError::conflict(
+            "a bucket that is confined to regions can't replicate to another bucket",
+        ));
+    }
+    if plan.is_mirror() {
+        return Ok(());
+    }
+    if bucket.versioning != Versioning::Enabled {
+        return Err(MetadataError::conflict(
+            "replication to another bucket needs versioning: enable it first",
+        ));
+    }
+    refuse_if_importing(bucket, "replicate to another bucket")
+}
+
+async fn store(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    mut plan: RoutePlan,
+    before: Option<Route>,
+) -> Result<()> {
+    let now_ms = tx.now_ms();
+    let start_ms = now_ms.saturating_sub(tx.dates_apart_ms());
+    let old_rules = before.iter().flat_map(|it| &it.plan.rules);
+    for rule in &mut plan.rules {
+        // A rule keeps the start of those that it overlaps, so that an edit drops nothing from the backlog.
+        let related = old_rules.clone().filter(|old| {
+            old.prefix.starts_with(&rule.prefix) || rule.prefix.starts_with(&old.prefix)
+        });
+        let earliest = related.clone().map(|old| old.from_ms.unwrap_or(0)).min();
+        rule.from_ms = rule.from_ms.map(|_| earliest.unwrap_or(start_ms));
+        // Enabling deletes does not apply earlier ones to a destination that has kept their objects.
+        let deletes = related
+            .map(|old| old.deletes_from_ms.unwrap_or(start_ms))
+            .min();
+        rule.deletes_from_ms = rule.deletes_from_ms.map(|_| deletes.unwrap_or(0));
+    }
+    if before.as_ref().is_some_and(|it| it.plan == plan) {
+        return Ok(());
+    }
+    let id = before.as_ref().map_or_else(Uuid::now_v7, |it| it.id);
+    let sql = "INSERT INTO link_routes (route_id, bucket_id, link, plan, compared_ms) VALUES ($1, $2, $3, $4, $5) \
+               ON CONFLICT (route_id) DO UPDATE SET plan = $4";
+    tx.execute(
+        sql,
+        values![
+            &id,
+            bucket.0,
+            plan.destination.link.as_deref(),
+            &json(&plan)?,
+            now_ms
+        ],
+    )
+    .await?;
+    notifications::register(tx, CONSUMER).await?;
+    // Finds the versions that the rules cover and that are older than the route.
+    if !plan.is_mirror() {
+        RouteChange::Compare(id).apply(tx).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a change that the bucket's routes, as selected by `is_affected`, can't work with.
+pub(crate) async fn refuse_if_any(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    change: &str,
+    is_affected: fn(&RoutePlan) -> bool,
+) -> Result<()> {
+    if bucket.history.has_routes
+        && let Some(route) = list(tx, Some(bucket.id))
+            .await?
+            .iter()
+            .find(|it| is_affected(&it.plan))
+    {
+        let (name, destination) = (&bucket.name, &route.plan.destination);
+        return Err(MetadataError::conflict(format!(
+            "bucket {name} can't {change} while it replicates to {destination}"
+        )));
+    }
+    Ok(())
+}
+
+/// A change to the state of one route.
+pub(crate) enum RouteChange {
+    /// Starts a comparison from the first key.
+    Compare(Uuid),
+    /// Makes the keys that are set aside due.
+    Retry(Uuid),
+    SetError(Uuid, Option<String>),
+}
+
+#[async_trait]
+impl Apply for RouteChange {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let now_ms = tx.now_ms();
+        match self {
+            Self::Compare(id) => {
+                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3 WHERE route_id = $1";
+                tx.execute(sql, values![id, &b""[..], now_ms]).await?
+            }
+            Self::Retry(id) => {
+                let sql = "UPDATE link_queue SET due_ms = $2 WHERE route_id = $1 AND key IN \
+                           (SELECT key FROM link_queue WHERE route_id = $1 AND due_ms > $2 LIMIT 10000)";
+                tx.execute(sql, values![id, now_ms]).await?
+            }
+            Self::SetError(id, error) => {
+                tx.execute(
+                    "UPDATE link_routes SET error = $2 WHERE route_id = $1",
+                    values![id, error.as_deref()],
+                )
+                .await?
+            }
+        };
+        Ok(())
+    }
+}
+
+pub(crate) async fn needs_pruning(tx: &mut Tx<'_>) -> Result<bool> {
+    let sql = "SELECT 1 FROM link_routes WHERE bucket_id IS NULL UNION ALL SELECT 1 FROM link_conflicts WHERE at_ms < $1 LIMIT 1";
+    let oldest_ms = tx.trusted_ms().saturating_sub(CONFLICT_AGE_MS);
+    Ok(tx.fetch_one(sql, values![oldest_ms]).await?.is_some())
+}
+
+/// Deletes some old conflicts, and some rows of a removed route.
+pub(crate) struct Prune;
+
+#[async_trait]
+impl Apply for Prune {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let sql = "DELETE FROM link_conflicts WHERE (bucket_id, uid) IN \
+                   (SELECT bucket_id, uid FROM link_conflicts WHERE at_ms < $1 ORDER BY at_ms LIMIT 500)";
+        let oldest_ms = tx.trusted_ms().saturating_sub(CONFLICT_AGE_MS);
+        tx.execute(sql, values![oldest_ms]).await?;
+        let sql = "SELECT route_id FROM link_routes WHERE bucket_id IS NULL LIMIT 1";
+        let Some(row) = tx.fetch_one(sql, values![]).await? else {
+            return Ok(());
+        };
+        let id = row.uuid(0)?;
+        for sql in [
+            "DELETE FROM link_queue WHERE route_id = $1 AND key IN \
+             (SELECT key FROM link_queue WHERE route_id = $1 ORDER BY key LIMIT 500)",
+            "DELETE FROM link_receipts WHERE route_id = $1 AND (key, uid) IN \
+             (SELECT key, uid FROM link_receipts WHERE route_id = $1 ORDER BY key, uid LIMIT 500)",
+            "DELETE FROM link_routes WHERE route_id = $1",
+        ] {
+            if tx.execute(sql, values![&id]).await? > 0 {
+                break;
+            }
+        }
+        let sql = "DELETE FROM change_consumers WHERE name = $1 AND NOT EXISTS (SELECT 1 FROM link_routes)";
+        tx.execute(sql, values![CONSUMER]).await.map(drop)
+    }
+}

@@ -1,0 +1,119 @@
+//! Reports on routes and on single versions.
+
+use uuid::Uuid;
+
+use super::queue::{self, CONSUMER};
+use super::{Conflict, Receipt, RouteStatus, routes};
+use crate::error::MetadataError;
+use crate::model::{BucketId, MOST_COUNTED, Version};
+use crate::regions::Replication;
+use crate::sql::{Row, Tx, values};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// Changes that are still in the log count too. The transaction must see one snapshot.
+pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
+    let routes = routes::list(tx, only).await?;
+    if routes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let sql = "SELECT bucket_id, COUNT(DISTINCT key), MIN(at_ms), COUNT(*) FROM (SELECT bucket_id, key, at_ms FROM changes \
+               WHERE (transaction_id, change_number) > (SELECT transaction_id, change_number FROM change_consumers WHERE name = $1) \
+               ORDER BY transaction_id, change_number LIMIT $2) AS unread GROUP BY bucket_id";
+    let unread = tx.fetch(sql, values![CONSUMER, MOST_COUNTED]).await?;
+    let is_cut_off = unread
+        .iter()
+        .map(|row| row.number(3))
+        .sum::<Result<u64>>()?
+        == MOST_COUNTED;
+    let is_unknown = is_cut_off || queue::has_missed_changes(tx).await?;
+    let mut statuses = Vec::new();
+    for mut route in routes {
+        let sql = "SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM link_queue WHERE route_id = $1 LIMIT $2) AS pending), \
+                   (SELECT COUNT(*) FROM (SELECT 1 FROM link_queue WHERE route_id = $1 AND error IS NOT NULL LIMIT $2) AS failed), \
+                   (SELECT MIN(changed_ms) FROM link_queue WHERE route_id = $1 AND changed_ms IS NOT NULL)";
+        let row = tx
+            .fetch_one(sql, values![&route.id, MOST_COUNTED])
+            .await?
+            .ok_or(MetadataError::NotFound("route"))?;
+        let (mut pending, mut oldest_ms) =
+            (row.number(0)?, row.optional_number(2)?.unwrap_or(u64::MAX));
+        if let Some(own) = unread
+            .iter()
+            .find(|it| it.signed(0).is_ok_and(|id| id == route.bucket.0))
+        {
+            pending += own.number(1)?;
+            oldest_ms = oldest_ms.min(own.number(2)?);
+        }
+        route.is_comparing |= is_unknown;
+        statuses.push(RouteStatus {
+            route,
+            pending,
+            failed: row.number(1)?,
+            lag_ms: tx.now_ms().saturating_sub(oldest_ms),
+        });
+    }
+    Ok(statuses)
+}
+
+/// The version's state on each route that sends it.
+pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<Replication>> {
+    let sql = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
+               (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
+               FROM link_routes AS routes WHERE bucket_id = $1";
+    let mut states = Vec::new();
+    for row in tx
+        .fetch(sql, values![version.bucket.0, &version.key, &version.uid])
+        .await?
+    {
+        let plan: super::RoutePlan = row.json(0)?;
+        let is_mirrored = plan.is_mirror() && version.is_current && !version.is_imported();
+        if is_mirrored || plan.rule_for(version).is_some() {
+            states.push(
+                match (row.optional_json::<Receipt>(1)?, row.optional_text(2)?) {
+                    (Some(receipt), _) if receipt.is_skipped => Replication::Failed,
+                    (Some(receipt), _) if receipt.is_up_to_date(version) => Replication::Completed,
+                    (_, Some(_)) => Replication::Failed,
+                    (_, None) => Replication::Pending,
+                },
+            );
+        }
+    }
+    Ok(states)
+}
+
+/// The first keys that are set aside, each with its last error.
+pub(crate) async fn failed_keys(
+    tx: &mut Tx<'_>,
+    route: &Uuid,
+    limit: usize,
+) -> Result<Vec<(Vec<u8>, String)>> {
+    let sql = "SELECT key, error FROM link_queue WHERE route_id = $1 AND error IS NOT NULL ORDER BY key LIMIT $2";
+    let rows = tx.fetch(sql, values![route, limit]).await?;
+    rows.iter()
+        .map(|row| Ok((row.bytes(0)?, row.text(1)?)))
+        .collect()
+}
+
+pub(crate) async fn conflicts(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    after: &Uuid,
+    limit: usize,
+) -> Result<Vec<Conflict>> {
+    let sql = "SELECT uid, key, loser, winner, at_ms FROM link_conflicts WHERE bucket_id = $1 AND uid > $2 ORDER BY uid LIMIT $3";
+    let read = |row: &Row| {
+        Ok(Conflict {
+            id: row.uuid(0)?,
+            key: row.bytes(1)?,
+            loser: row.text(2)?,
+            winner: row.text(3)?,
+            at_ms: row.number(4)?,
+        })
+    };
+    tx.fetch(sql, values![bucket.0, after, limit])
+        .await?
+        .iter()
+        .map(read)
+        .collect()
+}

@@ -1,0 +1,249 @@
+//! The ordering rules of imports and links.
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
+use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
+use holdfast_metadata::links::{Destination, LinkRule, LinkSettings, QueuedKey, Route, RoutePlan};
+use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
+use holdfast_metadata::notification::LogBounds;
+use holdfast_sealing::Keyring;
+
+use super::invariants;
+use super::secrets::rotate;
+use super::world::{HOUR_MS, World, query, region};
+
+super::on_both! {
+    imported_versions_go_beneath_a_new_write,
+    a_delete_during_a_copy_wins,
+    replicas_have_one_order_however_they_arrive,
+    a_key_that_changes_while_it_is_sent_stays_queued,
+    a_route_that_fell_behind_the_log_compares_all_keys,
+    the_secret_of_a_link_follows_the_master_key,
+}
+
+async fn add_link(world: &World) -> (Keyring, String) {
+    let keyring = Keyring::shared([]);
+    world.metadata.use_keyring(keyring.clone());
+    let master = rotate(&world.metadata, &keyring).await;
+    world
+        .metadata
+        .put_link("old", LinkSettings::default(), "secret".to_owned())
+        .await
+        .unwrap();
+    (keyring, master)
+}
+
+async fn start_import(world: &World) {
+    add_link(world).await;
+    let job = ImportJob {
+        phase: ImportPhase::Copying,
+        region: region(),
+        is_versioned: true,
+        is_current_only: false,
+        is_unsorted: false,
+        was_copied: false,
+        source_began_ms: 0,
+        total_versions: 0,
+        total_bytes: 0,
+        pass: Pass::default(),
+    };
+    world
+        .metadata
+        .start_import("b", "old", job, false)
+        .await
+        .unwrap();
+}
+
+/// Its ETag is its id.
+async fn insert(
+    world: &World,
+    key: &str,
+    id: &str,
+    last_modified_ms: u64,
+    arrival: Arrival,
+) -> Result<(), MetadataError> {
+    let foreign = Foreign {
+        version_id: VersionId(id.to_owned()),
+        last_modified_ms,
+        etag: id.to_owned(),
+        arrival,
+    };
+    let put = ForeignWrite::Put(Box::new(world.put_of("b", key, 1, "md5")));
+    world.metadata.insert_foreign(foreign, put).await.map(drop)
+}
+
+/// Returns whether the version was taken.
+async fn import(world: &World, key: &str, id: &str, beneath: Option<&str>) -> bool {
+    let place = ImportPlace {
+        beneath: beneath.map(|id| VersionId(id.to_owned())),
+        ..ImportPlace::default()
+    };
+    match insert(world, key, id, 1000, Arrival::Import(place)).await {
+        Err(MetadataError::SourceChanged) => false,
+        result => result.map(|()| true).unwrap(),
+    }
+}
+
+async fn etags(world: &World, bucket: &Bucket, key: &str) -> Vec<String> {
+    let entries = world
+        .metadata
+        .list_versions(&query(bucket, 100))
+        .await
+        .unwrap()
+        .entries;
+    let etag = |entry| match entry {
+        ListEntry::Version(it) if it.key == key.as_bytes() => Some(it.etag),
+        _ => None,
+    };
+    entries.into_iter().filter_map(etag).collect()
+}
+
+async fn imported_versions_go_beneath_a_new_write(world: World) {
+    let bucket = world.versioned_bucket("b").await;
+    start_import(&world).await;
+    world.put("b", "k", 1, "new").await;
+    assert!(import(&world, "k", "v3", None).await);
+    assert!(!import(&world, "k", "v3", None).await, "twice");
+    assert!(
+        !import(&world, "k", "v2", None).await,
+        "by an older listing"
+    );
+    assert!(
+        !import(&world, "k", "v1", Some("v2")).await,
+        "before its successor"
+    );
+    assert!(import(&world, "k", "v2", Some("v3")).await);
+    assert_eq!(etags(&world, &bucket, "k").await, ["new", "v3", "v2"]);
+    invariants::check(&world).await;
+}
+
+async fn a_delete_during_a_copy_wins(world: World) {
+    let bucket = world.bucket("b").await;
+    start_import(&world).await;
+    assert!(import(&world, "arrived", "null", None).await);
+    world.put("b", "replaced", 1, "new").await;
+    assert!(!import(&world, "replaced", "null", None).await);
+    for key in ["arrived", "replaced", "pending"] {
+        world.delete("b", key).await;
+        assert!(!import(&world, key, "null", None).await, "{key}");
+        assert!(etags(&world, &bucket, key).await.is_empty());
+    }
+}
+
+async fn replicas_have_one_order_however_they_arrive(world: World) {
+    let bucket = world.versioned_bucket("b").await;
+    let now_ms = world.metadata.now_ms();
+    let (behind, ahead) = (now_ms - HOUR_MS, now_ms + HOUR_MS);
+    let dates = [
+        ("x1", behind),
+        ("x2", behind),
+        ("x3", ahead),
+        ("y1", behind),
+        ("y2", ahead),
+    ];
+    for key in ["x1 x2 x3 y1 y2", "y1 y2 x1 x2 x3", "y1 x1 y2 x2 x3"] {
+        world.put("b", key, 1, "concurrent").await;
+        for id in key.split(' ') {
+            let (_, at_ms) = dates.into_iter().find(|it| it.0 == id).unwrap();
+            let send = || {
+                insert(
+                    &world,
+                    key,
+                    id,
+                    at_ms,
+                    Arrival::Replica {
+                        origin: id[..1].to_owned(),
+                    },
+                )
+            };
+            send().await.unwrap();
+            assert!(matches!(
+                send().await,
+                Err(MetadataError::PreconditionFailed { .. })
+            ));
+        }
+        assert!(world.put("b", key, 1, "later").await.last_modified_ms > ahead);
+        assert_eq!(
+            etags(&world, &bucket, key).await,
+            ["later", "y2", "x3", "concurrent", "y1", "x2", "x1"]
+        );
+    }
+    invariants::check(&world).await;
+}
+
+async fn add_route(world: &World) -> Route {
+    world.versioned_bucket("b").await;
+    let plan = RoutePlan {
+        destination: Destination {
+            link: None,
+            bucket: "copy".to_owned(),
+        },
+        rules: vec![LinkRule::default()],
+    };
+    world
+        .metadata
+        .set_replication_rules("b", Vec::new(), vec![plan], None)
+        .await
+        .unwrap();
+    let route = world.metadata.routes(None).await.unwrap().remove(0);
+    assert!(due(world, &route).await.is_empty());
+    route
+}
+
+/// Returns when the log's readers can see the `count`th change.
+async fn change(world: &World, count: usize) {
+    world.put("b", "k", 1, "e").await;
+    world.changes_after(Default::default(), count).await;
+}
+
+async fn due(world: &World, route: &Route) -> Vec<QueuedKey> {
+    while world.metadata.feed_routes().await.unwrap() {}
+    while world.metadata.queue_compared_keys(route.id).await.unwrap() {}
+    world.metadata.due_keys(route, 10).await.unwrap()
+}
+
+async fn a_key_that_changes_while_it_is_sent_stays_queued(world: World) {
+    let route = add_route(&world).await;
+    let pending = async || world.metadata.route_statuses(None).await.unwrap()[0].pending;
+    change(&world, 1).await;
+    assert_eq!(pending().await, 1, "it is still in the log");
+    let first = due(&world, &route).await.remove(0);
+    change(&world, 2).await;
+    let second = due(&world, &route).await.remove(0);
+    for (visited, left) in [(first, 1), (second, 0)] {
+        world.metadata.finish_key(&visited, 0).await.unwrap();
+        assert_eq!(pending().await, left);
+    }
+}
+
+async fn a_route_that_fell_behind_the_log_compares_all_keys(world: World) {
+    let route = add_route(&world).await;
+    change(&world, 1).await;
+    world.clock.advance_ms(1);
+    let trimmed = world
+        .metadata
+        .trim_changes(LogBounds { age_ms: 0, rows: 0 }, 100)
+        .await
+        .unwrap();
+    assert_eq!(trimmed.forced, 1);
+    assert!(
+        world.metadata.route_statuses(None).await.unwrap()[0]
+            .route
+            .is_comparing
+    );
+    let queued: Vec<_> = due(&world, &route)
+        .await
+        .into_iter()
+        .map(|it| (it.key, it.is_compared))
+        .collect();
+    assert_eq!(queued, [(b"k".to_vec(), true)]);
+}
+
+async fn the_secret_of_a_link_follows_the_master_key(world: World) {
+    let (keyring, old) = add_link(&world).await;
+    rotate(&world.metadata, &keyring).await;
+    assert_eq!(world.metadata.reseal_secrets().await.unwrap(), 1);
+    assert!(keyring.remove(&old.parse().unwrap()));
+    let link = world.metadata.links(None).await.unwrap().remove(0);
+    assert_eq!(world.metadata.link_secret(&link).as_deref(), Some("secret"));
+}

@@ -1,0 +1,78 @@
+//! Failures, by whether a retry can help.
+
+use http::{HeaderMap, StatusCode};
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// There is no complete response. A write may have happened.
+    #[error("{0}")]
+    Connection(String),
+    /// The service returned an error.
+    #[error("{} {code}{}{message}", status.as_u16(), if message.is_empty() { "" } else { ": " })]
+    Status {
+        /// The HTTP status.
+        status: StatusCode,
+        /// S3's error code, or the name of the status if the response has no body.
+        code: String,
+        /// The service's message, shortened.
+        message: String,
+        /// The response's headers.
+        headers: Box<HeaderMap>,
+    },
+    /// The request can't be expressed in HTTP, or the response is not S3.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Error {
+    /// A broken connection, described with all causes of `error`.
+    pub fn connection(error: &dyn std::error::Error) -> Self {
+        let mut text = error.to_string();
+        for cause in std::iter::successors(error.source(), |it| it.source()) {
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        Self::Connection(text)
+    }
+
+    pub(crate) fn invalid(error: impl std::fmt::Display) -> Self {
+        Self::Invalid(error.to_string())
+    }
+
+    /// The HTTP status, if the service responded with an error.
+    #[must_use]
+    pub const fn status(&self) -> Option<u16> {
+        match self {
+            Self::Status { status, .. } => Some(status.as_u16()),
+            _ => None,
+        }
+    }
+
+    /// S3's error code; empty if there is none.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Status { code, .. } => code,
+            _ => "",
+        }
+    }
+
+    /// A header of the error response.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        match self {
+            Self::Status { headers, .. } => headers.get(name)?.to_str().ok(),
+            _ => None,
+        }
+    }
+
+    /// Whether the same request may succeed later.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Connection(_))
+            || matches!(self.status(), Some(408 | 429 | 500 | 502..))
+    }
+}

@@ -1,0 +1,45 @@
+//! Requests to another S3 service, for imports and links.
+//!
+//! [`Client`] builds path-style requests, retries reads and turns error responses into [`Error`]. A [`Transport`]
+//! delivers them: [`HttpTransport`] signs and sends them to a checked address, and follows no redirect.
+//! `holdfast bench` and `holdfast admin` use only [`Key::sign`], because they must not retry or share connections.
+
+mod error;
+mod http_transport;
+mod listing;
+mod request;
+mod signer;
+pub mod xml;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+
+pub use error::Error;
+pub use http_transport::{Endpoint, HttpTransport};
+pub use listing::{ListRequest, Listed, Marker, Page};
+pub use request::{Request, Response, encode};
+pub use signer::{Key, Signing, UNSIGNED_PAYLOAD};
+
+/// The body of a request or a response.
+pub type Body = BoxStream<'static, Result<Bytes, Error>>;
+
+/// Delivers a request that has a path and a query, but no host and no signature.
+#[async_trait]
+pub trait Transport: Send + Sync {
+    /// Returns the response, whatever its status.
+    async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Error>;
+}
+
+/// One S3 service. Cheap to clone.
+#[derive(Clone)]
+pub struct Client(Arc<dyn Transport>);
+
+impl Client {
+    /// A client that sends all requests through `transport`.
+    pub fn new(transport: impl Transport + 'static) -> Self {
+        Self(Arc::new(transport))
+    }
+}

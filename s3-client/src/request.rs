@@ -1,0 +1,201 @@
+//! One request and its response.
+
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::{Body, Client, Error, xml};
+
+/// A page of 1,000 versions with the longest keys, encoded, has 4 MB.
+const MAX_DOCUMENT_LEN: usize = 16 << 20;
+const MAX_MESSAGE_CHARS: usize = 300;
+/// The pauses before the retries of a read. They are short, because a client may be waiting.
+const RETRY_AFTER_MS: [u64; 3] = [20, 100, 400];
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// Percent-encodes a name or a value of a query.
+#[must_use]
+pub fn encode(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// A request that is being built.
+#[must_use]
+pub struct Request {
+    client: Client,
+    method: Method,
+    target: String,
+    headers: Vec<(String, String)>,
+}
+
+/// A successful response.
+pub struct Response {
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its body. It ends with an error if it is cut off.
+    pub body: Body,
+}
+
+impl Client {
+    /// A request for an object; with an empty key for the bucket, and with an empty bucket for the service.
+    pub fn request(&self, method: Method, bucket: &str, key: &str) -> Request {
+        let mut target = format!("/{}", encode(bucket));
+        for segment in key.split('/').filter(|_| !key.is_empty()) {
+            target.extend(["/", &encode(segment)]);
+        }
+        Request {
+            client: self.clone(),
+            method,
+            target,
+            headers: Vec::new(),
+        }
+    }
+}
+
+impl Request {
+    /// Adds a query parameter.
+    pub fn query(mut self, name: &str, value: &str) -> Self {
+        let separator = if self.target.contains('?') { "&" } else { "?" };
+        self.target.extend([separator, name, "=", &encode(value)]);
+        self
+    }
+
+    /// Adds a query parameter if it has a value.
+    pub fn optional_query(self, name: &str, value: Option<&str>) -> Self {
+        match value {
+            None | Some("") => self,
+            Some(value) => self.query(name, value),
+        }
+    }
+
+    /// Adds a header.
+    pub fn header(self, name: &str, value: impl Into<String>) -> Self {
+        self.headers([(name.to_owned(), value.into())])
+    }
+
+    /// Adds several headers.
+    pub fn headers(mut self, headers: impl IntoIterator<Item = (String, String)>) -> Self {
+        self.headers.extend(headers);
+        self
+    }
+
+    /// Sends it without a body. Only GET and HEAD are retried: a repeated write can add a second version.
+    ///
+    /// # Errors
+    /// Any status but 2xx is one.
+    pub async fn send(self) -> Result<Response, Error> {
+        let mut pauses = RETRY_AFTER_MS.iter().filter(|_| self.method.is_safe());
+        let len = [Method::PUT, Method::POST]
+            .contains(&self.method)
+            .then_some(0);
+        loop {
+            let began = tokio::time::Instant::now();
+            match (
+                self.exchange(len, stream::empty().boxed()).await,
+                pauses.next(),
+            ) {
+                // Not after a timeout, which would multiply the wait.
+                (Err(error), Some(ms)) if error.is_transient() && began.elapsed().as_secs() < 4 => {
+                    tokio::time::sleep(Duration::from_millis(*ms)).await;
+                }
+                (result, _) => return result,
+            }
+        }
+    }
+
+    /// Sends it once, with a body of `len` bytes.
+    ///
+    /// # Errors
+    /// Any status but 2xx is one.
+    pub async fn send_body(self, len: u64, body: Body) -> Result<Response, Error> {
+        self.exchange(Some(len), body).await
+    }
+
+    async fn exchange(&self, len: Option<u64>, body: Body) -> Result<Response, Error> {
+        let mut request = http::Request::builder()
+            .method(&self.method)
+            .uri(&self.target);
+        for (name, value) in &self.headers {
+            request = request.header(name, value.as_bytes());
+        }
+        if let Some(len) = len {
+            request = request.header(CONTENT_LENGTH, len);
+        }
+        let request = request.body(body).map_err(Error::invalid)?;
+        let (head, body) = self.client.0.send(request).await?.into_parts();
+        if head.status.is_success() {
+            return Ok(Response {
+                headers: head.headers,
+                body,
+            });
+        }
+        Err(status_error(
+            head.status,
+            head.headers,
+            &read_text(body).await.unwrap_or_default(),
+        ))
+    }
+}
+
+impl Response {
+    /// A header, if it is ASCII.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// A header that is a number.
+    #[must_use]
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.header(name)?.parse().ok()
+    }
+
+    /// Reads the body as a document.
+    ///
+    /// # Errors
+    /// Also for an `Error` document, which CompleteMultipartUpload can send after its 200.
+    pub async fn text(self) -> Result<String, Error> {
+        let text = read_text(self.body).await?;
+        if text.contains("<Error") && xml::parse(&text, "Error").is_ok() {
+            return Err(status_error(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                self.headers,
+                &text,
+            ));
+        }
+        Ok(text)
+    }
+}
+
+async fn read_text(mut body: Body) -> Result<String, Error> {
+    let mut bytes = Vec::new();
+    while let Some(piece) = body.try_next().await? {
+        bytes.extend_from_slice(&piece);
+        if bytes.len() > MAX_DOCUMENT_LEN {
+            return Err(Error::invalid("the response is longer than 16 MiB"));
+        }
+    }
+    String::from_utf8(bytes).map_err(|_| Error::invalid("the response is not UTF-8"))
+}
+
+fn status_error(status: StatusCode, headers: HeaderMap, body: &str) -> Error {
+    let field = |name| {
+        let text = xml::texts(body, "Error", name).ok()?.pop()?;
+        let printable = text.chars().filter(|it| !it.is_control());
+        Some(printable.take(MAX_MESSAGE_CHARS).collect::<String>())
+    };
+    Error::Status {
+        status,
+        code: field("Code")
+            .unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned()),
+        message: field("Message").unwrap_or_default(),
+        headers: Box::new(headers),
+    }
+}

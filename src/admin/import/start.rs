@@ -1,0 +1,215 @@
+//! `holdfast admin import start`, and its dry run.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use holdfast_admin::api;
+use holdfast_admin::endpoint::Endpoint as _;
+use holdfast_admin::links::imports::{NewImport, PreviewRequest, PreviewView};
+use holdfast_admin::units::{bytes, count};
+use serde::Serialize;
+
+use super::Buckets;
+use crate::admin::Admin;
+use crate::admin::link::{RemoteArgs, problem_lines};
+use crate::admin::snapshots::text::printable;
+use crate::progress::{Position, Progress};
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportStartArgs {
+    #[command(flatten)]
+    buckets: Buckets,
+    /// The address of the other store's S3 API, without a bucket.
+    #[arg(long, value_name = "URL")]
+    from: String,
+    #[command(flatten)]
+    remote: RemoteArgs,
+    /// The name under which the address and the key are stored [default: the host and port].
+    #[arg(long, value_name = "NAME")]
+    link: Option<String>,
+    /// Also send writes and deletes to the source, so that you can go back.
+    #[arg(long)]
+    mirror_back: bool,
+    /// Leave out a setting of the buckets, such as `lifecycle` or `policy`.
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    skip_setting: Vec<String>,
+    /// List what can't be imported, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    notes: Vec<String>,
+    error: Option<String>,
+}
+
+impl Admin {
+    pub(super) async fn start_imports(&self, args: ImportStartArgs) -> anyhow::Result<()> {
+        let link = args.link.unwrap_or_else(|| link_name(&args.from));
+        let source = args.remote.complete_fields(args.from)?;
+        let buckets = match args.buckets.all {
+            true => {
+                self.fetch(api::FindImportBuckets.with(&source))
+                    .await?
+                    .buckets
+            }
+            false => args.buckets.names,
+        };
+        anyhow::ensure!(
+            !buckets.is_empty(),
+            "the other store has no bucket that this key can see"
+        );
+        if args.dry_run {
+            let request = PreviewRequest {
+                source,
+                bucket: String::new(),
+                skip_settings: args.skip_setting,
+                after: None,
+            };
+            return self.preview_imports(request, buckets).await;
+        }
+        self.fetch(api::AddLink::new(&link).with(&source)).await?;
+        let known = self.fetch(api::ListImports.request()).await?.imports;
+        let routes = self
+            .fetch(api::GetLinkStatus::new().request())
+            .await?
+            .routes;
+        let new = NewImport {
+            link,
+            skip_settings: args.skip_setting,
+            mirror_back: args.mirror_back,
+        };
+        let (progress, mut outcomes) = (Progress::start(self.json, "starting"), BTreeMap::new());
+        for bucket in &buckets {
+            progress.set(Position::new(
+                "starting",
+                outcomes.len() as u64,
+                buckets.len() as u64,
+            ));
+            let is_repeated = known
+                .iter()
+                .any(|it| it.bucket == *bucket && it.link.as_ref() == Some(&new.link))
+                && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror) == new.mirror_back;
+            let started = match is_repeated {
+                true => Ok(vec!["its import was started earlier".to_owned()]),
+                false => self
+                    .fetch(api::StartImport::new(bucket).with(&new))
+                    .await
+                    .map(|it| it.notes),
+            };
+            let error = started.as_ref().err().map(ToString::to_string);
+            outcomes.insert(
+                printable(bucket),
+                Outcome {
+                    notes: started.unwrap_or_default(),
+                    error,
+                },
+            );
+        }
+        progress.stop();
+        self.print_value(&outcomes, started)?;
+        anyhow::ensure!(
+            outcomes.values().all(|it| it.error.is_none()),
+            "not every import was started"
+        );
+        Ok(())
+    }
+
+    async fn preview_imports(
+        &self,
+        mut request: PreviewRequest,
+        buckets: Vec<String>,
+    ) -> anyhow::Result<()> {
+        let (progress, mut previews) = (
+            Progress::start(self.json, "checking"),
+            BTreeMap::<_, PreviewView>::new(),
+        );
+        for bucket in buckets {
+            let (step, all) = (
+                format!("checking {}", printable(&bucket)),
+                previews.entry(printable(&bucket)).or_default(),
+            );
+            request.bucket = bucket;
+            loop {
+                let page = self.fetch(api::PreviewImport.with(&request)).await;
+                let page = page.unwrap_or_else(|error| PreviewView {
+                    obstacles: vec![error.to_string()],
+                    ..PreviewView::default()
+                });
+                all.notes.extend(page.notes);
+                all.obstacles.extend(page.obstacles);
+                all.problems.extend(page.problems);
+                all.versions += page.versions;
+                all.bytes += page.bytes;
+                progress.set(Position::new(&step, all.versions, 0));
+                request.after = page.next;
+                if request.after.is_none() {
+                    break;
+                }
+            }
+        }
+        progress.stop();
+        self.print_value(&previews, previewed)?;
+        let is_complete = previews
+            .values()
+            .all(|it| it.obstacles.is_empty() && it.problems.is_empty());
+        anyhow::ensure!(is_complete, "not everything can be imported");
+        Ok(())
+    }
+}
+
+/// `minio.example.com-9000`.
+fn link_name(url: &str) -> String {
+    let host = url
+        .rsplit(['/', '@'])
+        .find(|it| !it.is_empty())
+        .unwrap_or("source");
+    host.trim()
+        .replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-")
+}
+
+fn started(outcomes: &BTreeMap<String, Outcome>) -> String {
+    let mut text = String::new();
+    for (bucket, outcome) in outcomes {
+        text += &match &outcome.error {
+            Some(error) => format!("{bucket}: not started: {error}\n"),
+            None => format!("{bucket}: importing; clients can use it now\n"),
+        };
+        text.extend(
+            outcome
+                .notes
+                .iter()
+                .map(|note| format!("{bucket}: note: {note}\n")),
+        );
+    }
+    if outcomes.values().any(|it| it.error.is_none()) {
+        text += "Follow the copy with `holdfast admin import status --watch`.\n";
+    }
+    text
+}
+
+fn previewed(previews: &BTreeMap<String, PreviewView>) -> String {
+    let mut text = String::new();
+    for (bucket, preview) in previews {
+        text += &format!(
+            "{bucket}: {}, {}\n",
+            count(preview.versions, "version"),
+            bytes(preview.bytes)
+        );
+        text.extend(
+            preview
+                .notes
+                .iter()
+                .map(|note| format!("{bucket}: note: {note}\n")),
+        );
+        text.extend(
+            preview
+                .obstacles
+                .iter()
+                .map(|reason| format!("{bucket}: would not start: {reason}\n")),
+        );
+        text += &problem_lines(bucket, &preview.problems, 0);
+    }
+    text + "Dry run: nothing was changed.\n"
+}

@@ -1,0 +1,268 @@
+//! The steps of an import after its start. The server does the work: these commands order it and wait.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use holdfast_admin::api;
+use holdfast_admin::endpoint::Endpoint as _;
+use holdfast_admin::links::imports::{ImportOrder, ImportView, ImportsView};
+use holdfast_admin::route::DoneView;
+use holdfast_admin::units::{bytes, count, duration};
+use holdfast_metadata::imports::ImportPhase;
+
+use super::Buckets;
+use crate::admin::link::problem_lines;
+use crate::admin::show::headed;
+use crate::admin::{Admin, done};
+use crate::progress::{Position, Progress};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+
+impl Admin {
+    /// Those of these buckets, or all.
+    async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let mut view = self
+            .poll(|| api::ListImports.request())
+            .await?
+            .good()?
+            .json()?;
+        view.imports
+            .retain(|it| buckets.is_empty() || buckets.contains(&it.bucket));
+        Ok(view)
+    }
+
+    async fn existing_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let view = self.imports_of(buckets).await?;
+        match buckets
+            .iter()
+            .find(|name| view.imports.iter().all(|it| it.bucket != **name))
+        {
+            Some(name) => bail!("bucket {name} has no import: see `holdfast admin import status`"),
+            None => Ok(view),
+        }
+    }
+
+    /// The named buckets, or with `--all` those whose import `is_meant` selects.
+    async fn chosen(
+        &self,
+        buckets: Buckets,
+        is_meant: fn(&ImportView) -> bool,
+    ) -> anyhow::Result<Vec<String>> {
+        let imports = self
+            .existing_imports(&buckets.names)
+            .await?
+            .imports
+            .into_iter();
+        let names: Vec<_> = imports
+            .filter(|it| !buckets.all || is_meant(it))
+            .map(|it| it.bucket)
+            .collect();
+        ensure!(!names.is_empty(), "no bucket is being imported");
+        Ok(names)
+    }
+
+    pub(super) async fn import_status(
+        &self,
+        buckets: &[String],
+        watch: bool,
+    ) -> anyhow::Result<()> {
+        let view = self.existing_imports(buckets).await?;
+        if !watch {
+            return self.print_value(&view, table);
+        }
+        self.report(&self.wait_for_imports(buckets).await?)
+    }
+
+    /// Fails unless all buckets reach the phase `goal`.
+    pub(super) async fn advance_imports(
+        &self,
+        buckets: Buckets,
+        order: ImportOrder,
+        goal: ImportPhase,
+    ) -> anyhow::Result<()> {
+        let buckets = self
+            .chosen(buckets, |it| it.phase != ImportPhase::Finished)
+            .await?;
+        let view = self.order_imports(&buckets, order).await?;
+        self.report(&view)?;
+        let is_reached = |name: &String| {
+            view.imports
+                .iter()
+                .any(|it| it.bucket == *name && it.phase == goal)
+        };
+        ensure!(
+            buckets.iter().all(is_reached),
+            "another command has changed the import meanwhile"
+        );
+        Ok(())
+    }
+
+    pub(super) async fn stop_imports(&self, buckets: Buckets, yes: bool) -> anyhow::Result<()> {
+        let buckets = self.chosen(buckets, |_| true).await?;
+        if let Some(open) = self
+            .imports_of(&buckets)
+            .await?
+            .imports
+            .iter()
+            .find(|it| it.link.is_some() && !yes)
+        {
+            bail!(
+                "nothing was changed: the import of bucket {} is not finished. With --yes, objects that have not arrived \
+                 disappear from it, and writes that were not mirrored stay only here",
+                open.bucket
+            );
+        }
+        self.order_imports(&buckets, ImportOrder::Stop).await?;
+        self.print_value(
+            &DoneView {
+                done: format!("no longer importing or mirroring {}", buckets.join(", ")),
+            },
+            done,
+        )
+    }
+
+    pub(super) async fn revert_imports(&self, buckets: Buckets) -> anyhow::Result<()> {
+        let buckets = self.chosen(buckets, |_| true).await?;
+        let (progress, mut most) = (Progress::start(self.json, "mirroring"), 0);
+        loop {
+            let routes = self
+                .poll(|| api::GetLinkStatus::new().request())
+                .await?
+                .good()?
+                .json()?
+                .routes;
+            let mut pending = 0;
+            for name in &buckets {
+                let Some(mirror) = routes.iter().find(|it| it.is_mirror && it.bucket == *name)
+                else {
+                    bail!(
+                        "nothing was changed: bucket {name} was imported without --mirror-back, so the source lacks its new writes"
+                    );
+                };
+                ensure!(
+                    mirror.failed == 0 && mirror.error.is_none(),
+                    "nothing was changed: the source has not taken all writes to bucket {name}: see `holdfast admin link status {name}`"
+                );
+                pending += mirror.pending + u64::from(mirror.is_comparing);
+            }
+            if pending == 0 {
+                break;
+            }
+            most = pending.max(most);
+            progress.set(Position::new("mirroring", most - pending, most));
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        progress.stop();
+        self.order_imports(&buckets, ImportOrder::Stop).await?;
+        let text = format!(
+            "the source has the current objects of {}: point the clients at it again",
+            buckets.join(", ")
+        );
+        self.print_value(&DoneView { done: text }, done)
+    }
+
+    async fn order_imports(
+        &self,
+        buckets: &[String],
+        order: ImportOrder,
+    ) -> anyhow::Result<ImportsView> {
+        for bucket in buckets {
+            self.fetch(api::AdvanceImport::new(bucket).with(&order))
+                .await?;
+        }
+        self.wait_for_imports(buckets).await
+    }
+
+    async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let progress = Progress::start(self.json, "importing");
+        loop {
+            let view = self.imports_of(buckets).await?;
+            let Some(first) = view.imports.iter().find(|it| it.phase.is_running()) else {
+                return Ok(view);
+            };
+            let step = first
+                .error
+                .as_ref()
+                .map_or_else(|| phase(first), |error| format!("waiting ({error})"));
+            let sum = |field: fn(&ImportView) -> u64| view.imports.iter().map(field).sum();
+            progress.set(Position::bytes(
+                step,
+                sum(|it| it.bytes_done),
+                sum(|it| it.bytes_total),
+            ));
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn report(&self, view: &ImportsView) -> anyhow::Result<()> {
+        self.print_value(view, table)?;
+        ensure!(
+            view.imports.iter().all(|it| it.problems == 0),
+            "keys are missing or differ, so keep the source. `holdfast admin import sync BUCKET` copies them again; \
+             add --deep for differences in metadata or bytes"
+        );
+        Ok(())
+    }
+}
+
+fn phase(import: &ImportView) -> String {
+    match import.phase {
+        ImportPhase::Copied if import.problems > 0 => "incomplete".to_owned(),
+        phase => format!("{phase:?}").to_lowercase(),
+    }
+}
+
+fn table(view: &ImportsView) -> String {
+    if view.imports.is_empty() {
+        return "there are no imports\n".to_owned();
+    }
+    let mut table = headed(&[
+        "BUCKET",
+        "SOURCE",
+        "STATE",
+        "VERSIONS",
+        "SIZE",
+        "TIME LEFT",
+        "PROBLEMS",
+    ]);
+    let mut details = String::new();
+    for import in &view.imports {
+        let (name, has_share) = (
+            &import.bucket,
+            import.phase.is_running() && import.versions_total > 0,
+        );
+        let share = |done, total| {
+            if has_share {
+                format!("{done} of {total}")
+            } else {
+                done
+            }
+        };
+        table.add_row([
+            name.clone(),
+            import.link.clone().unwrap_or("-".to_owned()),
+            phase(import),
+            share(
+                import.versions_done.to_string(),
+                import.versions_total.to_string(),
+            ),
+            share(bytes(import.bytes_done), bytes(import.bytes_total)),
+            import.left_seconds.map_or("-".to_owned(), duration),
+            import.problems.to_string(),
+        ]);
+        details.extend(
+            import
+                .error
+                .iter()
+                .map(|error| format!("{name}: waiting: {error}\n")),
+        );
+        details += &problem_lines(name, &import.first_problems, import.problems);
+        if import.deleted_at_source > 0 {
+            details += &format!(
+                "{name}: the source has deleted {} after the copy: kept here\n",
+                count(import.deleted_at_source, "version")
+            );
+        }
+    }
+    format!("{}\n{details}", table.trim_fmt())
+}

@@ -1,0 +1,286 @@
+//! `holdfast admin link`: other S3 services, and the state of replication to other buckets.
+
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use holdfast_admin::api;
+use holdfast_admin::endpoint::Endpoint as _;
+use holdfast_admin::links::registry::{LinkFields, LinksView};
+use holdfast_admin::links::routes::{ConflictsView, KeyProblem, RoutesView};
+use holdfast_admin::units::{bytes, duration};
+
+use super::show::headed;
+use super::snapshots::text::printable;
+use super::{Admin, bandwidth, done, first_line};
+use crate::dates;
+
+const SECRET_VARIABLE: &str = "HOLDFAST_REMOTE_SECRET_KEY";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LinkCommand {
+    /// Register another S3 service, so that replication rules can name its buckets.
+    Add {
+        /// Its name in replication rules.
+        name: String,
+        /// The address of its S3 API, without a bucket.
+        #[arg(long, value_name = "URL")]
+        url: String,
+        #[command(flatten)]
+        remote: RemoteArgs,
+    },
+    /// Change a link's key, limits or address. Running transfers start again with the new settings.
+    Update {
+        /// The link.
+        name: String,
+        /// A new address of the same service.
+        #[arg(long, value_name = "URL")]
+        url: Option<String>,
+        #[command(flatten)]
+        remote: RemoteArgs,
+    },
+    /// List the links.
+    List,
+    /// Remove a link that no bucket uses. Nothing is deleted at the service.
+    Remove {
+        /// The link.
+        name: String,
+    },
+    /// Show the lag and the pending and failed keys of each bucket and destination.
+    Status {
+        /// Only this bucket.
+        bucket: Option<String>,
+    },
+    /// Retry a bucket's failed keys now.
+    Retry {
+        /// The source bucket.
+        bucket: String,
+    },
+    /// Compare a bucket with its destinations now, and send what they lack.
+    Compare {
+        /// The source bucket.
+        bucket: String,
+    },
+    /// List the replicas that lost against a concurrent write to this store.
+    Conflicts {
+        /// The bucket.
+        bucket: String,
+    },
+}
+
+/// How another store is reached.
+#[derive(Debug, Args)]
+pub(crate) struct RemoteArgs {
+    /// The access key at the other store.
+    #[arg(long, value_name = "KEY")]
+    remote_access_key: Option<String>,
+    /// A file with its secret; `-` is standard input [default: the variable HOLDFAST_REMOTE_SECRET_KEY].
+    #[arg(long, value_name = "FILE")]
+    remote_secret_file: Option<PathBuf>,
+    /// The other store's region [default: us-east-1].
+    #[arg(long, value_name = "REGION")]
+    remote_region: Option<String>,
+    /// A PEM file with the certificates to trust for the other store.
+    #[arg(long, value_name = "FILE")]
+    remote_ca_file: Option<PathBuf>,
+    /// Allow an address in a private network.
+    #[arg(long)]
+    allow_private: bool,
+    /// Allow a loopback address.
+    #[arg(long)]
+    allow_loopback: bool,
+    /// The most bytes a second for background transfers, such as `50MiB`, or `off`.
+    #[arg(long, value_name = "BYTES", value_parser = limit)]
+    limit: Option<u64>,
+    /// Keys that are transferred at once [default: 16].
+    #[arg(long, value_name = "N")]
+    parallel: Option<usize>,
+}
+
+fn limit(text: &str) -> Result<u64, String> {
+    if text.eq_ignore_ascii_case("off") {
+        Ok(0)
+    } else {
+        bandwidth::rate(text)
+    }
+}
+
+impl RemoteArgs {
+    /// For a link that does not exist yet.
+    pub(super) fn complete_fields(self, url: String) -> anyhow::Result<LinkFields> {
+        let fields = self.fields(Some(url))?;
+        anyhow::ensure!(
+            fields.access_key.is_some() && fields.secret_key.is_some(),
+            "give the other store's key with --remote-access-key, and its secret with --remote-secret-file or {SECRET_VARIABLE}"
+        );
+        Ok(fields)
+    }
+
+    fn fields(self, url: Option<String>) -> anyhow::Result<LinkFields> {
+        let secret = match &self.remote_secret_file {
+            Some(file) => Some(first_line(file)?),
+            None => std::env::var(SECRET_VARIABLE)
+                .ok()
+                .filter(|_| self.remote_access_key.is_some()),
+        };
+        let read = |file: PathBuf| {
+            std::fs::read_to_string(&file).with_context(|| format!("can't read {}", file.display()))
+        };
+        let clean = |text: String| text.trim_start_matches('\u{feff}').trim().to_owned();
+        Ok(LinkFields {
+            url,
+            region: self.remote_region,
+            access_key: self.remote_access_key,
+            secret_key: secret.map(clean),
+            ca_pem: self.remote_ca_file.map(read).transpose()?.map(clean),
+            allow_private: self.allow_private.then_some(true),
+            allow_loopback: self.allow_loopback.then_some(true),
+            bytes_per_second: self.limit,
+            parallel: self.parallel,
+        })
+    }
+}
+
+impl Admin {
+    pub(super) async fn link(&self, command: LinkCommand) -> anyhow::Result<()> {
+        match command {
+            LinkCommand::Add { name, url, remote } => {
+                let request = api::AddLink::new(&name).with(&remote.complete_fields(url)?);
+                self.show(request, |_| {
+                    format!(
+                        "added link {name}: rules name its buckets as arn:aws:s3:::{name}/BUCKET\n"
+                    )
+                })
+                .await
+            }
+            LinkCommand::Update { name, url, remote } => {
+                let request = api::UpdateLink::new(&name).with(&remote.fields(url)?);
+                self.show(request, |_| format!("updated link {name}\n"))
+                    .await
+            }
+            LinkCommand::List => self.show(api::ListLinks.request(), links).await,
+            LinkCommand::Remove { name } => {
+                self.show(api::RemoveLink::new(name).request(), done).await
+            }
+            LinkCommand::Status { bucket } => {
+                self.show(api::GetLinkStatus::new().bucket(bucket).request(), routes)
+                    .await
+            }
+            LinkCommand::Retry { bucket } => {
+                self.show(api::RetryLinks::new(bucket).request(), done)
+                    .await
+            }
+            LinkCommand::Compare { bucket } => {
+                self.show(api::CompareLinks::new(bucket).request(), done)
+                    .await
+            }
+            LinkCommand::Conflicts { bucket } => {
+                let mut all = self
+                    .fetch(api::ListConflicts::new(&bucket).request())
+                    .await?;
+                while all.next.is_some() {
+                    let page = self
+                        .fetch(api::ListConflicts::new(&bucket).after(all.next).request())
+                        .await?;
+                    all.conflicts.extend(page.conflicts);
+                    all.next = page.next;
+                }
+                self.print_value(&all, conflicts)
+            }
+        }
+    }
+}
+
+fn links(view: &LinksView) -> String {
+    if view.links.is_empty() {
+        return "there are no links\n".to_owned();
+    }
+    let mut table = headed(&[
+        "LINK",
+        "ADDRESS",
+        "REGION",
+        "ACCESS KEY",
+        "LIMIT",
+        "PARALLEL",
+    ]);
+    for link in &view.links {
+        let limit = link
+            .bytes_per_second
+            .map_or("-".to_owned(), |rate| format!("{}/s", bytes(rate)));
+        table.add_row([
+            &link.name,
+            &link.url,
+            &link.region,
+            &link.access_key,
+            &limit,
+            &link.parallel.to_string(),
+        ]);
+    }
+    format!("{}\n", table.trim_fmt())
+}
+
+fn routes(view: &RoutesView) -> String {
+    if view.routes.is_empty() {
+        return "there is no replication to another bucket\n".to_owned();
+    }
+    let mut table = headed(&["BUCKET", "DESTINATION", "STATE", "PENDING", "FAILED", "LAG"]);
+    let mut details = String::new();
+    for route in &view.routes {
+        let state = match (&route.error, route.is_comparing, route.pending) {
+            (Some(_), ..) => "waiting",
+            (_, true, _) => "comparing",
+            (_, _, 0) => "up to date",
+            (_, _, pending) if pending == route.failed => "failing",
+            _ => "sending",
+        };
+        let (pending, failed) = (route.pending.to_string(), route.failed.to_string());
+        table.add_row([
+            &route.bucket,
+            &route.destination,
+            state,
+            &pending,
+            &failed,
+            &duration(route.lag_seconds),
+        ]);
+        let subject = format!("{} to {}", route.bucket, route.destination);
+        details.extend(
+            route
+                .error
+                .iter()
+                .map(|error| format!("{subject}: {error}\n")),
+        );
+        details += &problem_lines(&subject, &route.failures, route.failed);
+    }
+    format!("{}\n{details}", table.trim_fmt())
+}
+
+/// A line for each of the first problems of `total`.
+pub(super) fn problem_lines(subject: &str, first: &[KeyProblem], total: u64) -> String {
+    let lines = first.iter().map(|it| {
+        format!(
+            "{subject}: {}: {}\n",
+            printable(&it.key),
+            printable(&it.reason)
+        )
+    });
+    let more = total.saturating_sub(first.len() as u64);
+    lines
+        .chain((more > 0).then(|| format!("{subject}: {more} more are in the server's log\n")))
+        .collect()
+}
+
+fn conflicts(view: &ConflictsView) -> String {
+    if view.conflicts.is_empty() {
+        return "no replica has lost against a write to this store\n".to_owned();
+    }
+    let mut table = headed(&["ARRIVED", "KEY", "LOSER", "WINNER"]);
+    for it in &view.conflicts {
+        table.add_row([
+            &dates::minute(it.at_ms),
+            &printable(&it.key),
+            &it.loser,
+            &it.winner,
+        ]);
+    }
+    format!("{}\n", table.trim_fmt())
+}

@@ -1,0 +1,70 @@
+"""Real stores on both ends. `store` is `serve` and `other` is MinIO, unless a test asks for others."""
+
+import os
+import pathlib
+import sys
+import uuid
+
+import pytest
+
+sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ["console", "identity"]]
+# The other suites may run at the same time.
+os.environ.setdefault("HOLDFAST_TEST_PORTS", "7000-8000")
+
+from lab import PORTS, Cluster, Serve
+from minio_lab import PROGRAMS
+from outages import ThreeServers
+from stores import EncryptingMinio, Proxy, Seaweed
+
+
+def verified(store):
+    with store:
+        yield store
+        store.admin("verify --deep")
+
+
+@pytest.fixture(scope="session")
+def serve():
+    yield from verified(Serve())
+
+
+@pytest.fixture(scope="session")
+def cluster():
+    store = Cluster()
+    store.database_kind = lambda folder: ThreeServers(folder, lambda: next(PORTS))
+    yield from verified(store)
+
+
+@pytest.fixture(scope="session")
+def minio():
+    if not (PROGRAMS / "minio").exists():
+        pytest.skip("MinIO is not installed")
+    with EncryptingMinio() as store:
+        yield store
+
+
+@pytest.fixture(scope="session")
+def seaweed():
+    with Seaweed() as store:
+        yield store
+
+
+@pytest.fixture
+def store(request):
+    return request.getfixturevalue(getattr(request, "param", "serve"))
+
+
+@pytest.fixture
+def other(request):
+    return request.getfixturevalue(getattr(request, "param", "minio"))
+
+
+@pytest.fixture
+def proxy(other):
+    with Proxy(other) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def name():
+    return f"t{uuid.uuid4().hex[:12]}"
