@@ -74,6 +74,11 @@ impl Version {
         is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
     }
 
+    /// Whether it is the delete marker of a lifecycle rule, which exists in this store only.
+    pub(crate) fn is_expiry(&self) -> bool {
+        self.attributes.provenance == Some(Provenance::Lifecycle)
+    }
+
     /// Where it was written, if it arrived over a link.
     #[must_use]
     pub fn replica_origin(&self) -> Option<&str> {

@@ -69,6 +69,12 @@ impl Error {
         }
     }
 
+    /// Whether the response has no sign of S3. A 404 may then be that of a proxy without a route.
+    #[must_use]
+    pub fn may_be_from_proxy(&self) -> bool {
+        self.header("x-amz-request-id").is_none()
+    }
+
     /// Whether the same request may succeed later.
     #[must_use]
     pub const fn is_transient(&self) -> bool {

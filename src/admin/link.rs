@@ -60,6 +60,9 @@ pub(crate) enum LinkCommand {
     Compare {
         /// The source bucket.
         bucket: String,
+        /// Also send replicas, to a Holdfast that has lost its own writes.
+        #[arg(long)]
+        replicas: bool,
     },
     /// List the replicas that lost against a concurrent write to this store.
     Conflicts {
@@ -170,9 +173,14 @@ impl Admin {
                 self.show(api::RetryLinks::new(bucket).request(), done)
                     .await
             }
-            LinkCommand::Compare { bucket } => {
-                self.show(api::CompareLinks::new(bucket).request(), done)
-                    .await
+            LinkCommand::Compare { bucket, replicas } => {
+                self.show(
+                    api::CompareLinks::new(bucket)
+                        .replicas(replicas.then_some("true"))
+                        .request(),
+                    done,
+                )
+                .await
             }
             LinkCommand::Conflicts { bucket } => {
                 let mut all = self

@@ -14,7 +14,9 @@ use crate::start::root_key_file;
 pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
     let mut problems = Vec::new();
     let mut check = |setting: &str, check: &dyn Fn() -> anyhow::Result<()>| {
+        let is_optional = role == Some(Role::Worker) && setting.starts_with("kms.");
         if role.is_none_or(|role| role.uses(setting))
+            && !is_optional
             && let Err(error) = check()
         {
             problems.push(format!("{setting}: {error:#}"));

@@ -199,11 +199,15 @@ const USAGE: &[Group] = &[
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
                 HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_NEW_BUCKET_ACLS \
-                gateway.public_url HOLDFAST_PUBLIC_URL admin.console gateway.oidc_secrets \
-                kms.key_file kms.vault_url kms.vault_mount kms.vault_token_file kms.vault_ca_file \
-                kms.default_key kms.cache_seconds",
+                gateway.public_url HOLDFAST_PUBLIC_URL admin.console gateway.oidc_secrets",
         roles: &[Serve, Gateway, Cluster],
         reason: "it does not serve S3",
+    },
+    Group {
+        names: "kms.key_file kms.vault_url kms.vault_mount kms.vault_token_file kms.vault_ca_file \
+                kms.default_key kms.cache_seconds",
+        roles: &[Serve, Gateway, Worker, Cluster],
+        reason: "it decrypts no objects",
     },
     Group {
         names: "--listen HOLDFAST_LISTEN",

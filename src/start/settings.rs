@@ -148,10 +148,16 @@ impl Settings {
             has_console: config.admin.console.unwrap_or(true),
             s3,
             audit: config.audit,
-            kms: if role.uses("kms.key_file") {
-                config.kms
-            } else {
+            // A worker needs the key service only for links, and may share its file with gateways that have the keys.
+            kms: if role == Role::Worker
+                && let Err(error) = config.kms.service()
+            {
+                tracing::warn!(
+                    "objects with SSE-KMS can't be replicated to other buckets: {error:#}"
+                );
                 KmsConfig::default()
+            } else {
+                config.kms
             },
             tls,
             proxies,

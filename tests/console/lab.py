@@ -115,7 +115,7 @@ class Store:
     def shell(self, line):
         done = subprocess.run(["sh", "-c", line], env=self.environment, cwd=self.folder, capture_output=True, text=True,
                               check=False)
-        assert done.returncode == 0, f"{line}: {done.stderr}"
+        assert done.returncode == 0, f"{line}: {done.stderr}{done.stdout}"
         return done.stdout
 
     def admin(self, words):

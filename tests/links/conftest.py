@@ -16,8 +16,11 @@ from minio_lab import PROGRAMS
 from outages import ThreeServers
 from stores import EncryptingMinio, Proxy, Seaweed
 
+KMS = '[kms]\nkey_file = "kms-keys"'
+
 
 def verified(store):
+    (store.folder / "kms-keys").write_text("".join(f"{name}:{name * 42}A=\n" for name in "ab"))
     with store:
         yield store
         store.admin("verify --deep")
@@ -25,12 +28,12 @@ def verified(store):
 
 @pytest.fixture(scope="session")
 def serve():
-    yield from verified(Serve())
+    yield from verified(Serve(KMS))
 
 
 @pytest.fixture(scope="session")
 def cluster():
-    store = Cluster()
+    store = Cluster(KMS)
     store.database_kind = lambda folder: ThreeServers(folder, lambda: next(PORTS))
     yield from verified(store)
 

@@ -187,3 +187,16 @@ def route(store, bucket):
 
 def settle(store, bucket):
     wait(f"replication of {bucket}", lambda: not (it := route(store, bucket))["pending"] and not it["is_comparing"])
+
+
+def start(store, source, name, options=""):
+    return with_key(store, f"import start {name} --from {source.s3_url} KEY {options}")
+
+
+def finish(store, name):
+    for step in ["status --watch", "verify", "finish"]:
+        store.admin(f"import {step} {name}")
+
+
+def state(store, name):
+    return json.loads(store.admin(f"import status {name} --json"))["imports"][0]

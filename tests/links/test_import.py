@@ -14,30 +14,19 @@ from stores import (
     contents,
     described,
     fill,
+    finish,
     listing,
     new_bucket,
     paused,
     refused,
     settle,
+    start,
+    state,
     versions,
-    with_key,
 )
 
 OBJECTS = int(os.environ.get("HOLDFAST_IMPORT_OBJECTS", "1100"))
 both_stores = pytest.mark.parametrize("store", ["serve", "cluster"], indirect=True)
-
-
-def start(store, source, name, options=""):
-    return with_key(store, f"import start {name} --from {source.s3_url} KEY {options}")
-
-
-def finish(store, name):
-    for step in ["status --watch", "verify", "finish"]:
-        store.admin(f"import {step} {name}")
-
-
-def state(store, name):
-    return json.loads(store.admin(f"import status {name} --json"))["imports"][0]
 
 
 @pytest.mark.parametrize(("store", "other", "versioned"), [
@@ -251,7 +240,7 @@ def test_mistakes_are_refused_and_an_outage_is_never_a_missing_object(store, oth
         assert "started earlier" in start(store, proxy, name)
         assert code(store.s3.delete_bucket, Bucket=name) == "BucketNotEmpty"
         s3 = store.client("s3", retries={"total_max_attempts": 1})
-        for status in [403, 503]:
+        for status in [403, 404, 503]:
             proxy.fault = lambda *_, status=status: status
             assert {code(s3.get_object, Bucket=name, Key="a"), code(s3.list_objects_v2, Bucket=name),
                     code(s3.put_object, Bucket=name, Key="a", IfNoneMatch="*")} == {"ServiceUnavailable"}

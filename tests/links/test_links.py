@@ -27,7 +27,7 @@ from stores import (
 
 FIRST_SEED = int(os.environ.get("HOLDFAST_SEED_SHARE", "1"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("HOLDFAST_LINK_SEEDS", "1")))
-ON = {"Status": "Enabled"}
+ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
 
 
 def rules(destination, **more):
@@ -88,7 +88,10 @@ def test_a_bucket_of_the_same_store_gets_replicas_with_their_locks(store, name):
     s3.put_object(Bucket=name, Key="kept", Body=b"x", ServerSideEncryption="AES256", ObjectLockMode="GOVERNANCE",
                   ObjectLockRetainUntilDate="2090-01-01T00:00:00Z")
     settle(store, name)
-    s3.put_object_retention(Bucket=name, Key="kept", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": "2099-01-01T00:00:00Z"})
+    for year in [2099, 2080, 2081]:
+        s3.put_object_retention(Bucket=name, Key="kept", BypassGovernanceRetention=True,
+                                Retention={"Mode": "GOVERNANCE", "RetainUntilDate": f"{year}-01-01T00:00:00Z"})
+        settle(store, name)
     s3.put_object_legal_hold(Bucket=name, Key="kept", LegalHold={"Status": "ON"})
     settle(store, name)
     assert (versions(store, copy), contents(store, copy)) == (versions(store, name), contents(store, name))
@@ -99,10 +102,76 @@ def test_a_bucket_of_the_same_store_gets_replicas_with_their_locks(store, name):
     wait("a copy of a replica", lambda: status(store, name, "back") == "COMPLETED")
 
 
+@pytest.mark.parametrize("store", ["cluster"], indirect=True)
+def test_a_bucket_of_the_same_store_keeps_its_policy_and_kms_keys(store, name):
+    copy, s3, kms = f"{name}-copy", store.s3, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "a"}
+
+    def key_of_replica(key, **options):
+        s3.put_object(Bucket=name, Key=key, Body=b"x", **options)
+        settle(store, name)
+        return s3.get_object(Bucket=copy, Key=key)["SSEKMSKeyId"][-1]
+
+    for bucket in [name, copy]:
+        new_bucket(store, bucket)
+    s3.put_bucket_replication(Bucket=name, ReplicationConfiguration=rules(copy))
+    assert key_of_replica("own", **kms, SSEKMSEncryptionContext="eyJ0ZWFtIjoiYSJ9") == "a"
+    s3.put_bucket_encryption(Bucket=copy, ServerSideEncryptionConfiguration={
+        "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "b"}}]})
+    assert [key_of_replica("plain"), key_of_replica("other", **kms)] == ["b", "b"]
+    s3.put_bucket_replication(Bucket=name, ReplicationConfiguration=rules(copy, SourceSelectionCriteria={"SseKmsEncryptedObjects": OFF}))
+    s3.put_bucket_policy(Bucket=copy, Policy=json.dumps({"Statement": {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:ReplicateObject", "Resource": f"arn:aws:s3:::{copy}/denied"}}))
+    s3.put_object(Bucket=name, Key="skipped", **kms)
+    s3.put_object(Bucket=name, Key="denied")
+    wait("the refusal", lambda: status(store, name, "denied") == "FAILED")
+    assert listing(store, copy) == ["other", "own", "plain"]
+    s3.delete_bucket_replication(Bucket=name)
+
+
+def test_a_disabled_rule_resumes_without_duplicates_or_deletes(store, other, bucket):
+    connect(store, other, bucket, ExistingObjectReplication=ON)
+    for body in [b"1", b"2"]:
+        store.s3.put_object(Bucket=bucket, Key="a", Body=body)
+    settle(store, bucket)
+    before = versions(other, bucket)
+    connect(store, other, bucket, ExistingObjectReplication=ON, **OFF)
+    store.s3.delete_object(Bucket=bucket, Key="a")
+    connect(store, other, bucket, ExistingObjectReplication=ON)
+    settle(store, bucket)
+    assert versions(other, bucket) == before
+
+
+def test_a_rollback_reaches_a_destination_without_versions(store, other, name):
+    new_bucket(store, name)
+    new_bucket(other, name, versioned=False)
+    connect(store, other, name)
+    store.s3.put_object(Bucket=name, Key="a", Body=b"good")
+    for mistake in [store.s3.put_object, store.s3.delete_object]:
+        version = mistake(Bucket=name, Key="a")["VersionId"]
+        settle(store, name)
+        store.s3.delete_object(Bucket=name, Key="a", VersionId=version)
+        settle(store, name)
+        assert other.read(name, "a") == b"good"
+
+
+@pytest.mark.parametrize("other", ["cluster"], indirect=True)
+def test_a_new_address_gets_the_whole_history(store, other, minio, bucket):
+    new_bucket(minio, bucket)
+    connect(store, store, bucket)
+    for body in [b"1", b"2"]:
+        store.s3.put_object(Bucket=bucket, Key="a", Body=body)
+    store.s3.delete_object(Bucket=bucket, Key="a")
+    assert "this bucket itself" in wait("the error", lambda: route(store, bucket)["error"])
+    for side in [other, minio]:
+        with_key(store, f"link update {bucket} --url {side.s3_url} KEY")
+        settle(store, bucket)
+        assert contents(side, bucket) == contents(store, bucket)
+
+
 def test_deletes_follow_only_where_the_rule_says_so(store, other, bucket):
     s3 = store.s3
     s3.put_object(Bucket=bucket, Key="in/earlier")
-    connect(store, other, bucket, Filter={"Prefix": "in/"}, DeleteMarkerReplication={"Status": "Disabled"})
+    connect(store, other, bucket, Filter={"Prefix": "in/"}, DeleteMarkerReplication=OFF)
     keys = ["in/expired", "in/kept", "in/marked", "in/purged"]
     ids = {key: s3.put_object(Bucket=bucket, Key=key)["VersionId"] for key in [*keys, "out"]}
     s3.delete_object(Bucket=bucket, Key="in/marked")
@@ -181,6 +250,36 @@ def ahead():
         store.environment = plain
         yield store
         store.admin("verify --deep")
+
+
+@pytest.mark.parametrize(("store", "other"), [("cluster", "ahead")], indirect=True)
+def test_a_site_gets_its_lost_versions_back_in_their_order(store, other, bucket):
+    connect(store, other, bucket)
+    connect(other, store, bucket)
+    ids = []
+    for side in [other, store, store]:
+        ids.append(side.s3.put_object(Bucket=bucket, Key="a")["VersionId"])
+        settle(side, bucket)
+    for lost in ids[:2]:
+        other.s3.delete_object(Bucket=bucket, Key="a", VersionId=lost)
+    store.admin(f"link compare {bucket} --replicas")
+    settle(store, bucket)
+    assert [it[0] for it in versions(other, bucket)["a"]] == ids[::-1]
+
+
+@pytest.mark.parametrize(("store", "other"), [("cluster", "serve")], indirect=True)
+def test_an_expiry_does_not_hide_a_write_of_the_other_site(store, other, proxy, bucket):
+    connect(store, proxy, bucket)
+    store.s3.put_object(Bucket=bucket, Key="a", Body=b"draft", Tagging="draft=yes")
+    settle(store, bucket)
+    proxy.fault = lambda *_: 503
+    store.s3.put_object(Bucket=bucket, Key="a", Body=b"final")
+    other.s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [
+        ON | {"Filter": {"Tag": {"Key": "draft", "Value": "yes"}}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}]})
+    wait("the expiry", lambda: not listing(other, bucket))
+    proxy.heal()
+    settle(store, bucket)
+    assert other.read(bucket, "a") == b"final"
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -18,6 +18,9 @@ endpoints! {
     /// Lists the buckets of another store.
     FindImportBuckets: POST "/admin/v1/import-source/buckets",
         LinkFields => SourceBucketsView, source_buckets, all_rights(), slow();
+    /// Lists the buckets at a link; none if its key may not list them.
+    ListLinkBuckets(name): GET "/admin/v1/links/{name}/buckets",
+        () => SourceBucketsView, link_buckets, all_rights(), slow();
     /// Checks one page of a bucket of another store, and changes nothing.
     PreviewImport: POST "/admin/v1/import-source/preview",
         PreviewRequest => PreviewView, preview, all_rights(), slow();
@@ -213,6 +216,17 @@ async fn source_buckets(
     })
 }
 
+async fn link_buckets(
+    admin: &Admin,
+    call: &Call<api::ListLinkBuckets>,
+) -> Reply<SourceBucketsView> {
+    let link = registry::require(admin, &call.params.name).await?;
+    let buckets = admin.gateway().remote(&link.name).await?.buckets().await?;
+    Ok(SourceBucketsView {
+        buckets: buckets.unwrap_or_default(),
+    })
+}
+
 async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<PreviewView> {
     let request = call.body()?;
     let from = request
@@ -329,6 +343,7 @@ fn next_phase(
         }
         (ImportOrder::Stop, _) => begin(Stopping, false, false),
         (_, Locking | Finished | Stopping) => refuse("has ended"),
+        (ImportOrder::Sync { .. }, Counting) => begin(Counting, false, false),
         (ImportOrder::Sync { deep, delete }, _) => begin(Copying, deep, delete),
         (_, Counting | Copying) => {
             refuse("is still copying: follow it with `holdfast admin import status --watch`")

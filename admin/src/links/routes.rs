@@ -1,6 +1,6 @@
 //! The state of replication to other buckets.
 
-use holdfast_metadata::links::{Route, RouteStatus};
+use holdfast_metadata::links::{Comparison, Route, RouteStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -23,7 +23,7 @@ endpoints! {
     RetryLinks(name): POST "/admin/v1/buckets/{name}/links/retry",
         () => DoneView, retry, accepted();
     /// Starts to compare a bucket with its destinations, and to send what they lack.
-    CompareLinks(name): POST "/admin/v1/buckets/{name}/links/compare",
+    CompareLinks(name; replicas): POST "/admin/v1/buckets/{name}/links/compare",
         () => DoneView, compare, accepted();
     /// Lists one page of the replicas that lost against a concurrent write here.
     ListConflicts(name; after, limit): GET "/admin/v1/buckets/{name}/conflicts",
@@ -169,8 +169,13 @@ async fn retry(catalog: &Catalog, call: &Call<api::RetryLinks>) -> Reply<DoneVie
 }
 
 async fn compare(catalog: &Catalog, call: &Call<api::CompareLinks>) -> Reply<DoneView> {
+    let kind = match call.params.replicas.as_deref() {
+        None | Some("false") => Comparison::Own,
+        Some("true") => Comparison::WithReplicas,
+        Some(_) => return Err(AdminError::invalid("`replicas` must be true or false")),
+    };
     for route in routes_of(catalog, &call.params.name).await? {
-        catalog.metadata.compare_route(route.id).await?;
+        catalog.metadata.compare_route(route.id, kind).await?;
     }
     done(format!(
         "comparing bucket {} with its destinations",

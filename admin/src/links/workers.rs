@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{Import, ImportPhase};
-use holdfast_metadata::links::{Link, Route, RoutePlan};
+use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
 use holdfast_replication::{Advance, Progress, WorkError, Worker};
 use uuid::Uuid;
@@ -183,13 +183,15 @@ impl Worker for LinkWorker {
         self.jobs
             .keep_only(&routes.iter().map(|it| (it.id, settings(it))).collect());
         let now_ms = self.metadata.now_ms();
-        for route in routes {
+        for route in routes.into_iter().filter(|it| !it.plan.is_disabled()) {
             // Not a mirror: its source may be in use again.
             if !route.is_comparing
                 && !route.plan.is_mirror()
                 && route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS
             {
-                self.metadata.compare_route(route.id).await?;
+                self.metadata
+                    .compare_route(route.id, Comparison::Own)
+                    .await?;
             }
             if route.is_comparing
                 || route.error.is_some()

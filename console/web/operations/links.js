@@ -54,6 +54,13 @@ function importsCard(imports) {
       ["Progress", advance, "number"],
     ], imports),
     imports.map((it) => trouble(it.bucket, it.error, it.problems, it.first_problems)),
+    imports.filter((it) => it.deleted_at_source).map((it) =>
+      notice(
+        "info",
+        it.bucket,
+        `The source has deleted ${count(it.deleted_at_source, "version")} after the copy: kept here.`,
+      )
+    ),
   );
 }
 
@@ -68,7 +75,7 @@ function routesCard(routes) {
     null,
     table([
       ["Bucket", (it) => name(it.bucket), "main"],
-      ["Destination", (it) => name(it.destination)],
+      ["Destination", (it) => [name(it.destination), it.is_mirror && " (mirror)"]],
       ["State", state],
       ["Pending", (it) => number(it.pending), "number wide"],
       ["Failed", (it) => number(it.failed), "number wide"],

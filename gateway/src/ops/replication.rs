@@ -19,7 +19,7 @@ impl Handler {
     ) -> Result<(), S3Error> {
         let target = Target::bucket(&input.bucket);
         let bucket = self.bucket(&input.bucket).await?;
-        for route in &input.routes {
+        for route in input.routes.iter().filter(|it| !it.is_disabled()) {
             self.check_route_to(&input.bucket, &route.destination)
                 .await?;
         }

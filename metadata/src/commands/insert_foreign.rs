@@ -16,9 +16,9 @@ use crate::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId, Origin};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::forks::inherited_uid;
-use crate::sql::{Counts, Reads, Tx, Writes, values};
+use crate::sql::{Counts, Reads, Tx, Writes};
 use crate::tables::copies::{self, Policies};
-use crate::tables::versions;
+use crate::tables::{heads, versions};
 use crate::{imports, links};
 
 type Result<T> = std::result::Result<T, MetadataError>;
@@ -135,7 +135,14 @@ impl Apply for InsertForeign {
                 links::place::find(tx, writing, foreign, origin).await?
             }
         };
-        advance_clock(tx, &writing, foreign.last_modified_ms).await?;
+        if foreign.last_modified_ms >= writing.head.last_modified_ms {
+            tx.execute_statement(&heads::advance_clock(
+                bucket.id,
+                key,
+                foreign.last_modified_ms,
+            ))
+            .await?;
+        }
         writing.head.last_modified_ms = foreign.last_modified_ms;
 
         let policies = Policies::fetch(tx).await?;
@@ -190,16 +197,6 @@ impl Apply for InsertForeign {
         publication.check(tx, &mut changed).await?;
         Ok(published)
     }
-}
-
-/// Dates the key's next write after the foreign version, whatever this store's clock says.
-async fn advance_clock(tx: &mut Tx<'_>, writing: &Writing<'_>, past_ms: u64) -> Result<()> {
-    if past_ms >= writing.head.last_modified_ms {
-        let sql = "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2";
-        tx.execute(sql, values![writing.bucket.id.0, writing.key, past_ms + 1])
-            .await?;
-    }
-    Ok(())
 }
 
 impl Slot {

@@ -85,6 +85,10 @@ impl<'c> KeyChange<'c> {
             }
         }
         let now_ms = head.last_modified_ms;
+        // Other stores order the key's versions by date, so no two may have the same.
+        if bucket.history.has_routes {
+            updates.push(heads::advance_clock(bucket.id, key, now_ms));
+        }
         if let Some(stays) = stays {
             let due_ms = dating.of_replaced(key, stays, now_ms);
             updates.push(versions::make_noncurrent(&stays.uid, now_ms, due_ms));

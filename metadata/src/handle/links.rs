@@ -10,7 +10,8 @@ use crate::links::queue::{self, Feed, QueueCompared, Visit};
 use crate::links::registry::{self, PutLink, RemoveLink};
 use crate::links::routes::{self, Prune, RouteChange};
 use crate::links::{
-    Conflict, Link, LinkSettings, QueuedKey, Receipt, Route, RouteStatus, place, status,
+    Comparison, Conflict, Link, LinkSettings, MirroredKey, QueuedKey, Receipt, Route, RouteStatus,
+    place, status,
 };
 use crate::model::{BucketId, Version};
 use crate::regions::Replication;
@@ -64,6 +65,11 @@ impl Metadata {
         query!(self.reader(Lookup), status::of_version(version))
     }
 
+    /// `None` while the mirror of the bucket's import may still change the key at the source.
+    pub async fn mirrored_key(&self, bucket: BucketId, key: &[u8]) -> Result<Option<MirroredKey>> {
+        query!(self.snapshot, status::mirrored(bucket, key))
+    }
+
     /// The first keys that a route has set aside, each with its last error.
     pub async fn failed_keys(&self, route: Uuid, limit: usize) -> Result<Vec<(Vec<u8>, String)>> {
         query!(self.reader, status::failed_keys(&route, limit))
@@ -80,8 +86,8 @@ impl Metadata {
     }
 
     /// Starts to compare all keys with the destination.
-    pub async fn compare_route(&self, route: Uuid) -> Result<()> {
-        self.run(RouteChange::Compare(route)).await
+    pub async fn compare_route(&self, route: Uuid, kind: Comparison) -> Result<()> {
+        self.run(RouteChange::Compare(route, kind)).await
     }
 
     /// Makes up to 10,000 keys due that are set aside.

@@ -9,9 +9,10 @@ pub(crate) mod place;
 pub(crate) mod queue;
 pub(crate) mod registry;
 pub(crate) mod routes;
+mod starts;
 pub(crate) mod status;
 
 pub use model::{
-    Conflict, Destination, Link, LinkRule, LinkSettings, QueuedKey, Receipt, Route, RoutePlan,
-    RouteStatus,
+    Comparison, Conflict, Destination, Link, LinkRule, LinkSettings, MirroredKey, QueuedKey,
+    Receipt, Route, RoutePlan, RouteStatus,
 };

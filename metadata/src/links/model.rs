@@ -6,8 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::foreign::Provenance;
-use crate::model::{BucketId, LockState, Version, VersionLock};
+use crate::model::{BucketId, Encryption, LockState, Retention, Version, VersionLock};
 
 /// Another S3 service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +57,7 @@ impl fmt::Display for Destination {
     }
 }
 
-/// An enabled replication rule that names another bucket.
+/// A replication rule that names another bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRule {
     /// Keys that begin with this.
@@ -73,6 +72,20 @@ pub struct LinkRule {
     pub objective_seconds: Option<u64>,
     /// Only versions from this time on. Any value stands for the time at which the rule is first stored.
     pub from_ms: Option<u64>,
+    /// Objects with SSE-KMS are left out.
+    pub skips_kms: bool,
+    /// It sends nothing, but keeps its start and the route's receipts.
+    pub is_disabled: bool,
+}
+
+impl LinkRule {
+    pub(super) fn selects(&self, key: &[u8], tags: &BTreeMap<String, String>) -> bool {
+        key.starts_with(self.prefix.as_bytes())
+            && self
+                .tags
+                .iter()
+                .all(|(name, value)| tags.get(name) == Some(value))
+    }
 }
 
 /// What a bucket sends to one destination.
@@ -91,38 +104,61 @@ impl RoutePlan {
         self.rules.is_empty()
     }
 
-    /// The rule by which a version is sent. A replica is never sent on, so routes can form a cycle.
+    /// Whether all its rules are disabled.
+    #[must_use]
+    pub fn is_disabled(&self) -> bool {
+        !self.is_mirror() && self.enabled_rules().next().is_none()
+    }
+
+    fn enabled_rules(&self) -> impl Iterator<Item = &LinkRule> {
+        self.rules.iter().filter(|it| !it.is_disabled)
+    }
+
+    /// The enabled rules whose filters match, whatever the version's date and origin.
+    pub fn matching(&self, version: &Version) -> impl Iterator<Item = &LinkRule> {
+        let has_kms = matches!(version.attributes.encryption, Some(Encryption::Kms(_)));
+        self.enabled_rules().filter(move |it| {
+            it.selects(&version.key, &version.attributes.tags) && !(has_kms && it.skips_kms)
+        })
+    }
+
+    /// The rule by which a version is sent. A replica is not sent on, so routes can form a cycle.
     #[must_use]
     pub fn rule_for(&self, version: &Version) -> Option<&LinkRule> {
-        let attributes = &version.attributes;
-        if version.replica_origin().is_some()
-            || attributes.provenance == Some(Provenance::Lifecycle)
-        {
+        if version.replica_origin().is_some() || version.is_expiry() {
             return None;
         }
-        let rule = self.rules.iter().find(|rule| {
-            version.key.starts_with(rule.prefix.as_bytes())
-                && rule
-                    .tags
-                    .iter()
-                    .all(|(key, value)| attributes.tags.get(key) == Some(value))
-                && rule.from_ms <= Some(version.last_modified_ms)
-        });
-        rule.filter(|rule| {
-            !version.is_delete_marker
-                || rule
-                    .deletes_from_ms
-                    .is_some_and(|ms| ms <= version.last_modified_ms)
+        let at_ms = version.last_modified_ms;
+        let rule = self.matching(version).find(|it| it.from_ms <= Some(at_ms));
+        rule.filter(|it| {
+            !version.is_delete_marker || it.deletes_from_ms.is_some_and(|ms| ms <= at_ms)
         })
     }
 
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.is_mirror()
             || self
-                .rules
-                .iter()
+                .enabled_rules()
                 .any(|rule| key.starts_with(rule.prefix.as_bytes()))
     }
+}
+
+/// What a comparison sends if the destination lacks it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comparison {
+    /// Versions that were written here.
+    Own = 1,
+    /// Replicas too, for a Holdfast that has lost its own writes. The numbers are stored, and combined with `|`.
+    WithReplicas = 3,
+}
+
+/// A key for which the mirror of an import has nothing to send.
+#[derive(Debug, PartialEq, Eq)]
+pub struct MirroredKey {
+    /// The ETag that the source should have; `None` if the key is deleted.
+    pub etag: Option<String>,
+    /// Changes with every write to the key.
+    pub(crate) sequence: Option<u64>,
 }
 
 /// A row of `link_routes`.
@@ -170,6 +206,8 @@ pub struct QueuedKey {
     pub is_changed: bool,
     /// Whether its receipts are to be checked at the destination.
     pub is_compared: bool,
+    /// Whether its replicas are to be sent too.
+    pub sends_replicas: bool,
     pub(crate) stamp: u64,
     pub(crate) attempts: u32,
 }
@@ -188,6 +226,9 @@ pub struct Receipt {
     /// Its lock.
     #[serde(skip_serializing_if = "LockState::is_empty")]
     pub lock: LockState,
+    /// Its retention there, if that is stronger than in `lock`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_retention: Option<Retention>,
     /// It is not there and can't be sent, because it would hide a newer version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_skipped: bool,

@@ -1,9 +1,10 @@
 //! The place of a replica among the versions of its key.
 //!
-//! Last-Modified is a hybrid logical clock for each key: it never goes back, and a write here is dated after every
-//! replica that has arrived. Versions are ordered by it, then by origin, then as their origin sent them. So stores that
+//! Last-Modified is a hybrid logical clock for each key: in a bucket with routes, a write is dated after every
+//! version that is here. Versions are ordered by it, then by origin, then as their origin sent them. So stores that
 //! have the same versions have them in the same order.
 
+use holdfast_types::ClusterId;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -36,11 +37,10 @@ pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Stri
         )
         .await?;
     let fixed: serde_json::Value = row.map(|row| row.json(0)).transpose()?.unwrap_or_default();
-    Ok(format!(
-        "{}/{}",
-        fixed["cluster"].as_str().unwrap_or_default(),
-        bucket.0
-    ))
+    // In the form of `x-amz-id-2`, so that a link to this store itself can be noticed.
+    let cluster =
+        serde_json::from_value::<ClusterId>(fixed["cluster"].clone()).map(|it| it.to_string());
+    Ok(format!("{}/{}", cluster.unwrap_or_default(), bucket.0))
 }
 
 /// `PreconditionFailed` if the key already has the version.
@@ -60,12 +60,17 @@ pub(crate) async fn find(
     {
         older = versions::next_older(tx, bucket, key, tied.sequence, at_ms).await?;
     }
-    let floor = older.map_or(0, |it| it.sequence);
-    let newer = versions::next_newer(tx, bucket, key, floor).await?;
+    let mut floor = older.map_or(0, |it| it.sequence);
+    let mut newer = versions::next_newer(tx, bucket, key, floor).await?;
+    // The marker of a lifecycle rule is not replicated, so it must hide only the version that has expired.
+    while let Some(marker) = newer.take_if(|it| it.is_expiry()) {
+        floor = marker.sequence;
+        newer = versions::next_newer(tx, bucket, key, floor).await?;
+    }
     let Some(newer) = newer.filter(|_| !mutant::active(Mutant::LastArrivalWins)) else {
         return Ok(Slot::Logged);
     };
-    if origin_of(&newer) != origin {
+    if origin_of(&newer) != origin && origin != own {
         let sql = "INSERT INTO link_conflicts (bucket_id, uid, key, loser, winner, at_ms) VALUES ($1, $2, $3, $4, $5, $6)";
         let now_ms = tx.now_ms();
         tx.execute(

@@ -10,7 +10,7 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::routes::{self, RouteChange};
-use super::{QueuedKey, Receipt, Route};
+use super::{Comparison, QueuedKey, Receipt, Route};
 use crate::commands::change_log::{PassChanges, read_consumer};
 use crate::commands::{Apply, json, notifications};
 use crate::error::MetadataError;
@@ -75,7 +75,7 @@ impl Apply for Feed {
             let keys = own
                 .map(|it| (it.key.clone(), Some(it.at_ms.min(now_ms))))
                 .collect();
-            enqueue(tx, &route.id, keys).await?;
+            enqueue(tx, &route.id, keys, 0).await?;
         }
         if let Some(last) = changes.last() {
             PassChanges {
@@ -99,7 +99,9 @@ async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
     .await?;
     for route in routes::list(tx, None).await? {
         if !mutant::active(Mutant::LinkIgnoresGap) {
-            RouteChange::Compare(route.id).apply(tx).await?;
+            RouteChange::Compare(route.id, Comparison::Own)
+                .apply(tx)
+                .await?;
         }
     }
     Ok(())
@@ -110,6 +112,7 @@ async fn enqueue(
     tx: &mut Tx<'_>,
     route: &Uuid,
     keys: BTreeMap<Vec<u8>, Option<u64>>,
+    comparison: u64,
 ) -> Result<()> {
     static SQL: ListSql = ListSql::new(
         &[
@@ -117,11 +120,11 @@ async fn enqueue(
             Column::Number("at_ms"),
             Column::Number("compares"),
         ],
-        "INSERT INTO link_queue (route_id, key, stamp, changed_ms, is_compared, due_ms, attempts) \
+        "INSERT INTO link_queue (route_id, key, stamp, changed_ms, comparison, due_ms, attempts) \
          SELECT $2, wanted, $3, at_ms, compares, $3, 0 FROM listed WHERE true \
          ON CONFLICT (route_id, key) DO UPDATE SET stamp = link_queue.stamp + 1, \
          changed_ms = COALESCE(link_queue.changed_ms, excluded.changed_ms), \
-         is_compared = link_queue.is_compared | excluded.is_compared, \
+         comparison = link_queue.comparison | excluded.comparison, \
          due_ms = CASE WHEN link_queue.due_ms < $3 THEN link_queue.due_ms ELSE $3 END",
     );
     if keys.is_empty() {
@@ -129,7 +132,7 @@ async fn enqueue(
     }
     let keys = list(
         keys.iter()
-            .map(|(key, at_ms)| (hex::encode(key), at_ms, u8::from(at_ms.is_none()))),
+            .map(|(key, at_ms)| (hex::encode(key), at_ms, comparison)),
     )?;
     let now_ms = tx.now_ms();
     tx.execute(SQL.text(tx.dialect()), values![&keys, route, now_ms])
@@ -146,7 +149,7 @@ impl Apply for QueueCompared {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let sql = "SELECT bucket_id, compare_after, plan FROM link_routes \
+        let sql = "SELECT bucket_id, compare_after, plan, comparison FROM link_routes \
                    WHERE route_id = $1 AND bucket_id IS NOT NULL AND compare_after IS NOT NULL FOR UPDATE";
         let Some(route) = tx.fetch_one(sql, values![&self.0]).await? else {
             return Ok(false);
@@ -159,7 +162,14 @@ impl Apply for QueueCompared {
                 values![route.signed(0)?, &route.bytes(1)?, ROWS_AT_ONCE],
             )
             .await?;
-        let from_ms = plan.rules.iter().map(|it| it.from_ms).min().flatten();
+        let comparison = route.number(3)?;
+        let from_ms = plan
+            .rules
+            .iter()
+            .map(|it| it.from_ms)
+            .min()
+            .flatten()
+            .filter(|_| comparison != Comparison::WithReplicas as u64);
         let mut keys = BTreeMap::new();
         for row in &rows {
             let key = row.bytes(0)?;
@@ -167,10 +177,10 @@ impl Apply for QueueCompared {
                 keys.insert(key, None);
             }
         }
-        enqueue(tx, &self.0, keys).await?;
+        enqueue(tx, &self.0, keys, comparison).await?;
         let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
             tx.execute(
-                "UPDATE link_routes SET compare_after = NULL WHERE route_id = $1",
+                "UPDATE link_routes SET compare_after = NULL, comparison = 0 WHERE route_id = $1",
                 values![&self.0],
             )
             .await?;
@@ -184,7 +194,7 @@ impl Apply for QueueCompared {
 
 /// The keys that have waited longest. None once the route's rules have changed.
 pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
-    let sql = "SELECT key, changed_ms, is_compared, stamp, attempts FROM link_queue \
+    let sql = "SELECT key, changed_ms, comparison, stamp, attempts FROM link_queue \
                WHERE route_id = $1 AND due_ms <= $2 ORDER BY due_ms LIMIT $3";
     let now_ms = tx.now_ms();
     let rows = tx.fetch(sql, values![&route.id, now_ms, limit]).await?;
@@ -200,7 +210,8 @@ pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<
             route: route.id,
             key: row.bytes(0)?,
             is_changed: row.optional_number(1)?.is_some(),
-            is_compared: row.truth(2)?,
+            is_compared: row.number(2)? != 0,
+            sends_replicas: row.number(2)? == Comparison::WithReplicas as u64,
             stamp: row.number(3)?,
             attempts: row.small(4)?,
         })

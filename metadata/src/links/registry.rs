@@ -5,7 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_sealing::MasterKey;
 
-use super::{Link, LinkSettings};
+use super::routes::{self, RouteChange};
+use super::{Comparison, Link, LinkSettings};
 use crate::commands::{Apply, json, oldest_binary, sealing};
 use crate::error::MetadataError;
 use crate::identity::PlainReason;
@@ -108,6 +109,23 @@ impl Apply for PutLink {
             MetadataError::conflict("the secret of a link is encrypted: first give all gateways and workers the same master key")
         })?;
         sealing::hold_key(tx, master.id().as_str()).await?;
+        // At another address the receipts may no longer be true.
+        if list(tx, Some(&self.name))
+            .await?
+            .iter()
+            .any(|it| it.settings.url != self.settings.url)
+        {
+            hold(tx, &self.name).await?;
+            for route in routes::list(tx, None).await? {
+                if route.plan.destination.link.as_ref() == Some(&self.name)
+                    && !route.plan.is_mirror()
+                {
+                    RouteChange::Compare(route.id, Comparison::Own)
+                        .apply(tx)
+                        .await?;
+                }
+            }
+        }
         let sealed = master.seal_secret(&owner(&self.name), &self.secret);
         let sql = "INSERT INTO links (name, detail, sealed_secret) VALUES ($1, $2, $3) \
                    ON CONFLICT (name) DO UPDATE SET detail = $2, sealed_secret = $3";

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::queue::CONSUMER;
-use super::{Route, RoutePlan, registry};
+use super::{Comparison, Route, RoutePlan, registry, starts};
 use crate::commands::{Apply, json, notifications, oldest_binary};
 use crate::error::MetadataError;
 use crate::imports::refuse_if_importing;
@@ -59,6 +59,7 @@ pub(crate) async fn replace(
         .await?
         .into_iter()
         .partition(|it| is_affected(&it.plan));
+    let mut has_routes = !others.is_empty();
     for plan in plans {
         if others
             .iter()
@@ -69,11 +70,24 @@ pub(crate) async fn replace(
                 "the import of bucket {name} still mirrors to {destination}"
             )));
         }
-        check(tx, bucket, plan).await?;
-        let before = old
-            .extract_if(.., |it| it.plan.destination == plan.destination)
-            .next();
-        store(tx, bucket.id, plan.clone(), before).await?;
+        let at = old
+            .iter()
+            .position(|it| it.plan.destination == plan.destination);
+        let (mut dated, start_ms) = (
+            plan.clone(),
+            tx.now_ms().saturating_sub(tx.dates_apart_ms()),
+        );
+        starts::inherit(
+            &mut dated.rules,
+            at.map_or(&[], |at| &old[at].plan.rules),
+            start_ms,
+        );
+        // Rules that were never enabled need no route.
+        if plan.is_mirror() || !dated.rules.is_empty() {
+            check(tx, bucket, plan).await?;
+            store(tx, bucket.id, dated, at.map(|at| old.remove(at))).await?;
+            has_routes = true;
+        }
     }
     for route in &old {
         tx.execute(
@@ -82,7 +96,6 @@ pub(crate) async fn replace(
         )
         .await?;
     }
-    let has_routes = !(plans.is_empty() && others.is_empty());
     set_flags(
         tx,
         bucket,
@@ -118,30 +131,15 @@ async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()>
 async fn store(
     tx: &mut Tx<'_>,
     bucket: BucketId,
-    mut plan: RoutePlan,
+    plan: RoutePlan,
     before: Option<Route>,
 ) -> Result<()> {
     let now_ms = tx.now_ms();
-    let start_ms = now_ms.saturating_sub(tx.dates_apart_ms());
-    let old_rules = before.iter().flat_map(|it| &it.plan.rules);
-    for rule in &mut plan.rules {
-        // A rule keeps the start of those that it overlaps, so that an edit drops nothing from the backlog.
-        let related = old_rules.clone().filter(|old| {
-            old.prefix.starts_with(&rule.prefix) || rule.prefix.starts_with(&old.prefix)
-        });
-        let earliest = related.clone().map(|old| old.from_ms.unwrap_or(0)).min();
-        rule.from_ms = rule.from_ms.map(|_| earliest.unwrap_or(start_ms));
-        // Enabling deletes does not apply earlier ones to a destination that has kept their objects.
-        let deletes = related
-            .map(|old| old.deletes_from_ms.unwrap_or(start_ms))
-            .min();
-        rule.deletes_from_ms = rule.deletes_from_ms.map(|_| deletes.unwrap_or(0));
-    }
     if before.as_ref().is_some_and(|it| it.plan == plan) {
         return Ok(());
     }
     let id = before.as_ref().map_or_else(Uuid::now_v7, |it| it.id);
-    let sql = "INSERT INTO link_routes (route_id, bucket_id, link, plan, compared_ms) VALUES ($1, $2, $3, $4, $5) \
+    let sql = "INSERT INTO link_routes (route_id, bucket_id, link, plan, compared_ms, comparison) VALUES ($1, $2, $3, $4, $5, 0) \
                ON CONFLICT (route_id) DO UPDATE SET plan = $4";
     tx.execute(
         sql,
@@ -157,7 +155,7 @@ async fn store(
     notifications::register(tx, CONSUMER).await?;
     // Finds the versions that the rules cover and that are older than the route.
     if !plan.is_mirror() {
-        RouteChange::Compare(id).apply(tx).await?;
+        RouteChange::Compare(id, Comparison::Own).apply(tx).await?;
     }
     Ok(())
 }
@@ -186,7 +184,7 @@ pub(crate) async fn refuse_if_any(
 /// A change to the state of one route.
 pub(crate) enum RouteChange {
     /// Starts a comparison from the first key.
-    Compare(Uuid),
+    Compare(Uuid, Comparison),
     /// Makes the keys that are set aside due.
     Retry(Uuid),
     SetError(Uuid, Option<String>),
@@ -200,9 +198,10 @@ impl Apply for RouteChange {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         let now_ms = tx.now_ms();
         match self {
-            Self::Compare(id) => {
-                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3 WHERE route_id = $1";
-                tx.execute(sql, values![id, &b""[..], now_ms]).await?
+            Self::Compare(id, kind) => {
+                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4 WHERE route_id = $1";
+                tx.execute(sql, values![id, &b""[..], now_ms, *kind as u64])
+                    .await?
             }
             Self::Retry(id) => {
                 let sql = "UPDATE link_queue SET due_ms = $2 WHERE route_id = $1 AND key IN \

@@ -3,9 +3,10 @@
 use uuid::Uuid;
 
 use super::queue::{self, CONSUMER};
-use super::{Conflict, Receipt, RouteStatus, routes};
+use super::{Conflict, MirroredKey, Receipt, RouteStatus, routes};
 use crate::error::MetadataError;
 use crate::model::{BucketId, MOST_COUNTED, Version};
+use crate::queries::versions;
 use crate::regions::Replication;
 use crate::sql::{Row, Tx, values};
 
@@ -13,7 +14,8 @@ type Result<T> = std::result::Result<T, MetadataError>;
 
 /// Changes that are still in the log count too. The transaction must see one snapshot.
 pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<RouteStatus>> {
-    let routes = routes::list(tx, only).await?;
+    let mut routes = routes::list(tx, only).await?;
+    routes.retain(|it| !it.plan.is_disabled());
     if routes.is_empty() {
         return Ok(Vec::new());
     }
@@ -56,14 +58,76 @@ pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result
     Ok(statuses)
 }
 
+/// For each route of a bucket: its plan, its receipt for a version, and the error of that version's key.
+const OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
+     (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
+     FROM link_routes AS routes WHERE bucket_id = $1";
+
+/// Whether a rule still has to send the version.
+pub(crate) async fn is_unsent(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
+    let Some(version) = versions::of_uid(tx, uid).await? else {
+        return Ok(false);
+    };
+    for row in tx
+        .fetch(OF_VERSION, values![version.bucket.0, &version.key, uid])
+        .await?
+    {
+        if row.optional_text(1)?.is_none()
+            && row
+                .json::<super::RoutePlan>(0)?
+                .rule_for(&version)
+                .is_some()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// `None` while the mirror may still change the key at the source. The transaction must see one snapshot.
+pub(crate) async fn mirrored(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+) -> Result<Option<MirroredKey>> {
+    let current = versions::next_older(tx, bucket, key, u64::MAX, u64::MAX)
+        .await?
+        .filter(|it| !it.is_delete_marker);
+    // The mirror is the only route of a bucket that is being imported.
+    let sql = "SELECT (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
+               (SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2), \
+               (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
+               FROM link_routes AS routes WHERE bucket_id = $1 \
+               AND NOT EXISTS (SELECT 1 FROM link_queue WHERE route_id = routes.route_id AND key = $2 AND error IS NULL) \
+               AND NOT EXISTS (SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND (transaction_id, change_number) > \
+               (SELECT transaction_id, change_number FROM change_consumers WHERE name = $4))";
+    let uid = current.as_ref().map_or(Uuid::nil(), |it| it.uid);
+    let Some(row) = tx
+        .fetch_one(sql, values![bucket.0, key, &uid, CONSUMER])
+        .await?
+    else {
+        return Ok(None);
+    };
+    let etag = match (row.optional_json::<Receipt>(0)?, current) {
+        (Some(receipt), _) => Some(receipt.etag),
+        (None, Some(current)) if current.is_imported() => Some(current.etag),
+        (None, None) if row.optional_text(2)?.is_none() => None,
+        (None, _) => return Ok(None),
+    };
+    Ok(Some(MirroredKey {
+        etag,
+        sequence: row.optional_number(1)?,
+    }))
+}
+
 /// The version's state on each route that sends it.
 pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<Replication>> {
-    let sql = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
-               (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
-               FROM link_routes AS routes WHERE bucket_id = $1";
     let mut states = Vec::new();
     for row in tx
-        .fetch(sql, values![version.bucket.0, &version.key, &version.uid])
+        .fetch(
+            OF_VERSION,
+            values![version.bucket.0, &version.key, &version.uid],
+        )
         .await?
     {
         let plan: super::RoutePlan = row.json(0)?;

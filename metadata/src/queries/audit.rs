@@ -170,7 +170,10 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
             number > 1 && (last_modified_ms <= at_ms || last_modified_ms > now_ms)
         }
     };
-    let is_above_foreign = row.optional_uuid(30)?.is_some_and(|uid| is_inherited(&uid));
+    let has_foreign_date = [row.optional_uuid(0)?, row.optional_uuid(30)?]
+        .iter()
+        .flatten()
+        .any(is_inherited);
     let audit = VersionAudit {
         uid: row.uuid(0)?,
         at: VersionCursor {
@@ -190,8 +193,8 @@ fn read_version(row: &Row, bucket: BucketId, now_ms: u64) -> Result<VersionAudit
         is_altered: false,
         head,
         has_newer: row.number(15)? > sequence,
-        // Imported versions lie beneath newer ones, whatever their dates.
-        older_modified_ms: row.optional_small(16)?.filter(|_| !is_above_foreign),
+        // Imported versions lie beneath newer ones, and replicas above markers of lifecycle, whatever their dates.
+        older_modified_ms: row.optional_small(16)?.filter(|_| !has_foreign_date),
         slices: span(row, 17)?,
         bad_slices: row.number(20)?,
         object_parts: span(row, 21)?,

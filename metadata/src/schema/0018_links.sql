@@ -7,12 +7,14 @@ CREATE TABLE links (
 
 -- A bucket and one of its destinations. `link` is NULL for a bucket of this store, and `plan` is JSON. `bucket_id`
 -- is NULL while the rows of a removed route are deleted. A comparison is running if `compare_after` is not NULL.
+-- `comparison` is then 1, or 3 if it sends replicas too. Its keys are queued with that number.
 CREATE TABLE link_routes (
     route_id {BYTES} NOT NULL PRIMARY KEY,
     bucket_id BIGINT,
     link TEXT {BINARY},
     plan TEXT NOT NULL,
     compare_after {BYTES},
+    comparison BIGINT NOT NULL,
     compared_ms BIGINT NOT NULL,
     error TEXT
 );
@@ -25,7 +27,7 @@ CREATE TABLE link_queue (
     key {BYTES} NOT NULL,
     stamp BIGINT NOT NULL,
     changed_ms BIGINT,
-    is_compared BIGINT NOT NULL,
+    comparison BIGINT NOT NULL,
     due_ms BIGINT NOT NULL,
     attempts BIGINT NOT NULL,
     error TEXT,

@@ -88,6 +88,14 @@ pub(crate) fn queue(bucket: BucketId, key: &[u8], now_ms: u64) -> Statement<'_> 
     )
 }
 
+/// Dates the key's next write after `past_ms`, whatever the clock says.
+pub(crate) fn advance_clock(bucket: BucketId, key: &[u8], past_ms: u64) -> Statement<'_> {
+    Statement::new(
+        "UPDATE heads SET last_modified_ms = $3 WHERE bucket_id = $1 AND key = $2 AND last_modified_ms < $3",
+        values![bucket.0, key, past_ms + 1],
+    )
+}
+
 /// When the first key of the queue was queued.
 pub(crate) async fn oldest_queued_ms(tx: &mut Tx<'_>) -> Result<Option<u64>, MetadataError> {
     let sql = "SELECT queued_ms FROM deleted_keys ORDER BY queued_ms LIMIT 1";

@@ -3,12 +3,14 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
+use holdfast_metadata::lifecycle::LifecycleTurn;
 use holdfast_metadata::links::{Destination, LinkRule, LinkSettings, QueuedKey, Route, RoutePlan};
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
 use holdfast_metadata::notification::LogBounds;
 use holdfast_sealing::Keyring;
 
 use super::invariants;
+use super::lifecycle::{DAY_MS, done, drops, set_rules};
 use super::secrets::rotate;
 use super::world::{HOUR_MS, World, query, region};
 
@@ -18,6 +20,7 @@ super::on_both! {
     replicas_have_one_order_however_they_arrive,
     a_key_that_changes_while_it_is_sent_stays_queued,
     a_route_that_fell_behind_the_log_compares_all_keys,
+    lifecycle_keeps_a_version_until_it_is_sent,
     the_secret_of_a_link_follows_the_master_key,
 }
 
@@ -237,6 +240,29 @@ async fn a_route_that_fell_behind_the_log_compares_all_keys(world: World) {
         .map(|it| (it.key, it.is_compared))
         .collect();
     assert_eq!(queued, [(b"k".to_vec(), true)]);
+}
+
+async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {
+    let route = add_route(&world).await;
+    set_rules(&world.metadata, "b", vec![drops(1, 0)]).await;
+    change(&world, 1).await;
+    change(&world, 2).await;
+    let queued = due(&world, &route).await.remove(0);
+    let (versions, _) = world
+        .metadata
+        .queued_key_state(route.bucket, &queued)
+        .await
+        .unwrap();
+    assert!(versions[0].last_modified_ms < versions[1].last_modified_ms);
+    world.clock.advance_ms(2 * DAY_MS);
+    assert_eq!(done(&world).await, [LifecycleTurn::Locked]);
+    world
+        .metadata
+        .set_receipt(&queued, versions[0].uid, Some(Default::default()))
+        .await
+        .unwrap();
+    world.clock.advance_ms(DAY_MS);
+    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
 }
 
 async fn the_secret_of_a_link_follows_the_master_key(world: World) {

@@ -13,16 +13,17 @@ use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest, ImportedKey};
 use holdfast_admin::iam::entities::{EntityKind, EntityView, IamKeyView};
 use holdfast_gateway::iam::KeyPair;
+use holdfast_identity::PolicyKind;
 use holdfast_identity::limits::{
     ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS,
 };
+use holdfast_identity::minio_policy::translate;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::ImportIamArgs;
 use super::minio_export::{Export, Group, Key, User};
-use super::minio_policy::translate;
 use super::report::{Remark, Report};
 use crate::admin::Admin;
 use crate::progress::{Position, Progress};
@@ -362,7 +363,7 @@ impl<'a> Importer<'a> {
         policy: &Value,
         max_chars: usize,
     ) -> anyhow::Result<Option<String>> {
-        let translation = translate(policy, max_chars)?;
+        let translation = translate(policy, PolicyKind::Identity, max_chars)?;
         if !translation.dropped.is_empty() {
             self.note(
                 entry,

@@ -2,7 +2,6 @@
 
 mod iam;
 mod minio_export;
-mod minio_policy;
 mod report;
 mod start;
 mod steps;

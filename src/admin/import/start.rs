@@ -87,10 +87,10 @@ impl Admin {
                 outcomes.len() as u64,
                 buckets.len() as u64,
             ));
-            let is_repeated = known
-                .iter()
-                .any(|it| it.bucket == *bucket && it.link.as_ref() == Some(&new.link))
-                && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror) == new.mirror_back;
+            let is_repeated = known.iter().any(|it| {
+                it.bucket == *bucket && it.link.as_ref().is_none_or(|link| *link == new.link)
+            }) && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror)
+                == new.mirror_back;
             let started = match is_repeated {
                 true => Ok(vec!["its import was started earlier".to_owned()]),
                 false => self

@@ -1,5 +1,6 @@
 //! The steps of an import after its start. The server does the work: these commands order it and wait.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -13,6 +14,7 @@ use holdfast_metadata::imports::ImportPhase;
 use super::Buckets;
 use crate::admin::link::problem_lines;
 use crate::admin::show::headed;
+use crate::admin::snapshots::text::printable;
 use crate::admin::{Admin, done};
 use crate::progress::{Position, Progress};
 
@@ -80,6 +82,9 @@ impl Admin {
         order: ImportOrder,
         goal: ImportPhase,
     ) -> anyhow::Result<()> {
+        if buckets.all {
+            self.warn_of_other_buckets().await?;
+        }
         let buckets = self
             .chosen(buckets, |it| it.phase != ImportPhase::Finished)
             .await?;
@@ -97,6 +102,25 @@ impl Admin {
         Ok(())
     }
 
+    /// A source may have buckets that were created after the start.
+    async fn warn_of_other_buckets(&self) -> anyhow::Result<()> {
+        let imports = self.imports_of(&[]).await?.imports;
+        for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
+            let mut others = self
+                .fetch(api::ListLinkBuckets::new(link).request())
+                .await?
+                .buckets;
+            others.retain(|name| imports.iter().all(|it| it.bucket != *name));
+            if !others.is_empty() {
+                eprintln!(
+                    "warning: these buckets of {link} have no import: {}. `holdfast admin import start` adds them",
+                    printable(&others.join(", "))
+                );
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn stop_imports(&self, buckets: Buckets, yes: bool) -> anyhow::Result<()> {
         let buckets = self.chosen(buckets, |_| true).await?;
         if let Some(open) = self
@@ -108,7 +132,7 @@ impl Admin {
         {
             bail!(
                 "nothing was changed: the import of bucket {} is not finished. With --yes, objects that have not arrived \
-                 disappear from it, and writes that were not mirrored stay only here",
+                 disappear from it, COMPLIANCE locks stay GOVERNANCE, and writes that were not mirrored stay only here",
                 open.bucket
             );
         }
@@ -155,7 +179,7 @@ impl Admin {
         progress.stop();
         self.order_imports(&buckets, ImportOrder::Stop).await?;
         let text = format!(
-            "the source has the current objects of {}: point the clients at it again",
+            "the source has the current objects of {}: point all clients at it now. Buckets that were created here were not sent",
             buckets.join(", ")
         );
         self.print_value(&DoneView { done: text }, done)

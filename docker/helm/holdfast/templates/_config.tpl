@@ -35,7 +35,7 @@
   {{- $config = pick $config "storage_node" -}}
   {{- $own = dict "storage_node" (dict "node" "@POD_NAME@" "zone" .zone "region" $values.region "listen" "@ANY_IP@:9100" "drives" $drives) -}}
 {{- else if eq .component "worker" -}}
-  {{- $config = omit $config "storage_node" "kms" -}}
+  {{- $config = omit $config "storage_node" -}}
   {{- with $config.gateway -}}
     {{- $_ := set $config "gateway" (pick . "memory_budget_bytes") -}}
   {{- end -}}

@@ -3,6 +3,8 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
+use holdfast_s3_client::{ListRequest, Marker};
+use http::Method;
 
 use super::sync_key::{KeySync, Mode};
 use crate::ops::error::Target;
@@ -111,19 +113,13 @@ impl Gateway {
         Ok(parts)
     }
 
-    /// Imports the key's current version, or all.
-    async fn fetch_key(&self, bucket: BucketId, key: &str, is_current_only: bool) -> Result<()> {
-        let Some(source) = unless_ended(self.source(bucket).await)? else {
+    async fn fetch_key(&self, bucket: BucketId, key: &str, mode: Mode) -> Result<()> {
+        let Some(source) = &unless_ended(self.source(bucket).await)? else {
             return Ok(());
-        };
-        let mode = Mode {
-            repairs: true,
-            is_current_only,
-            ..Mode::default()
         };
         KeySync {
             gateway: self,
-            source: &source,
+            source,
             key,
             mode,
         }
@@ -132,13 +128,83 @@ impl Gateway {
         .map(drop)
     }
 
+    /// Imports the key again if its current version is an imported one that the source has replaced.
+    async fn refresh_key(&self, bucket: BucketId, key: &str) -> Result<()> {
+        let state = unless_ended(self.key_state(bucket, key).await)?.unwrap_or_default();
+        match state.versions.first() {
+            Some(current) if current.is_imported() => {
+                self.fetch_key(bucket, key, Mode::FETCH_CURRENT).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Imports a version again if its tags or its lock have changed at the source.
+    async fn refresh_description(&self, own: &Version, key: &str) -> Result<()> {
+        let refresh = async {
+            if self
+                .key_state(own.bucket, key)
+                .await?
+                .is_overridden(&own.version_id.0)
+            {
+                return Ok(());
+            }
+            let (source, mode) = (
+                &self.source(own.bucket).await?,
+                Mode {
+                    is_deep: true,
+                    ..Mode::FETCH_ALL
+                },
+            );
+            let sync = KeySync {
+                gateway: self,
+                source,
+                key,
+                mode,
+            };
+            if !sync
+                .is_described_by(own, source.open(Method::HEAD, own).await?.0)
+                .await?
+            {
+                Box::pin(sync.run(None)).await?;
+            }
+            Ok::<_, TransferError>(())
+        };
+        unless_ended(refresh.await).map(drop)
+    }
+
+    /// Refuses to mirror the object `a` while the import needs `a/b`, which MinIO would then no longer list.
+    pub(in crate::ops) async fn check_hides_no_keys(
+        &self,
+        bucket: BucketId,
+        key: &str,
+    ) -> Result<()> {
+        let Some(source) = unless_ended(self.source(bucket).await)? else {
+            return Ok(());
+        };
+        let below = ListRequest {
+            prefix: &format!("{key}/"),
+            limit: 2,
+            ..source.everything()
+        };
+        if source
+            .list(below, &Marker::default())
+            .await?
+            .keys
+            .is_empty()
+        {
+            return Ok(());
+        }
+        Err(TransferError::Refused("it would hide the source's folder of the same name, so it waits until the import is finished".to_owned()))
+    }
+
     /// Makes a key independent of the source, so that the import does not take a mirrored write for a new version.
     pub(in crate::ops) async fn detach_key(&self, bucket: &Bucket, key: &str) -> Result<()> {
         if unless_ended(self.key_state(bucket.id, key).await)?.is_none_or(|it| it.is_detached()) {
             return Ok(());
         }
         if bucket.versioning != Versioning::Unversioned {
-            self.fetch_key(bucket.id, key, false).await?;
+            self.fetch_key(bucket.id, key, Mode::FETCH_ALL).await?;
         }
         Ok(self
             .metadata
@@ -178,13 +244,14 @@ impl Handler {
         let (key, target) = (write.key(), Target::object(name, write.key(), None));
         match write {
             KeyWrite::Replace(_, Some(_), _) if bucket.versioning != Versioning::Unversioned => {
-                self.fetch_key(bucket.id, key.as_str(), false).await?;
+                self.fetch_key(bucket.id, key.as_str(), Mode::FETCH_ALL)
+                    .await?;
             }
             KeyWrite::Replace(_, _, WriteCondition::Always) if self.group.is_none() => {}
             KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
                 let found = self.find_at_source(bucket, key, None).await?;
                 let Some(found) = found.filter(|it| !it.version.is_delete_marker) else {
-                    return Ok(());
+                    return Ok(Box::pin(self.refresh_key(bucket.id, key.as_str())).await?);
                 };
                 // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
                 if let KeyWrite::Replace(_, _, condition) = write
@@ -194,12 +261,17 @@ impl Handler {
                         convert::stored_condition(condition).check_early(Some(&found.version));
                     checked.map_err(|error| target.error(error))?;
                 }
-                self.fetch_key(bucket.id, key.as_str(), true).await?;
+                self.fetch_key(bucket.id, key.as_str(), Mode::FETCH_CURRENT)
+                    .await?;
             }
             KeyWrite::Update(_, id) => {
-                if is_at_source(&self.find(name, key, id).await?.version) {
-                    self.fetch_key(bucket.id, key.as_str(), id.is_none())
-                        .await?;
+                let found = self.find(name, key, id).await?.version;
+                if is_at_source(&found) {
+                    let mode = id.map_or(Mode::FETCH_CURRENT, |_| Mode::FETCH_ALL);
+                    self.fetch_key(bucket.id, key.as_str(), mode).await?;
+                } else if found.is_imported() {
+                    Box::pin(self.refresh_key(bucket.id, key.as_str())).await?;
+                    Box::pin(self.refresh_description(&found, key.as_str())).await?;
                 }
                 let version = self.find(name, key, id).await?.version;
                 if version.is_imported() {

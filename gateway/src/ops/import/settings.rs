@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_identity::limits::BUCKET_POLICY_BYTES;
+use holdfast_identity::{PolicyKind, minio_policy};
 use holdfast_s3_client::xml;
 use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
@@ -68,6 +70,9 @@ const LEFT_BEHIND: [(&str, &str, &str); 3] = [
     ),
 ];
 
+/// For requests of which only the error matters.
+const ABSENT_KEY: &str = "holdfast-import-probe";
+
 #[derive(Default)]
 pub(super) struct Settings {
     operations: Vec<(&'static str, Operation)>,
@@ -110,6 +115,31 @@ impl Source {
             .any(|it| ["Enabled", "Suspended"].contains(&it.as_str())))
     }
 
+    /// A proxy may replace `Server`, so MinIO's own header for errors counts too.
+    async fn is_minio(&self) -> Result<bool> {
+        match self.request(Method::HEAD, ABSENT_KEY).send().await {
+            Err(error) if error.is_transient() => Err(error.into()),
+            Err(error) => Ok(error.header("x-minio-error-code").is_some()
+                || error
+                    .header("server")
+                    .is_some_and(|it| it.starts_with("MinIO"))),
+            Ok(_) => Ok(false),
+        }
+    }
+
+    /// Without the right to a subresource of objects, stores leave its headers out of a response and report no error.
+    async fn is_denied(&self, subresource: &str) -> Result<bool> {
+        match self
+            .request(Method::GET, ABSENT_KEY)
+            .query(subresource, "")
+            .send()
+            .await
+        {
+            Err(error) if error.is_transient() => Err(error.into()),
+            result => Ok(result.is_err_and(|it| it.status() == Some(403))),
+        }
+    }
+
     async fn operation(
         &self,
         name: &str,
@@ -119,6 +149,27 @@ impl Source {
         let Some(mut document) = self.setting(name, sign).await? else {
             return Ok(None);
         };
+        if kind == OperationKind::PutBucketPolicy && self.is_minio().await? {
+            let translate = || {
+                minio_policy::translate(
+                    &serde_json::from_str(&document)?,
+                    PolicyKind::Bucket,
+                    BUCKET_POLICY_BYTES,
+                )
+            };
+            match translate()
+                .map_err(|error| TransferError::Refused(error.to_string()))?
+                .document
+            {
+                Some(rewritten) => document = rewritten,
+                None => return Ok(None),
+            }
+        }
+        if kind == OperationKind::PutObjectLockConfiguration
+            && (self.is_denied("retention").await? || self.is_denied("legal-hold").await?)
+        {
+            return Err(TransferError::Refused("the key needs s3:GetObjectRetention and s3:GetObjectLegalHold, or objects would lose their locks".to_owned()));
+        }
         // MinIO's and AWS's additions, which leave the meaning of the rest unchanged.
         for element in [
             "ExcludedPrefixes",
@@ -186,6 +237,12 @@ impl Source {
                 _ => None,
             };
             settings.notes.extend(note.map(str::to_owned));
+        }
+        if self.is_denied("tagging").await? {
+            settings.notes.push(
+                "the key lacks s3:GetObjectTagging, so the tags of objects can't be imported"
+                    .to_owned(),
+            );
         }
         if self.is_unsorted {
             settings.notes.push("until the copy has ended, listings of more than 10,000 entries get 503: SeaweedFS does not sort its own".to_owned());

@@ -77,6 +77,11 @@ impl Source {
     }
 
     pub(super) async fn list(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page> {
+        // SeaweedFS would list `a/b` as `a//b`.
+        let mut folders = list.prefix.split('/').rev().skip(1);
+        if self.is_unsorted && folders.any(|it| matches!(it, "" | "." | "..")) {
+            return Ok(Page::default());
+        }
         match self.remote.client.list(list, from).await {
             // MinIO refuses names that it can't store, such as `a//b`.
             Err(error) if !list.prefix.is_empty() && is_invalid_name(&error) => Ok(Page::default()),
@@ -169,11 +174,12 @@ impl Source {
             Ok(response) => response,
             Err(error)
                 if error.status() == Some(404)
+                    && !error.may_be_from_proxy()
                     && error.header("x-amz-delete-marker") != Some("true") =>
             {
                 return Ok(None);
             }
-            // A delete marker, a name or an id that the source can't have, or SSE-C: a HEAD does not say which.
+            // A delete marker, a name or an id that the source can't have, SSE-C, or a proxy: a HEAD does not say which.
             Err(error) if matches!(error.status(), Some(400 | 404 | 405)) => {
                 let mut versions = self.versions_of(key).await?.into_iter();
                 return match versions.find(|it| id.is_none_or(|id| it.version_id.0 == id)) {
@@ -397,7 +403,7 @@ fn unreadable(error: Error) -> TransferError {
     match error.status() {
         Some(404) => TransferError::Changed,
         Some(400) => TransferError::Refused(format!(
-            "the source refuses to read it, as it does for SSE-C ({error}): copy it with a client that has its key"
+            "the source refuses to read it, as it does for SSE-C ({error}): copy it with a client that has its key, and with versioning then delete that version at the source"
         )),
         _ => error.into(),
     }

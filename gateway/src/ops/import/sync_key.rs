@@ -10,11 +10,11 @@ use http::Method;
 
 use super::source::Source;
 use crate::ops::Gateway;
-use crate::ops::remote::{Result, TransferError, retrying};
+use crate::ops::remote::{Description, Result, TransferError, retrying};
 use crate::s3::checksum::ChecksumHasher;
 use crate::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) struct Mode {
     /// Copies instead of reporting.
     pub(super) repairs: bool,
@@ -24,6 +24,21 @@ pub(super) struct Mode {
     pub(super) deletes: bool,
     pub(super) is_current_only: bool,
 }
+
+impl Mode {
+    pub(super) const FETCH_ALL: Self = Self {
+        repairs: true,
+        is_deep: false,
+        deletes: false,
+        is_current_only: false,
+    };
+    pub(super) const FETCH_CURRENT: Self = Self {
+        is_current_only: true,
+        ..Self::FETCH_ALL
+    };
+}
+
+const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
 
 /// What remains different.
 #[derive(Default)]
@@ -56,7 +71,7 @@ impl KeySync<'_> {
             }
             let state = self.gateway.key_state(self.source.bucket, self.key).await?;
             if state.is_detached() {
-                return Ok(Outcome::default());
+                return Box::pin(self.compare_mirrored()).await;
             }
             let outcome = self
                 .attempt(&self.source.versions_of(self.key).await?, &state)
@@ -79,7 +94,12 @@ impl KeySync<'_> {
     async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         if state.is_detached() {
-            return Ok(outcome);
+            return match current_object(at_source).map(|it| &it.etag)
+                == current_object(&state.versions).map(|it| &it.etag)
+            {
+                true => Ok(outcome),
+                false => Box::pin(self.compare_mirrored()).await,
+            };
         }
         let mut here: HashMap<_, _> = state
             .versions
@@ -99,10 +119,7 @@ impl KeySync<'_> {
                 .map(|it| it.last_modified_ms);
             if let Some(changed_ms) = replaced_ms.max(state.overrides.get(&id.0).copied()) {
                 if self.is_conflict(version, own, changed_ms) {
-                    let advice = "write or delete the key here again to decide";
-                    outcome.problem = Some(format!(
-                        "it was changed both here and directly at the source: {advice}"
-                    ));
+                    outcome.problem = Some(CONFLICT.to_owned());
                 }
                 if !own.is_some_and(Version::is_imported) {
                     continue;
@@ -132,11 +149,37 @@ impl KeySync<'_> {
         here.retain(|id, version| version.is_imported() && !state.is_overridden(&id.0));
         for deleted in here.into_values() {
             match self.mode.deletes {
+                // MinIO serves keys that it no longer lists.
+                true if self
+                    .source
+                    .find(self.key, Some(&deleted.version_id.0))
+                    .await?
+                    .is_some() => {}
                 true => self.gateway.metadata.retract_imported(deleted).await?,
                 false => outcome.deleted_at_source += 1,
             }
         }
         Ok(outcome)
+    }
+
+    /// Reports an object at the source that the mirror did not put there.
+    async fn compare_mirrored(&self) -> Result<Outcome> {
+        let read = || {
+            self.gateway
+                .metadata
+                .mirrored_key(self.source.bucket, self.key.as_bytes())
+        };
+        let Some(mirrored) = read().await? else {
+            return Ok(Outcome::default());
+        };
+        let at_source = self.source.versions_of(self.key).await?;
+        let differs = current_object(&at_source)
+            .is_some_and(|it| Some(&it.etag) != mirrored.etag.as_ref())
+            && read().await? == Some(mirrored);
+        Ok(Outcome {
+            problem: differs.then(|| CONFLICT.to_owned()),
+            deleted_at_source: 0,
+        })
     }
 
     /// Whether a client's change here hides a write to the source that it can't have been meant to replace.
@@ -167,12 +210,12 @@ impl KeySync<'_> {
         })
     }
 
-    async fn deep_difference(
+    /// Whether the metadata, the tags and the lock agree.
+    pub(super) async fn is_described_by(
         &self,
-        at_source: &Version,
         own: &Version,
-    ) -> Result<Option<&'static str>> {
-        let (mut description, theirs) = self.source.open(Method::GET, at_source).await?;
+        mut description: Description,
+    ) -> Result<bool> {
         if let Some(retention) = description
             .lock
             .retention
@@ -182,10 +225,18 @@ impl KeySync<'_> {
         {
             retention.mode = RetentionMode::Governance;
         }
-        if !description.has_metadata(&own.attributes)
-            || description.stored().tags != own.attributes.tags
-            || VersionLock::Known(description.lock) != own.lock
-        {
+        Ok(description.has_metadata(&own.attributes)
+            && description.stored().tags == own.attributes.tags
+            && VersionLock::Known(description.lock) == own.lock)
+    }
+
+    async fn deep_difference(
+        &self,
+        at_source: &Version,
+        own: &Version,
+    ) -> Result<Option<&'static str>> {
+        let (description, theirs) = self.source.open(Method::GET, at_source).await?;
+        if !self.is_described_by(own, description).await? {
             // A client may have changed them here, and the mirror there.
             if self
                 .gateway
@@ -204,6 +255,10 @@ impl KeySync<'_> {
         let (theirs, ours) = tokio::try_join!(checksum(theirs), checksum(ours))?;
         Ok((theirs != ours).then_some("its bytes differ"))
     }
+}
+
+fn current_object(newest_first: &[Version]) -> Option<&Version> {
+    newest_first.first().filter(|it| !it.is_delete_marker)
 }
 
 fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {

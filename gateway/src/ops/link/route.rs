@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use holdfast_metadata::links::{QueuedKey, Route};
 use holdfast_s3_client::{Request, Response};
 use http::Method;
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use super::visit::Visit;
@@ -29,6 +30,7 @@ pub(super) struct OpenRoute {
     pub(super) origin: Option<String>,
     /// Whether the destination is known not to read keys as paths.
     pub(super) has_literal_keys: bool,
+    has_default_kms: OnceCell<bool>,
 }
 
 impl Gateway {
@@ -67,17 +69,23 @@ impl OpenRoute {
             remote,
             origin: None,
             has_literal_keys: false,
+            has_default_kms: OnceCell::new(),
         };
         let response = open.probe().await?;
         open.has_literal_keys =
             response.headers.contains_key(REPLICA) || response.header("server") == Some("AmazonS3");
         if open.takes_replicas(&response) {
-            open.origin = Some(
-                open.gateway
-                    .metadata
-                    .replica_origin(open.route.bucket)
-                    .await?,
-            );
+            let origin = open
+                .gateway
+                .metadata
+                .replica_origin(open.route.bucket)
+                .await?;
+            if response.header("x-amz-id-2") == origin.split('/').next()
+                && open.route.plan.destination.bucket == open.route.name
+            {
+                return Err(TransferError::Refused("the destination is this bucket itself, or in a copy of this store: check the link's address".to_owned()));
+            }
+            open.origin = Some(origin);
         }
         Ok(open)
     }
@@ -88,11 +96,27 @@ impl OpenRoute {
             .request(method, &self.route.plan.destination.bucket, key)
     }
 
+    /// False also if the link's key may not read the setting.
+    pub(super) async fn has_default_kms(&self) -> Result<bool> {
+        let read = || async {
+            match self
+                .request(Method::GET, "")
+                .query("encryption", "")
+                .send()
+                .await
+            {
+                Err(error) if !error.is_transient() => Ok(false),
+                response => Ok(response?.text().await?.contains(">aws:kms")),
+            }
+        };
+        self.has_default_kms.get_or_try_init(read).await.copied()
+    }
+
     fn takes_replicas(&self, probed: &Response) -> bool {
         probed.header(REPLICA.as_str()) == Some("accepted") && !self.route.plan.is_mirror()
     }
 
-    async fn probe(&self) -> Result<Response> {
+    pub(super) async fn probe(&self) -> Result<Response> {
         let advice = match self
             .request(Method::HEAD, "")
             .header(REPLICA.as_str(), "probe")

@@ -14,8 +14,10 @@ use md5::{Digest, Md5};
 use super::receive::replica_header;
 use super::visit::Visit;
 use crate::ops::convert;
+use crate::ops::kms::context_json;
 use crate::ops::object_lock::shown_lock;
 use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, even_parts, retrying};
+use crate::s3::header;
 use crate::s3::op::ObjectLock;
 use crate::s3::xml::{self, XmlWriter};
 
@@ -50,7 +52,9 @@ impl Visit<'_> {
     fn publish(&self, method: Method, version: Option<&Version>) -> Request {
         let replica = version.zip(self.to.origin.as_deref());
         self.request(method, None)
-            .headers(replica.map(|(version, origin)| replica_header(version, origin)))
+            .headers(replica.map(|(version, origin)| {
+                replica_header(version, version.replica_origin().unwrap_or(origin))
+            }))
     }
 
     pub(super) async fn delete(&self, marker: Option<&Version>) -> Result<Receipt> {
@@ -60,7 +64,8 @@ impl Visit<'_> {
     }
 
     pub(super) async fn put(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
-        let headers = self.object_headers(version, class);
+        let mut headers = self.object_headers(version, class);
+        headers.extend(self.encryption_headers(version).await?);
         let parts = match version.parts {
             Some(count) => {
                 let parts = self
@@ -193,6 +198,29 @@ impl Visit<'_> {
         lock
     }
 
+    /// The destination's default KMS key comes first, then within this store the version's own, then SSE-S3.
+    async fn encryption_headers(&self, version: &Version) -> Result<Vec<(String, String)>> {
+        let method = |name: &str| (header::ENCRYPTION.to_string(), name.to_owned());
+        Ok(match &version.attributes.encryption {
+            None => Vec::new(),
+            Some(_) if self.to.has_default_kms().await? => Vec::new(),
+            Some(Encryption::Kms(kms)) if self.to.route.plan.destination.link.is_none() => {
+                let mut headers = vec![
+                    method("aws:kms"),
+                    (header::KMS_KEY_ID.to_string(), kms.key_id.clone()),
+                ];
+                if !kms.context.is_empty() {
+                    headers.push((
+                        header::ENCRYPTION_CONTEXT.to_string(),
+                        STANDARD.encode(context_json(&kms.context)),
+                    ));
+                }
+                headers
+            }
+            Some(_) => vec![method("AES256")],
+        })
+    }
+
     fn object_headers(&self, version: &Version, class: Option<&str>) -> Vec<(String, String)> {
         let (attributes, lock) = (&version.attributes, self.lock_of(version));
         let tags: Vec<_> = attributes
@@ -203,10 +231,6 @@ impl Visit<'_> {
         let optional = [
             ("x-amz-tagging", (!tags.is_empty()).then(|| tags.join("&"))),
             ("x-amz-storage-class", class.map(str::to_owned)),
-            (
-                "x-amz-server-side-encryption",
-                attributes.encryption.as_ref().map(|_| "AES256".to_owned()),
-            ),
             (
                 "x-amz-object-lock-mode",
                 lock.retention.map(|it| it.mode.as_str().to_owned()),
@@ -230,7 +254,7 @@ impl Visit<'_> {
     }
 
     /// Sends the tags and the lock where they differ from the receipt's. A retention is never made weaker.
-    pub(super) async fn update(&self, version: &Version, receipt: Receipt) -> Result<Receipt> {
+    pub(super) async fn update(&self, version: &Version, mut receipt: Receipt) -> Result<Receipt> {
         let (stored, lock) = (known_lock(version), self.lock_of(version));
         let put = |name| {
             self.request(Method::PUT, receipt.id.as_deref())
@@ -246,7 +270,18 @@ impl Visit<'_> {
             )
             .await?;
         }
-        let is_stronger = match (stored.retention, receipt.lock.retention) {
+        if let Some(hold) = lock
+            .legal_hold
+            .filter(|_| stored.legal_hold != receipt.lock.legal_hold)
+        {
+            send_document(
+                put("legal-hold"),
+                xml::object_lock::legal_hold_document(hold),
+            )
+            .await?;
+        }
+        let there = receipt.kept_retention.or(receipt.lock.retention);
+        let is_stronger = match (stored.retention, there) {
             (Some(new), Some(old)) => {
                 new != old
                     && new.until_ms >= old.until_ms
@@ -261,16 +296,9 @@ impl Visit<'_> {
             )
             .await?;
         }
-        if let Some(hold) = lock
-            .legal_hold
-            .filter(|_| stored.legal_hold != receipt.lock.legal_hold)
-        {
-            send_document(
-                put("legal-hold"),
-                xml::object_lock::legal_hold_document(hold),
-            )
-            .await?;
-        }
+        receipt.kept_retention = there
+            .filter(|_| !is_stronger || lock.retention.is_none())
+            .filter(|it| Some(*it) != stored.retention);
         Ok(Self::with_state_of(version, receipt))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{QueuedKey, Receipt};
-use holdfast_metadata::model::{Encryption, Version};
+use holdfast_metadata::model::{Encryption, Version, Versioning};
 use holdfast_s3_client::{Request, Response};
 use http::Method;
 use uuid::Uuid;
@@ -46,6 +46,11 @@ impl Visit<'_> {
                 return Ok(());
             }
             if bucket.history.is_importing {
+                if !self.to.has_literal_keys
+                    && versions.last().is_some_and(|it| !it.is_delete_marker)
+                {
+                    Box::pin(self.handler.check_hides_no_keys(bucket.id, self.key)).await?;
+                }
                 Box::pin(self.handler.detach_key(bucket, self.key)).await?;
                 versions = read().await?.0;
             }
@@ -67,6 +72,20 @@ impl Visit<'_> {
         let Some(object) = current.filter(|it| !it.is_delete_marker) else {
             return self.delete_current().await.map(drop);
         };
+        // Only its tags were changed here, which must not undo a write to the source.
+        if object.is_imported()
+            && self.bucket.bucket.versioning != Versioning::Enabled
+            && object.version_id.is_null()
+            && self
+                .head(None)
+                .await?
+                .is_some_and(|it| Self::receipt_of(&it).etag != object.etag)
+        {
+            return Err(TransferError::Refused(
+                "it was overwritten directly at the source: write the key here again to decide"
+                    .to_owned(),
+            ));
+        }
         let receipt = self.deliver(object, None, &Receipts::new()).await?;
         self.store(object.uid, Some(self.update(object, receipt).await?))
             .await
@@ -76,27 +95,26 @@ impl Visit<'_> {
     async fn replicate(&self, versions: &[Version], receipts: &mut Receipts) -> Result<()> {
         let plan = &self.to.route.plan;
         let is_ordered_there = self.to.origin.is_some();
-        let newest_sent = versions
-            .iter()
-            .rposition(|it| receipts.get(&it.uid).is_some_and(|it| !it.is_skipped));
-        let mut refusal = None;
+        let last_sent = newest_sent(versions, receipts);
+        self.forget_lost(versions, receipts).await?;
+        let (newest_there, mut refusal) = (newest_sent(versions, receipts), None);
         for (index, version) in versions.iter().enumerate() {
             let Some(rule) = plan.rule_for(version) else {
+                if self.queued.sends_replicas
+                    && is_ordered_there
+                    && version.replica_origin().is_some()
+                    && let Some(rule) = plan.matching(version).next()
+                {
+                    Box::pin(self.deliver(version, rule.class.as_deref(), receipts)).await?;
+                }
                 continue;
             };
-            let can_be_sent = is_ordered_there || Some(index) >= newest_sent;
+            let can_be_sent = is_ordered_there || Some(index) >= newest_there;
             let stored = receipts.get(&version.uid).cloned();
-            let is_valid = match &stored {
-                // At a destination without versions, only the newest can be checked.
-                Some(receipt)
-                    if self.queued.is_compared && (can_be_sent || receipt.id.is_some()) =>
-                {
-                    self.is_there(version, receipt).await?
-                }
-                stored => stored.is_some(),
-            };
+            let is_valid = stored.as_ref().is_some_and(|it| !it.is_skipped);
             let receipt = match stored.clone().filter(|_| is_valid) {
-                Some(receipt) if can_be_sent || receipt.id.is_some() => {
+                // Without an id, only the newest can be addressed.
+                Some(receipt) if receipt.id.is_some() || Some(index) == last_sent => {
                     self.update(version, receipt).await
                 }
                 Some(replaced) => Ok(Self::with_state_of(version, replaced)),
@@ -118,18 +136,45 @@ impl Visit<'_> {
                     receipts.insert(version.uid, receipt);
                 }
                 // A version that can never be sent, or only lacks an update, does not hold up the newer ones.
-                Err(error) if is_valid || matches!(error, TransferError::Refused(_)) => {
-                    refusal = Some(error)
-                }
-                Err(error) => {
-                    if stored.is_some() {
-                        self.store(version.uid, None).await?;
-                    }
-                    return Err(error);
-                }
+                Err(error) if is_valid || error.is_permanent() => refusal = Some(error),
+                Err(error) => return Err(error),
             }
         }
         refusal.map_or(Ok(()), Err)
+    }
+
+    /// Removes the receipts of versions that the destination turns out to lack.
+    async fn forget_lost(&self, versions: &[Version], receipts: &mut Receipts) -> Result<()> {
+        let newest = newest_sent(versions, receipts).map(|index| versions[index].uid);
+        let sent: Vec<_> = versions
+            .iter()
+            .filter(|it| receipts.contains_key(&it.uid))
+            .collect();
+        // A destination without versions may still show one that was deleted here.
+        let has_deleted = sent.len() < receipts.len();
+        let (mut lost, mut has_object) = (Vec::new(), false);
+        for version in &sent {
+            let receipt = &receipts[&version.uid];
+            let is_checked = match receipt.id {
+                Some(_) => self.queued.is_compared,
+                None => Some(version.uid) == newest && (self.queued.is_compared || has_deleted),
+            };
+            if is_checked && !self.is_there(version, receipt).await? {
+                lost.push(*version);
+            } else {
+                has_object |= !version.is_delete_marker && !receipt.is_skipped;
+            }
+        }
+        // If all its objects are gone, the key's whole history can be sent in order.
+        for version in if has_object || lost.is_empty() {
+            lost
+        } else {
+            sent
+        } {
+            receipts.remove(&version.uid);
+            self.store(version.uid, None).await?;
+        }
+        Ok(())
     }
 
     async fn store(&self, uid: Uuid, receipt: Option<Receipt>) -> Result<()> {
@@ -149,15 +194,26 @@ impl Visit<'_> {
     /// `None` if there is no such object.
     async fn head(&self, id: Option<&str>) -> Result<Option<Response>> {
         match self.request(Method::HEAD, id).send().await {
-            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(None),
+            // An id can be that of the link's previous address, which this store finds invalid.
+            Err(error)
+                if matches!(
+                    (error.status(), id),
+                    (Some(404 | 405), _) | (Some(400), Some(_))
+                ) =>
+            {
+                if error.may_be_from_proxy() {
+                    self.to.probe().await?;
+                }
+                Ok(None)
+            }
             response => Ok(Some(response?)),
         }
     }
 
     async fn is_there(&self, version: &Version, receipt: &Receipt) -> Result<bool> {
-        if version.is_delete_marker || receipt.is_skipped {
+        if version.is_delete_marker {
             // A Holdfast ignores a marker that it has. Elsewhere, another delete could hide someone else's write.
-            return Ok(self.to.origin.is_none() && !receipt.is_skipped);
+            return Ok(self.to.origin.is_none());
         }
         Ok(self.head(receipt.id.as_deref()).await?.is_some_and(|it| {
             it.number("content-length") == Some(version.size)
@@ -270,4 +326,10 @@ impl Visit<'_> {
             ..receipt
         }))
     }
+}
+
+fn newest_sent(versions: &[Version], receipts: &Receipts) -> Option<usize> {
+    versions
+        .iter()
+        .rposition(|it| receipts.get(&it.uid).is_some_and(|it| !it.is_skipped))
 }

@@ -30,7 +30,10 @@ impl Description {
         let (mut attributes, lock) = parse::described_object(&Headers::unchecked(headers.clone()))?;
         if text("x-amz-tagging-count").is_some_and(|count| count != "0") {
             let document = get.query("tagging", "").send().await?.text().await?;
-            attributes.tags = TagSet::new(xml::tags(&document)?, Tagged::Object)?;
+            let mut tags = xml::tags(&document)?;
+            // Reserved here, as at AWS.
+            tags.retain(|(key, _)| !key.to_ascii_lowercase().starts_with("aws:"));
+            attributes.tags = TagSet::new(tags, Tagged::Object)?;
         }
         let checksum = headers.keys().find_map(|name| {
             Checksum::parse(

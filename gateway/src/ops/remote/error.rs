@@ -27,6 +27,14 @@ pub enum TransferError {
 }
 
 impl TransferError {
+    /// Whether the same transfer will certainly fail again.
+    pub(in crate::ops) fn is_permanent(&self) -> bool {
+        match self {
+            Self::Remote(error) => error.status() == Some(501),
+            other => matches!(other, Self::Refused(_)),
+        }
+    }
+
     pub(in crate::ops) fn is_transient(&self) -> bool {
         match self {
             Self::Remote(error) => error.is_transient(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::AccountId;
+use holdfast_net::server::Scheme;
 use holdfast_s3_client::{Body, Client, Error, Transport};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
@@ -12,7 +13,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 
 use super::Remote;
-use crate::access::Facts;
+use crate::access::{self, Facts};
 use crate::ops::Gateway;
 use crate::ops::copy_bytes::digested;
 use crate::s3::address::Addressing;
@@ -47,7 +48,9 @@ impl Gateway {
 #[async_trait]
 impl Transport for Local {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        // It never leaves the process.
+        head.extensions.insert(Scheme::Https);
         let response = self
             .run(&head, body)
             .await
@@ -93,6 +96,9 @@ impl Local {
         let operation = parse::operation(&route, &headers, &document)?;
         let mut request = self.gateway.owners_request(bucket);
         request.facts = Facts::of(route.kind, head, headers, route.query);
+        // The bucket's policy and default encryption apply as they do to its owner.
+        request.is_internal = false;
+        access::authorize(&request, &route.target)?;
         dispatch(
             Asked {
                 service: &self.gateway,

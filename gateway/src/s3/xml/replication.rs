@@ -36,7 +36,6 @@ impl FromRequest for PutBucketReplicationInput {
 
 struct Parsed {
     priority: Option<u32>,
-    is_enabled: bool,
     place: Place,
     rule: LinkRule,
 }
@@ -71,7 +70,6 @@ fn configuration(bucket: BucketName, body: &[u8]) -> Result<PutBucketReplication
             "Found duplicate priority {twice}."
         )));
     }
-    rules.retain(|it| it.is_enabled);
     rules.sort_by_key(|it| Reverse(it.priority));
     let document = XmlWriter::document("ReplicationConfiguration", |xml| {
         xml.leaf("Role", &role);
@@ -100,6 +98,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
     let (mut of_regions, mut routes) = (Vec::new(), Vec::<RoutePlan>::new());
     for Parsed { place, rule, .. } in rules {
         match place {
+            Place::Region(_) if rule.is_disabled => {}
             Place::Region(region) => of_regions.push(ReplicationRule {
                 region,
                 prefix: rule.prefix,
@@ -150,9 +149,12 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
     let (prefix, tags) = selection(&mut element)?;
     let existing_objects = switch(&mut element, "ExistingObjectReplication")?;
     let deletes = switch(&mut element, "DeleteMarkerReplication")?;
-    let mut modifies_replicas = false;
+    let (mut modifies_replicas, mut skips_kms) = (false, false);
     if let Some(mut criteria) = element.take("SourceSelectionCriteria")? {
-        switch(&mut criteria, "SseKmsEncryptedObjects")?;
+        if let Some(mut kms) = criteria.take("SseKmsEncryptedObjects")? {
+            skips_kms = !status(&mut kms)?;
+            kms.finish()?;
+        }
         modifies_replicas = switch(&mut criteria, "ReplicaModifications")?;
         criteria.finish()?;
     }
@@ -175,11 +177,12 @@ fn rule(mut element: Element, bucket: &BucketName) -> Result<Parsed, S3Error> {
         tags,
         deletes_from_ms: deletes.then_some(0),
         from_ms: (!existing_objects).then_some(0),
+        skips_kms,
+        is_disabled: !is_enabled,
         ..rule
     };
     Ok(Parsed {
         priority,
-        is_enabled,
         place,
         rule,
     })
@@ -230,7 +233,7 @@ fn destination(mut element: Element, bucket: &BucketName) -> Result<(Place, Link
         ),
         Place::Bucket(_) => (
             false,
-            "A replica belongs to the account that writes it, and is encrypted with SSE-S3 if its source is encrypted",
+            "A replica belongs to the account that writes it, and gets the destination's default encryption",
         ),
     };
     for (name, is_asked) in [

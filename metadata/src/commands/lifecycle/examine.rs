@@ -14,11 +14,14 @@ use crate::commands::Apply;
 use crate::commands::write::{self, Existing, NewVersion, Removal, Writing};
 use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
+use crate::foreign::Provenance;
 use crate::lifecycle::{LifecycleTurn, Standing, Subject, Verdict};
+use crate::links::status::is_unsent;
 use crate::model::{
     Attributes, BucketId, Bypass, ChangeEvent, LockState, Logged, VersionId, Versioning,
 };
 use crate::queries::versions;
+use crate::snapshots::forks::is_inherited;
 use crate::sql::{Statement, Tx, Writes, values};
 
 /// Looks at a version.
@@ -190,6 +193,10 @@ impl ExamineVersion {
             put_marker(tx, writing, existing).await?;
             return Ok(LifecycleTurn::MarkerPut);
         }
+        // As at AWS, a version stays until it is replicated.
+        if writing.bucket.history.has_routes && is_unsent(tx, &self.uid).await? {
+            return Err(MetadataError::Locked);
+        }
         let how = Removal {
             bypass: Bypass::No,
             logged: Logged {
@@ -219,12 +226,10 @@ async fn put_marker(
     current: &Existing,
 ) -> Result<(), MetadataError> {
     let uid = Uuid::now_v7();
+    // Only where replicas can be, because older releases may share the other buckets.
+    let is_linked = writing.bucket.history.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
-        provenance: writing
-            .bucket
-            .history
-            .has_routes
-            .then_some(crate::foreign::Provenance::Lifecycle),
+        provenance: is_linked.then_some(Provenance::Lifecycle),
         ..Attributes::default()
     };
     let marker = NewVersion {

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{bail, ensure};
-use holdfast_identity::limits::policy_chars;
-use holdfast_identity::{AccessPolicy, PolicyKind, action_matches};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use crate::limits::policy_chars;
+use crate::{AccessPolicy, PolicyError, PolicyKind, action_matches};
 
 /// MinIO decides the requests of the second action by the first. Allowing only the second has no effect there.
 const DECIDED_BY: [(&str, &str); 7] = [
@@ -42,12 +42,39 @@ const DIFFERENT_KEYS: [&str; 5] = [
 
 type Patterns = BTreeSet<String>;
 
+/// Why a policy can't be rewritten.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum TranslationError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Invalid(#[from] PolicyError),
+    #[error("the condition key {0} has other values in Holdfast. Write the policy without it")]
+    DifferentKey(&'static str),
+    #[error(
+        "the policy needs {chars} characters, and the limit is {max_chars}. Shorten or split it"
+    )]
+    TooLong { chars: usize, max_chars: usize },
+    #[error("a statement needs either Action or NotAction")]
+    NoAction,
+    #[error("the action {0} must begin with its service, such as s3:")]
+    NoService(String),
+    #[error(
+        "a wildcard matches {implied}, which MinIO grants only by {deciding}. List the actions by name"
+    )]
+    Wildcard {
+        implied: &'static str,
+        deciding: &'static str,
+    },
+}
+
 /// A rewritten policy.
-pub(super) struct Translation {
+pub struct Translation {
     /// `None` if no statement is about S3. Equal policies give equal text, although MinIO shuffles their lists.
-    pub(super) document: Option<String>,
+    pub document: Option<String>,
     /// The actions of other services, which were left out.
-    pub(super) dropped: Patterns,
+    pub dropped: Patterns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +90,8 @@ struct Statement {
     sid: Option<String>,
     effect: Effect,
     #[serde(skip_serializing_if = "Option::is_none")]
+    principal: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     action: Option<Patterns>,
     #[serde(skip_serializing_if = "Option::is_none")]
     not_action: Option<Patterns>,
@@ -75,7 +104,11 @@ struct Statement {
 }
 
 /// Fails if the result would be invalid, longer than `max_chars`, or more permissive than the original.
-pub(super) fn translate(policy: &Value, max_chars: usize) -> anyhow::Result<Translation> {
+pub fn translate(
+    policy: &Value,
+    kind: PolicyKind,
+    max_chars: usize,
+) -> Result<Translation, TranslationError> {
     let text = policy["Statement"].to_string();
     // MinIO's user id is the user's name.
     let statements: Option<Vec<Statement>> =
@@ -92,14 +125,13 @@ pub(super) fn translate(policy: &Value, max_chars: usize) -> anyhow::Result<Tran
     }
     let document = json!({"Version": "2012-10-17", "Statement": kept}).to_string();
     if let Some(key) = DIFFERENT_KEYS.iter().find(|key| document.contains(**key)) {
-        bail!("the condition key {key} has other values in Holdfast. Write the policy without it");
+        return Err(TranslationError::DifferentKey(key));
     }
     let chars = policy_chars(&document);
-    ensure!(
-        chars <= max_chars,
-        "the policy needs {chars} characters, and the limit is {max_chars}. Shorten or split it"
-    );
-    AccessPolicy::parse(&document, PolicyKind::Identity)?;
+    if chars > max_chars {
+        return Err(TranslationError::TooLong { chars, max_chars });
+    }
+    AccessPolicy::parse(&document, kind)?;
     Ok(Translation {
         document: Some(document),
         dropped,
@@ -108,7 +140,7 @@ pub(super) fn translate(policy: &Value, max_chars: usize) -> anyhow::Result<Tran
 
 impl Statement {
     /// `None` if it is not about S3.
-    fn translate(mut self, dropped: &mut Patterns) -> anyhow::Result<Option<Self>> {
+    fn translate(mut self, dropped: &mut Patterns) -> Result<Option<Self>, TranslationError> {
         // The effect of being listed in `NotAction` or `NotResource`.
         let exception = match self.effect {
             Effect::Allow => Effect::Deny,
@@ -122,7 +154,7 @@ impl Statement {
                 excepted.extend(OTHER_SERVICES.map(str::to_owned));
                 self.not_action = Some(excepted);
             }
-            _ => bail!("a statement needs either Action or NotAction"),
+            _ => return Err(TranslationError::NoAction),
         }
         self.resource = given(&mut self.resource).map(|it| resources(it, self.effect));
         self.not_resource = given(&mut self.not_resource).map(|it| resources(it, exception));
@@ -131,14 +163,18 @@ impl Statement {
     }
 }
 
-fn actions(listed: Patterns, effect: Effect, dropped: &mut Patterns) -> anyhow::Result<Patterns> {
+fn actions(
+    listed: Patterns,
+    effect: Effect,
+    dropped: &mut Patterns,
+) -> Result<Patterns, TranslationError> {
     let mut kept = Patterns::new();
     for action in listed {
         match action.split_once(':') {
             Some(("s3", _)) => kept.insert(action),
             Some((service, _)) if !service.contains(['*', '?']) => dropped.insert(action),
             None if action == "*" => kept.insert("s3:*".to_owned()),
-            _ => bail!("the action {action} must begin with its service, such as s3:"),
+            _ => return Err(TranslationError::NoService(action)),
         };
     }
     // To MinIO this is another name of GetObject.
@@ -152,9 +188,7 @@ fn actions(listed: Patterns, effect: Effect, dropped: &mut Patterns) -> anyhow::
                 .iter()
                 .find(|it| has(&kept, it.1) && !has(&kept, it.0))
             {
-                bail!(
-                    "a wildcard matches {implied}, which MinIO grants only by {deciding}. List the actions by name"
-                );
+                return Err(TranslationError::Wildcard { implied, deciding });
             }
             &ALSO_ALLOWED[..]
         }

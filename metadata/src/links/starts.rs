@@ -1,0 +1,134 @@
+//! The times from which rules apply, across edits.
+//!
+//! An edit must not drop the backlog, send versions that no rule has asked for, or apply earlier deletes to a
+//! destination that has kept their objects.
+
+use super::LinkRule;
+
+/// Gives `rules` their times. One that continues none of the `old` rules starts at `now_ms`.
+pub(super) fn inherit(rules: &mut Vec<LinkRule>, old: &[LinkRule], now_ms: u64) {
+    rules.retain(|rule| !rule.is_disabled || old.iter().any(|it| has_same_filter(it, rule)));
+    let removed: Vec<_> = old
+        .iter()
+        .filter(|old| !rules.iter().any(|it| has_same_filter(it, old)))
+        .collect();
+    for rule in rules.iter_mut() {
+        let same = old.iter().find(|it| has_same_filter(it, rule));
+        let parent = same.or_else(|| old.iter().find(|it| includes(it, rule)));
+        rule.from_ms = rule
+            .from_ms
+            .map(|_| parent.map_or(now_ms, |it| it.from_ms.unwrap_or(0)));
+    }
+    for index in 0..rules.len() {
+        rules[index].deletes_from_ms =
+            start_of_deletes(&rules[index], &rules[..index], old, now_ms);
+    }
+    // A filter that was widened keeps its earlier start, for its own keys only.
+    for old in removed {
+        if let Some(wider) = rules
+            .iter()
+            .find(|it| includes(it, old))
+            .filter(|it| it.from_ms > old.from_ms)
+        {
+            rules.push(LinkRule {
+                prefix: old.prefix.clone(),
+                tags: old.tags.clone(),
+                from_ms: old.from_ms,
+                ..wider.clone()
+            });
+        }
+    }
+}
+
+/// The latest start among the old rules that decided on the delete markers that `rule` now decides on.
+fn start_of_deletes(
+    rule: &LinkRule,
+    above: &[LinkRule],
+    old: &[LinkRule],
+    now_ms: u64,
+) -> Option<u64> {
+    rule.deletes_from_ms.filter(|_| !rule.is_disabled)?;
+    let mut from_ms = 0;
+    for old in old
+        .iter()
+        .filter(|it| includes(it, rule) || includes(rule, it))
+    {
+        let is_above = |it: &LinkRule| match it.is_disabled {
+            true => old.is_disabled && has_same_filter(it, old),
+            false => includes(it, old),
+        };
+        if has_same_filter(old, rule) || !above.iter().any(is_above) {
+            from_ms = from_ms.max(old.deletes_from_ms.unwrap_or(now_ms));
+            if includes(old, rule) {
+                break;
+            }
+        }
+    }
+    Some(from_ms)
+}
+
+fn includes(wider: &LinkRule, rule: &LinkRule) -> bool {
+    wider.selects(rule.prefix.as_bytes(), &rule.tags)
+}
+
+fn has_same_filter(a: &LinkRule, b: &LinkRule) -> bool {
+    (&a.prefix, &a.tags) == (&b.prefix, &b.tags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stores the documents at the times 1, 2, ... A rule is `PREFIX:FLAGS`: existing objects, deletes, off.
+    fn after(documents: &[&str]) -> Vec<(Option<u64>, Option<u64>)> {
+        let mut stored = Vec::new();
+        for (now_ms, document) in (1..).zip(documents) {
+            let rules =
+                document
+                    .split(' ')
+                    .filter_map(|it| it.split_once(':'))
+                    .map(|(prefix, flags)| LinkRule {
+                        prefix: prefix.to_owned(),
+                        from_ms: (!flags.contains('e')).then_some(0),
+                        deletes_from_ms: flags.contains('d').then_some(0),
+                        is_disabled: flags.contains('o'),
+                        ..LinkRule::default()
+                    });
+            let (mut first, mut again) = (rules.clone().collect(), rules.collect());
+            inherit(&mut first, &stored, now_ms);
+            inherit(&mut again, &first, 99);
+            assert_eq!(first, again, "storing {document} twice");
+            stored = first;
+        }
+        stored
+            .iter()
+            .map(|it| (it.from_ms, it.deletes_from_ms))
+            .collect()
+    }
+
+    #[test]
+    fn a_rule_keeps_its_backlog_and_gains_no_older_versions() {
+        assert_eq!(after(&["a:e :"]), [(None, None), (Some(1), None)]);
+        assert_eq!(after(&[":", "a:"]), [(Some(1), None)]);
+        assert_eq!(after(&["a:", ":"]), [(Some(2), None), (Some(1), None)]);
+        assert_eq!(after(&[":o", ":", ":o", ":"]), [(Some(2), None)]);
+    }
+
+    #[test]
+    fn earlier_deletes_are_never_applied() {
+        assert_eq!(
+            after(&["a:ed :e", "a:ed :ed"]),
+            [(None, Some(0)), (None, Some(2))]
+        );
+        assert_eq!(after(&["a:e :ed", ":ed"]), [(None, Some(2))]);
+        assert_eq!(
+            after(&["a:e :ed", ":ed a:e"]),
+            [(None, Some(2)), (None, None)]
+        );
+        assert_eq!(
+            after(&["a:e :ed", "a:eo :ed"]),
+            [(None, None), (None, Some(2))]
+        );
+        assert_eq!(after(&[":ed", ":edo", ":ed"]), [(None, Some(3))]);
+    }
+}

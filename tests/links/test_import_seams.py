@@ -1,0 +1,120 @@
+"""Imports from a source that is still written to, hides keys, or reads policies in its own way."""
+
+import json
+
+import pytest
+from lab import Serve, fetch, wait
+from minio_lab import key_of_user
+from stores import (
+    code,
+    finish,
+    listing,
+    new_bucket,
+    refused,
+    route,
+    settle,
+    start,
+    state,
+)
+
+TAGS = {"TagSet": [{"Key": "k", "Value": "v"}]}
+
+
+def copied(store, other, name, keys, options=""):
+    """Returns the ETag that the keys share."""
+    for key in keys:
+        etag = other.s3.put_object(Bucket=name, Key=key, Body=b"old")["ETag"]
+    start(store, other, name, options)
+    store.admin(f"import sync {name}")
+    return etag
+
+
+def test_a_write_that_depends_on_a_stale_copy_sees_the_source(store, other, name):
+    new_bucket(other, name, versioned=False)
+    etag = copied(store, other, name, "abc", "--mirror-back")
+    for key in "abc":
+        other.s3.put_object(Bucket=name, Key=key, Body=b"new")
+    store.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    assert code(store.s3.put_object, Bucket=name, Key="b", IfMatch=etag) == "PreconditionFailed"
+    store.s3.rename_object(Bucket=name, Key="d", RenameSource=f"/{name}/c")
+    settle(store, name)
+    assert {side.read(name, key) for side in [store, other] for key in "abd"} == {b"new"}
+    finish(store, name)
+
+
+def test_new_tags_do_not_hide_a_later_legal_hold_at_the_source(store, other, name):
+    new_bucket(other, name, ObjectLockEnabledForBucket=True)
+    copied(store, other, name, "a")
+    other.s3.put_object_legal_hold(Bucket=name, Key="a", LegalHold={"Status": "ON"})
+    store.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    finish(store, name)
+    assert store.s3.head_object(Bucket=name, Key="a")["ObjectLockLegalHoldStatus"] == "ON"
+
+
+@pytest.mark.parametrize(("store", "versioned"), [("serve", False), ("cluster", True)], indirect=["store"])
+def test_a_direct_write_over_a_mirrored_one_is_reported(store, other, name, versioned):
+    def write_here():
+        store.s3.put_object(Bucket=name, Key="a", Body=b"here")
+        store.s3.delete_object(Bucket=name, Key="b")
+        settle(store, name)
+
+    new_bucket(other, name, versioned)
+    copied(store, other, name, "ab", "--mirror-back")
+    write_here()
+    for key in "ab":
+        other.s3.put_object(Bucket=name, Key=key, Body=b"there")
+    assert "directly at the source" in refused(store, f"import verify {name}")
+    assert [it["key"] for it in state(store, name)["first_problems"]] == ["a", "b"]
+    write_here()
+    store.admin(f"import sync {name}")
+    finish(store, name)
+
+
+def test_an_object_with_the_name_of_a_folder_loses_no_other(store, other, name):
+    new_bucket(other, name, versioned=False)
+    copied(store, other, name, ["here/1", "there/1"], "--mirror-back")
+    store.s3.put_object(Bucket=name, Key="here", Body=b"x")
+    other.s3.put_object(Bucket=name, Key="there", Body=b"x", Tagging="aws:reserved=1")
+    wait("the refusal", lambda: route(store, name)["failed"])
+    assert listing(other, name) == ["here/1", "there"]
+    store.admin(f"import sync {name} --delete")
+    finish(store, name)
+    assert listing(store, name) == ["here", "here/1", "there", "there/1"]
+    store.admin(f"import stop {name}")
+
+
+def test_a_bucket_policy_keeps_the_meaning_that_it_has_in_minio(store, other, name):
+    new_bucket(other, name)
+    paths = [f"{key}?versionId={other.s3.put_object(Bucket=name, Key=key)['VersionId']}" for key in ["open", "secret"]]
+    other.s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [
+        {"Effect": effect, "Principal": "*", "Action": actions, "Resource": f"arn:aws:s3:::{name}/{keys}"}
+        for effect, actions, keys in [("Allow", "s3:GetObject", "*"), ("Allow", "s3:*", "s*"),
+                                      ("Deny", ["s3:GetObject", "s3:DeleteObject"], "secret")]]}))
+    start(store, other, name)
+    for side in [other, store]:
+        assert [fetch(f"{side.s3_url}/{name}/{path}", method)[0] for method in ["GET", "DELETE"] for path in paths] == [200, 403, 403, 403]
+    finish(store, name)
+
+
+def test_a_key_that_can_not_see_locks_is_refused(store, other, name):
+    new_bucket(other, name, ObjectLockEnabledForBucket=True)
+    other.add_user(name, json.dumps({"Version": "2012-10-17", "Statement": [
+        {"Effect": effect, "Action": action, "Resource": "arn:aws:s3:::*"} for effect, action in [("Allow", "s3:*"), ("Deny", "s3:GetObjectRetention")]]}))
+    (store.folder / name).write_text(key_of_user(name)[1])
+    key = f"--allow-loopback --remote-access-key {name} --remote-secret-file {name}"
+    assert "would lose their locks" in refused(store, f"import start {name} --from {other.s3_url} {key} --dry-run")
+
+
+def test_all_buckets_move_as_the_manual_says_and_a_new_one_is_noticed():
+    with Serve() as store, Serve() as source:
+        new_bucket(source, "first")
+        for options in ["--dry-run", "--mirror-back"]:
+            start(store, source, "--all", options)
+        new_bucket(source, "second")
+        source.s3.put_object(Bucket="second", Key="a", Body=b"late")
+        assert "have no import: second" in store.admin("import sync --all --delete 2>&1")
+        finish(store, "first")
+        start(store, source, "--all", "--mirror-back")
+        for step in ["sync", "verify", "finish", "stop"]:
+            assert "warning" not in store.admin(f"import {step} --all 2>&1")
+        assert store.read("second", "a") == b"late"
