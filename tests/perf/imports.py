@@ -20,7 +20,7 @@ from lab import ROOT_KEY, Serve
 from minio_lab import Minio
 from stores import with_key
 
-CASES = [("4KiB", 10_000), ("1MiB", 1000), ("64MiB", 16)]
+CASES = [("4KiB", 10_000), ("1MiB", 4000), ("64MiB", 64)]
 
 
 def by_import(source: Minio, store: Serve) -> None:
