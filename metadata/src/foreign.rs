@@ -54,7 +54,7 @@ pub enum ForeignWrite {
     Marker(DeleteObject),
 }
 
-/// What created a version or an upload, where links and imports have to know.
+/// The creator of a version or an upload, where links and imports have to know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Provenance {

@@ -44,7 +44,7 @@ pub struct Endpoint<'a> {
     pub secret_key: &'a str,
 }
 
-/// See the module.
+/// The transport to a service on the network.
 pub struct HttpTransport {
     pool: legacy::Client<CheckedConnector, UnsyncBoxBody<Bytes, Error>>,
     origin: String,

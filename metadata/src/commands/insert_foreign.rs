@@ -41,7 +41,7 @@ pub(crate) enum Slot {
     Noncurrent { sequence: u64, since_ms: u64 },
 }
 
-/// What the write itself says about the version.
+/// The version's fields that come from the write.
 #[derive(Default)]
 pub(crate) struct Content {
     pub(crate) size: u64,

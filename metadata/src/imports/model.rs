@@ -22,7 +22,7 @@ pub struct Import {
     pub job: ImportJob,
 }
 
-/// What the worker does next.
+/// The worker's next task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportPhase {

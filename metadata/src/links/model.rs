@@ -88,7 +88,7 @@ impl LinkRule {
     }
 }
 
-/// What a bucket sends to one destination.
+/// A bucket's rules for one destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutePlan {
     /// The destination.
@@ -143,7 +143,7 @@ impl RoutePlan {
     }
 }
 
-/// What a comparison sends if the destination lacks it.
+/// The versions that a comparison sends if the destination lacks them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
     /// Versions that were written here.
@@ -170,7 +170,7 @@ pub struct Route {
     pub bucket: BucketId,
     /// Its name.
     pub name: String,
-    /// What it sends.
+    /// Its destination and rules.
     pub plan: RoutePlan,
     /// Whether a comparison still has keys to queue.
     pub is_comparing: bool,

@@ -19,7 +19,7 @@ use crate::s3::time::Timestamp;
 /// Versions that one call of the dry run checks.
 const PREVIEW_LEN: usize = 250;
 
-/// What an operator asks for.
+/// The operator's choices.
 pub struct ImportOptions {
     /// The bucket, on both sides.
     pub bucket: BucketName,

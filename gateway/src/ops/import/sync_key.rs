@@ -40,7 +40,7 @@ impl Mode {
 
 const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
 
-/// What remains different.
+/// The differences that remain.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) problem: Option<String>,

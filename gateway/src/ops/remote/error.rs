@@ -9,7 +9,7 @@ use crate::s3::error::{ErrorCode, S3Error};
 
 const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];
 
-/// See the module. The text is for operators: it can name the other store's address.
+/// A failed transfer. The text is for operators: it can name the other store's address.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// The other store failed or refused.

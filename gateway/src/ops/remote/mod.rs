@@ -1,4 +1,4 @@
-//! What imports and links share: connections to other stores, and requests in the name of a bucket's owner.
+//! Shared by imports and links: connections to other stores, and requests in the name of a bucket's owner.
 
 mod description;
 mod error;
