@@ -123,6 +123,11 @@ def test_a_trace_shows_the_selected_requests_of_all_gateways(store, bucket):
             trace.kill()
 
 
+def await_first_line(store):
+    """Strict mode refuses requests until the line `Start` is durable."""
+    wait("the audit log", lambda: fetch(store.s3_url)[0] not in [0, 503])
+
+
 def bucket_text(store):
     return "".join(store.read("logs", key).decode() for key in store.keys("logs"))
 
@@ -140,6 +145,7 @@ def is_json(line):
 @pytest.mark.parametrize(("target", "read"), [("audit.jsonl", file_text), ("s3://logs/audit", bucket_text)])
 def test_every_acknowledged_request_survives_kills_in_strict_mode(target, read):
     with Serve(f'[audit]\ntarget = "{target}"\nstrict = true') as store, concurrent.futures.ThreadPoolExecutor() as pool:
+        await_first_line(store)
         store.s3.create_bucket(Bucket="data")
         acknowledged, stop = {}, threading.Event()
 
@@ -162,6 +168,7 @@ def test_every_acknowledged_request_survives_kills_in_strict_mode(target, read):
             stop.set()
         for it in loads:
             it.result()
+        await_first_line(store)
         logged = events(read(store))
         assert {request: logged.get(request, {}).get("key") for request in acknowledged} == acknowledged
         assert not [it for it in logged.values() if (it.get("bucket"), it.get("operation")) == ("logs", "PutObject")]
