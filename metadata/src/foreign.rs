@@ -16,7 +16,7 @@ pub struct Foreign {
     pub last_modified_ms: u64,
     /// Its ETag, which need not be an MD5.
     pub etag: String,
-    /// How it is ordered among the key's versions.
+    /// The version's place among the key's versions.
     pub arrival: Arrival,
 }
 
@@ -74,7 +74,7 @@ impl Version {
         is_inherited(&self.uid) && self.attributes.provenance == Some(Provenance::Import)
     }
 
-    /// Whether it is the delete marker of a lifecycle rule, which exists in this store only.
+    /// Whether the version is the delete marker of a lifecycle rule, which exists in this store only.
     pub(crate) fn is_expiry(&self) -> bool {
         self.attributes.provenance == Some(Provenance::Lifecycle)
     }

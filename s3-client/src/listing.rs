@@ -40,9 +40,9 @@ pub struct ListRequest<'a> {
 pub struct Listed {
     /// `null` in a listing of objects.
     pub version_id: String,
-    /// Whether it is its key's current version.
+    /// Whether the entry is its key's current version.
     pub is_latest: bool,
-    /// Whether it is a delete marker.
+    /// Whether the entry is a delete marker.
     pub is_marker: bool,
     /// Bytes.
     pub size: u64,

@@ -253,7 +253,7 @@ pub(super) fn stored_version_id(
     }
 }
 
-/// Whether it has the form of the ids that this store generates.
+/// Whether the id has the form of the ids that this store generates.
 pub(super) fn is_own_version_id(id: &str) -> bool {
     id.len() == 32 && id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }

@@ -31,7 +31,7 @@ pub(super) enum Keys<'a> {
     Listed(&'a [ObjectToDelete]),
 }
 
-/// What a write does to one key.
+/// A write's effect on one key.
 #[derive(Clone, Copy)]
 pub(super) enum KeyWrite<'a> {
     /// Writes or deletes the object, or deletes the version of an id.

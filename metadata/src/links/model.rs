@@ -13,7 +13,7 @@ use crate::model::{BucketId, Encryption, LockState, Retention, Version, VersionL
 pub struct Link {
     /// Its name in replication rules.
     pub name: String,
-    /// How it is reached.
+    /// The service's address, key and limits.
     pub settings: LinkSettings,
     pub(crate) sealed_secret: String,
 }
@@ -31,7 +31,7 @@ pub struct LinkSettings {
     pub ca_pem: Option<String>,
     /// Whether the address may be in a private network.
     pub allow_private: bool,
-    /// Whether it may be a loopback address.
+    /// Whether the address may be a loopback address.
     pub allow_loopback: bool,
     /// The limit for all background transfers.
     pub bytes_per_second: Option<u64>,
@@ -98,7 +98,7 @@ pub struct RoutePlan {
 }
 
 impl RoutePlan {
-    /// Whether it keeps the current objects of an import's source up to date.
+    /// Whether the route keeps the current objects of an import's source up to date.
     #[must_use]
     pub const fn is_mirror(&self) -> bool {
         self.rules.is_empty()

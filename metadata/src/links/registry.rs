@@ -48,7 +48,7 @@ pub(crate) async fn hold(tx: &mut Tx<'_>, name: &str) -> Result<()> {
     })
 }
 
-/// What a secret is bound to. No access key has a space.
+/// The associated data of a link's secret. No access key has a space.
 fn owner(name: &str) -> String {
     format!("link {name}")
 }

@@ -59,7 +59,7 @@ impl Description {
         convert::stored_attributes(self.attributes.clone(), None, self.class.as_ref())
     }
 
-    /// Whether it has these content headers and this user metadata.
+    /// Whether the object has these content headers and this user metadata.
     pub(in crate::ops) fn has_metadata(&self, other: &Attributes) -> bool {
         Self::metadata_headers(&self.stored()) == Self::metadata_headers(other)
     }
