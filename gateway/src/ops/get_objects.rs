@@ -9,15 +9,13 @@
 mod memory;
 mod small;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_identity::Principal;
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::model::{LocatedSlice, Version};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -26,8 +24,6 @@ use self::memory::Window;
 use self::small::SmallRead;
 use super::Handler;
 use super::encryption::kms_of;
-use super::error::Target;
-use super::history::needs_history;
 use crate::access::{self, Object};
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
@@ -116,27 +112,6 @@ impl Handler {
             piece.map(|piece| piece.map(|piece| (piece, batch)))
         });
         Ok(pieces.boxed())
-    }
-
-    /// The objects that exist, each with its only slice if that is known.
-    async fn find_listed(
-        &self,
-        name: &BucketName,
-        context: &BucketContext,
-        objects: &[ObjectToGet],
-        window_bytes: u64,
-    ) -> Result<Vec<(Version, Option<LocatedSlice>)>, MetadataError> {
-        let (bucket, keys) = (&context.bucket, objects.iter().map(|it| it.key.as_bytes()));
-        if !needs_history(name, bucket) {
-            let keys: Vec<_> = keys.collect();
-            return self
-                .metadata
-                .find_many(bucket.id, &keys, window_bytes)
-                .await;
-        }
-        let keys: Vec<_> = keys.map(<[u8]>::to_vec).collect();
-        let found = Box::pin(self.metadata.objects_at(bucket, name.point(), &keys)).await?;
-        Ok(found.into_iter().map(|version| (version, None)).collect())
     }
 
     async fn get_listed(
@@ -247,23 +222,14 @@ impl Batch {
         let (gateway, bucket) = (&self.gateway, &self.input.bucket);
         let rest = &self.input.objects[self.sent..];
         let objects = &rest[..rest.len().min(self.window.keys)];
-        let found = gateway.find_listed(bucket, &self.bucket, objects, self.window.bytes);
-        let found = match found.await {
-            Ok(found) => Some(found),
-            // One damaged row must not fail the other objects.
-            Err(MetadataError::Corrupt(_)) => None,
-            Err(error) => return Err(Target::bucket(bucket).error(error)),
-        };
-        let by_key: Option<HashMap<_, _>> = found.map(|found| {
-            let rows = found.into_iter();
-            rows.map(|row| (row.0.key.clone(), Arc::new(row))).collect()
-        });
+        let keys: Vec<_> = objects.iter().map(|it| it.key.as_bytes()).collect();
+        let found = gateway
+            .find_many_visible((bucket, &self.bucket.bucket), &keys, self.window.bytes)
+            .await?;
         for object in objects {
             let request = &gateway.request;
             let listed = Object::named(bucket, &self.bucket, &object.key, None);
-            let row = by_key.as_ref().map(|rows| rows.get(object.key.as_bytes()));
-            // GetObject also looks at the source of an import.
-            let row = row.filter(|it| it.is_some() || !self.bucket.bucket.history.is_importing);
+            let row = found.get(&object.key);
             let allowed = match row {
                 // GetObject authorizes the version that it finds.
                 None => access::authorize_listed(request, OperationKind::GetObject, listed),

@@ -4,8 +4,6 @@ use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{ListEntry, Version};
 
 use super::Handler;
-use super::error::Target;
-use super::history::needs_history;
 use super::list;
 use super::{convert, owners};
 use crate::s3::error::S3Error;
@@ -34,19 +32,10 @@ impl Handler {
             self.check_exists(&input.bucket).await?;
             return Ok(ListObjectVersionsOutput::default());
         };
-        let page = if needs_history(&input.bucket, &context.bucket) {
-            // Each key has one version, so the page begins after the key marker.
-            self.list_visible(&input.bucket, &context.bucket, &query)
-                .await?
-        } else {
-            query.after_version = after_version.filter(|_| query.after.is_some());
-            if context.bucket.history.is_importing {
-                Box::pin(self.list_with_source(&query, true)).await?
-            } else {
-                let page = self.metadata.list_versions(&query).await;
-                page.map_err(|e| Target::bucket(&input.bucket).error(e))?
-            }
-        };
+        query.after_version = after_version.filter(|_| query.after.is_some());
+        let page = self
+            .list_visible_versions(&input.bucket, &context.bucket, query)
+            .await?;
         let next = page
             .entries
             .last()

@@ -8,7 +8,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::model::ChangeCause;
 
-use super::inherit::Write as _;
+use super::overlay::Write as _;
 use super::{Gateway, Handler};
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;

@@ -11,7 +11,6 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
-use super::history::needs_history;
 use super::import::is_at_source;
 use super::object_lock;
 use crate::access::{self, Object};
@@ -143,20 +142,9 @@ impl Handler {
         at: Option<u64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
-        let selector = convert::selector(version_id, bucket.history)?;
-        let found = if needs_history(bucket_name, bucket) {
-            Box::pin(self.find_in_history((bucket_name, bucket), key, &selector, at, detail)).await
-        } else if bucket.history.is_importing
-            && let Some(found) = Box::pin(self.find_at_source(bucket, key, version_id)).await?
-        {
-            Ok(found)
-        } else {
-            self.metadata
-                .find_with(bucket_name.as_str(), key.as_bytes(), &selector, at, detail)
-                .await
-        };
-        let target = Target::object(bucket_name, key, version_id);
-        let found = found.map_err(|e| target.error(e))?;
+        let found = self
+            .find_visible((bucket_name, bucket), key, version_id, at, detail)
+            .await?;
         let authorized = self.request.bucket_named(bucket_name);
         if authorized.is_some_and(|it| it.bucket.id != found.bucket.id) {
             // The bucket was deleted, and this is another one of its name.

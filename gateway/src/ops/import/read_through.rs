@@ -8,7 +8,7 @@ use http::Method;
 
 use super::sync_key::{KeySync, Mode};
 use crate::ops::error::Target;
-use crate::ops::inherit::KeyWrite;
+use crate::ops::overlay::KeyWrite;
 use crate::ops::remote::{Result, TransferError};
 use crate::ops::{Gateway, Handler, convert};
 use crate::s3::error::S3Error;

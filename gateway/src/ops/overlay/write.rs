@@ -7,22 +7,23 @@
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Bucket;
 
-use super::Handler;
-use super::error::Target;
+use super::Base;
 use crate::access::{self, Object};
+use crate::ops::Handler;
+use crate::ops::error::Target;
 use crate::s3::error::S3Error;
 use crate::s3::name::{BucketName, ObjectKey, VersionId};
 use crate::s3::op::{self, ObjectToDelete, WriteCondition};
 
 /// The input of an operation that writes.
-pub(super) trait Write {
+pub(in crate::ops) trait Write {
     /// The keys that it may change, and their bucket.
     fn changed_keys(&self) -> Option<(&BucketName, Keys<'_>)>;
 }
 
 /// The keys of a write, by how they are authorized.
 #[derive(Clone, Copy)]
-pub(super) enum Keys<'a> {
+pub(in crate::ops) enum Keys<'a> {
     /// A key that the request's head names.
     One(KeyWrite<'a>),
     /// The source and the destination of a rename.
@@ -33,7 +34,7 @@ pub(super) enum Keys<'a> {
 
 /// A write's effect on one key.
 #[derive(Clone, Copy)]
-pub(super) enum KeyWrite<'a> {
+pub(in crate::ops) enum KeyWrite<'a> {
     /// Writes or deletes the object, or deletes the version of an id.
     Replace(&'a ObjectKey, Option<&'a VersionId>, &'a WriteCondition),
     /// Either key of a rename.
@@ -43,7 +44,7 @@ pub(super) enum KeyWrite<'a> {
 }
 
 impl<'a> KeyWrite<'a> {
-    pub(super) const fn key(self) -> &'a ObjectKey {
+    pub(in crate::ops) const fn key(self) -> &'a ObjectKey {
         let (Self::Replace(key, ..) | Self::Rename(key) | Self::Update(key, _)) = self;
         key
     }
@@ -51,7 +52,7 @@ impl<'a> KeyWrite<'a> {
 
 impl Handler {
     /// Does nothing unless the write changes keys of a fork or an import.
-    pub(super) async fn inherit(
+    pub(in crate::ops) async fn inherit(
         &self,
         changed: Option<(&BucketName, Keys<'_>)>,
     ) -> Result<(), S3Error> {
@@ -60,18 +61,12 @@ impl Handler {
         };
         let context = self.bucket_context(name).await?;
         let bucket = &context.bucket;
-        if bucket.history.is_fork {
-            Box::pin(self.inherit_in_fork(
-                name,
-                bucket,
-                &self.allowed_writes(name, &context, keys),
-            ))
-            .await?;
-        } else if bucket.history.is_importing {
-            Box::pin(self.import_before(name, bucket, &self.allowed_writes(name, &context, keys)))
-                .await?;
+        let writes = || self.allowed_writes(name, &context, keys);
+        match Base::of(name, bucket) {
+            None => Ok(()),
+            Some(Base::Snapshot) => Box::pin(self.inherit_in_fork(name, bucket, &writes())).await,
+            Some(Base::Source) => Box::pin(self.import_before(name, bucket, &writes())).await,
         }
-        Ok(())
     }
 
     fn allowed_writes<'a>(

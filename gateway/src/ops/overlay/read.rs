@@ -1,0 +1,168 @@
+//! Lookups and listings that show a bucket and its base as one.
+//!
+//! The futures that read a base are boxed, so that they don't enlarge those of ordinary requests.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::model::{
+    Bucket, Detail, Found, ListPage, ListQuery, LocatedSlice, Version, VersionSelector,
+};
+
+use super::Base;
+use crate::ops::error::Target;
+use crate::ops::{Handler, convert};
+use crate::s3::error::S3Error;
+use crate::s3::name::{BucketName, ObjectKey, VersionId};
+
+/// An object, with its only slice if that is known.
+type Row = Arc<(Version, Option<LocatedSlice>)>;
+
+/// The result of one lookup of many keys.
+#[derive(Default)]
+pub(in crate::ops) struct FoundMany {
+    rows: HashMap<Vec<u8>, Row>,
+    /// Whether a key without a row has no object.
+    is_complete: bool,
+}
+
+impl FoundMany {
+    /// `None` if the key needs a lookup of its own.
+    pub(in crate::ops) fn get(&self, key: &ObjectKey) -> Option<Option<&Row>> {
+        Some(self.rows.get(key.as_bytes())).filter(|row| row.is_some() || self.is_complete)
+    }
+}
+
+impl Handler {
+    /// A version or a delete marker in the state that `name` addresses, and the slice that has its byte `at`.
+    pub(in crate::ops) async fn find_visible(
+        &self,
+        (name, bucket): (&BucketName, &Bucket),
+        key: &ObjectKey,
+        version_id: Option<&VersionId>,
+        at: Option<u64>,
+        detail: Detail,
+    ) -> Result<Found, S3Error> {
+        let selector = convert::selector(version_id, bucket.history)?;
+        let failure = |error| Target::object(name, key, version_id).error(error);
+        match Base::of(name, bucket) {
+            None => {}
+            Some(Base::Snapshot) => {
+                return Box::pin(self.find_in_history((name, bucket), key, &selector, at, detail))
+                    .await
+                    .map_err(failure);
+            }
+            Some(Base::Source) => {
+                if let Some(found) = Box::pin(self.find_at_source(bucket, key, version_id)).await? {
+                    return Ok(found);
+                }
+            }
+        }
+        let found = self
+            .metadata
+            .find_with(name.as_str(), key.as_bytes(), &selector, at, detail);
+        found.await.map_err(failure)
+    }
+
+    /// The current objects of many keys, as far as one query finds them.
+    pub(in crate::ops) async fn find_many_visible(
+        &self,
+        (name, bucket): (&BucketName, &Bucket),
+        keys: &[&[u8]],
+        window_bytes: u64,
+    ) -> Result<FoundMany, S3Error> {
+        let base = Base::of(name, bucket);
+        let found = match base {
+            None | Some(Base::Source) => {
+                self.metadata.find_many(bucket.id, keys, window_bytes).await
+            }
+            Some(Base::Snapshot) => {
+                let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
+                let found = Box::pin(self.metadata.objects_at(bucket, name.point(), &keys)).await;
+                found.map(|all| all.into_iter().map(|version| (version, None)).collect())
+            }
+        };
+        match found {
+            Ok(rows) => Ok(FoundMany {
+                rows: rows
+                    .into_iter()
+                    .map(|row| (row.0.key.clone(), Arc::new(row)))
+                    .collect(),
+                is_complete: base != Some(Base::Source),
+            }),
+            // One damaged row must not fail the other objects.
+            Err(MetadataError::Corrupt(_)) => Ok(FoundMany::default()),
+            Err(error) => Err(Target::bucket(name).error(error)),
+        }
+    }
+
+    /// Finds an object of a past state or a fork. Both have one version of each key, with the id `null`.
+    async fn find_in_history(
+        &self,
+        (name, bucket): (&BucketName, &Bucket),
+        key: &ObjectKey,
+        selector: &VersionSelector,
+        at: Option<u64>,
+        detail: Detail,
+    ) -> Result<Found, MetadataError> {
+        let found = self
+            .metadata
+            .find_at(bucket, name.point(), key.as_bytes(), at, detail);
+        match (found.await, selector) {
+            (Ok(found), VersionSelector::Exact(id)) if *id != found.version.version_id => {
+                Err(MetadataError::NoSuchVersion)
+            }
+            (Err(MetadataError::NoSuchKey), VersionSelector::Exact(_)) => {
+                Err(MetadataError::NoSuchVersion)
+            }
+            (found, _) => found,
+        }
+    }
+
+    /// A page of the objects in the state that `name` addresses.
+    pub(in crate::ops) async fn list_visible(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<ListPage, S3Error> {
+        let page = match Base::of(name, bucket) {
+            None => self.metadata.list_objects(query).await,
+            Some(Base::Snapshot) => {
+                Box::pin(self.metadata.list_at(bucket, name.point(), query)).await
+            }
+            Some(Base::Source) => Ok(Box::pin(self.list_with_source(query, false)).await?),
+        };
+        page.map_err(|e| Target::bucket(name).error(e))
+    }
+
+    /// The same for versions and delete markers.
+    pub(in crate::ops) async fn list_visible_versions(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        mut query: ListQuery,
+    ) -> Result<ListPage, S3Error> {
+        let page = match Base::of(name, bucket) {
+            None => self.metadata.list_versions(&query).await,
+            Some(Base::Snapshot) => {
+                // Each key has one version, so the page begins after the key marker.
+                query.after_version = None;
+                Box::pin(self.metadata.list_at(bucket, name.point(), &query)).await
+            }
+            Some(Base::Source) => Ok(Box::pin(self.list_with_source(&query, true)).await?),
+        };
+        page.map_err(|e| Target::bucket(name).error(e))
+    }
+
+    /// Fails unless the bucket exists, and also the past state if `name` addresses one.
+    pub(in crate::ops) async fn check_exists(&self, name: &BucketName) -> Result<(), S3Error> {
+        let context = self.bucket_context(name).await?;
+        let Some(point) = name.point() else {
+            return Ok(());
+        };
+        let checked = Box::pin(self.metadata.check_point(&context.bucket, point)).await;
+        checked.map_err(|e| Target::bucket(name).error(e))
+    }
+}
