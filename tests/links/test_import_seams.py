@@ -42,6 +42,19 @@ def test_a_write_that_depends_on_a_stale_copy_sees_the_source(store, other, name
     finish(store, name)
 
 
+@pytest.mark.parametrize("store", ["serve", "cluster"], indirect=True)
+def test_only_an_update_that_succeeds_overrides_the_source(store, other, name):
+    def retain(side, key, year):
+        return code(side.s3.put_object_retention, Bucket=name, Key=key, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": f"{year}-01-01T00:00:00Z"})
+
+    new_bucket(other, name, ObjectLockEnabledForBucket=True)
+    copied(store, other, name, "ab")
+    assert [retain(other, "a", 2090), retain(store, "a", 2080), retain(other, "a", 2095), retain(store, "b", 2085)] == [None, "AccessDenied", None, None]
+    store.admin(f"import sync {name} --deep")
+    finish(store, name)
+    assert [store.s3.head_object(Bucket=name, Key=key)["ObjectLockRetainUntilDate"].year for key in "ab"] == [2095, 2085]
+
+
 def test_new_tags_do_not_hide_a_later_legal_hold_at_the_source(store, other, name):
     new_bucket(other, name, ObjectLockEnabledForBucket=True)
     copied(store, other, name, "a")

@@ -14,6 +14,7 @@ use crate::commands::buckets;
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::write::{Existing, Head};
 use crate::error::MetadataError;
+use crate::imports::overrides;
 use crate::model::{
     Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Logged, Retention,
     RetentionMode, VersionLock, VersionSelector, Versioning,
@@ -212,7 +213,12 @@ impl Found {
     ) -> Result<(), MetadataError> {
         let changed = self.existing.changed();
         let change = changed.write(&self.opened.writing(key)?, logged);
-        tx.execute_all(&[update, change]).await?;
-        Ok(())
+        let mut writes = vec![update, change];
+        writes.extend(overrides::of_update(
+            &self.opened.bucket,
+            &self.existing.uid,
+            tx.now_ms(),
+        ));
+        tx.execute_all(&writes).await
     }
 }

@@ -8,6 +8,7 @@ use crate::commands::lifecycle::Dating;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
+use crate::imports::overrides;
 use crate::model::{Attributes, ChangeEvent, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
@@ -71,6 +72,11 @@ impl Apply for PutTags {
         let recorded = undo_log::record(&writing, Some(existing), AfterCut::Newest);
         let mut writes = Vec::from_iter(recorded.filter(|_| existing.is_current));
         writes.extend([tagged, change]);
+        writes.extend(overrides::of_update(
+            &opened.bucket,
+            &existing.uid,
+            tx.now_ms(),
+        ));
         writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
         tx.execute_all(&writes).await?;
         let dating = Dating::of(tx, &opened.bucket).await?;

@@ -8,7 +8,7 @@ use crate::command::Published;
 use crate::commands::insert_foreign::InsertForeign;
 use crate::foreign::{Foreign, ForeignWrite};
 use crate::imports::jobs::{self, BeginPhase, CleanUp, SaveProgress, StartImport};
-use crate::imports::overrides::{self, Override};
+use crate::imports::overrides::{self, DetachKey};
 use crate::imports::place::{self, Retract};
 use crate::imports::{Import, ImportJob, KeyState};
 use crate::model::{Bucket, BucketId, Version};
@@ -99,17 +99,11 @@ impl Metadata {
         )
     }
 
-    /// Keeps the import from comparing or replacing a version, or with [`KeyState::ALL_VERSIONS`] any of the key.
-    pub async fn override_import(
-        &self,
-        bucket: BucketId,
-        key: &[u8],
-        version_id: &str,
-    ) -> Result<()> {
-        self.run(Override {
+    /// Keeps the import from comparing or replacing any version of a key.
+    pub async fn detach_imported_key(&self, bucket: BucketId, key: &[u8]) -> Result<()> {
+        self.run(DetachKey {
             bucket,
             key: key.to_vec(),
-            version_id: version_id.to_owned(),
         })
         .await
     }

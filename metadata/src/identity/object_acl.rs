@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use super::{SetObjectAcl, bucket_access};
 use crate::commands::{Apply, buckets, oldest_binary};
 use crate::error::MetadataError;
+use crate::imports::overrides;
 use crate::model::{Attributes, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
@@ -50,6 +51,7 @@ impl Apply for SetObjectAcl {
         let recorded = undo_log::record_version(&bucket, &self.key, Some(uid), AfterCut::Newest);
         let mut writes = Vec::from_iter(recorded.filter(|_| version.is_current));
         writes.push(set_attributes(uid, &attributes));
+        writes.extend(overrides::of_update(&bucket, uid, tx.now_ms()));
         tx.execute_all(&writes).await
     }
 }

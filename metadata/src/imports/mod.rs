@@ -2,7 +2,7 @@
 //!
 //! - **A key's versions arrive newest first,** at sequences below those of all writes here. So the versions that are
 //!   here are always the newest ones, and ordinary commands find the true current version.
-//! - **Removing a version leaves an override,** which hides the source's and keeps it from being imported again.
+//! - **Removing or updating a version leaves an override,** which hides the source's and keeps it from being imported again.
 //! - **A key that has a version or an override is decided here.** The gateway therefore imports all versions of a key
 //!   before a client may delete one by its id.
 

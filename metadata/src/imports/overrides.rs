@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use uuid::Uuid;
 
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
 use crate::commands::{Apply, buckets, write};
 use crate::error::MetadataError;
-use crate::model::BucketId;
+use crate::model::{Bucket, BucketId};
 use crate::queries::versions::{self, version_columns};
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
@@ -29,6 +30,17 @@ pub(crate) fn insert<'w>(
     )
 }
 
+/// Overrides a version whose tags, ACL or lock a client changes, if it is an imported one. The caller holds the key's lock.
+pub(crate) fn of_update<'w>(bucket: &Bucket, uid: &'w Uuid, at_ms: u64) -> Option<Statement<'w>> {
+    let sql = "INSERT INTO import_overrides (bucket_id, key, version_id, at_ms) \
+               SELECT bucket_id, key, version_id, $2 FROM versions WHERE uid = $1 AND sequence < $3 \
+               ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET at_ms = excluded.at_ms";
+    bucket
+        .history
+        .is_importing
+        .then(|| Statement::new(sql, values![uid, at_ms, RESERVED_SEQUENCES]))
+}
+
 pub(crate) async fn exists(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -42,24 +54,19 @@ pub(crate) async fn exists(
         .is_empty())
 }
 
-/// [`insert`] as a command of its own.
-pub(crate) struct Override {
+/// Overrides all versions of a key.
+pub(crate) struct DetachKey {
     pub(crate) bucket: BucketId,
     pub(crate) key: Vec<u8>,
-    pub(crate) version_id: String,
 }
 
 #[async_trait]
-impl Apply for Override {
+impl Apply for DetachKey {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let Self {
-            bucket,
-            key,
-            version_id,
-        } = self;
+        let Self { bucket, key } = self;
         if !buckets::lock_by_id(tx, *bucket)
             .await?
             .is_some_and(|it| it.history.is_importing)
@@ -68,7 +75,7 @@ impl Apply for Override {
         }
         let at_ms = write::lock_key(tx, *bucket, key).await?.last_modified_ms;
         let writes = [
-            insert(*bucket, key, version_id, at_ms),
+            insert(*bucket, key, KeyState::ALL_VERSIONS, at_ms),
             heads::queue(*bucket, key, tx.now_ms()),
         ];
         tx.execute_all(&writes).await

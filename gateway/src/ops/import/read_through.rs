@@ -208,7 +208,7 @@ impl Gateway {
         }
         Ok(self
             .metadata
-            .override_import(bucket.id, key.as_bytes(), KeyState::ALL_VERSIONS)
+            .detach_imported_key(bucket.id, key.as_bytes())
             .await?)
     }
 }
@@ -272,15 +272,6 @@ impl Handler {
                 } else if found.is_imported() {
                     Box::pin(self.refresh_key(bucket.id, key.as_str())).await?;
                     Box::pin(self.refresh_description(&found, key.as_str())).await?;
-                }
-                let version = self.find(name, key, id).await?.version;
-                if version.is_imported() {
-                    let kept = self.metadata.override_import(
-                        bucket.id,
-                        &version.key,
-                        &version.version_id.0,
-                    );
-                    kept.await.map_err(|error| target.error(error))?;
                 }
             }
         }
