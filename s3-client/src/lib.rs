@@ -35,11 +35,24 @@ pub trait Transport: Send + Sync {
 
 /// One S3 service. Cheap to clone.
 #[derive(Clone)]
-pub struct Client(Arc<dyn Transport>);
+pub struct Client {
+    transport: Arc<dyn Transport>,
+    headers: Vec<(String, String)>,
+}
 
 impl Client {
     /// A client that sends all requests through `transport`.
     pub fn new(transport: impl Transport + 'static) -> Self {
-        Self(Arc::new(transport))
+        Self {
+            transport: Arc::new(transport),
+            headers: Vec::new(),
+        }
+    }
+
+    /// The same service, with a header in every request.
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned()));
+        self
     }
 }

@@ -1,5 +1,6 @@
 //! One request and its response.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -7,7 +8,7 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::{Body, Client, Error, xml};
+use crate::{Body, Client, Error, Transport, xml};
 
 /// A page of 1,000 versions with the longest keys, encoded, has 4 MB.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
@@ -29,7 +30,7 @@ pub fn encode(text: &str) -> String {
 /// A request that is being built.
 #[must_use]
 pub struct Request {
-    client: Client,
+    transport: Arc<dyn Transport>,
     method: Method,
     target: String,
     headers: Vec<(String, String)>,
@@ -51,10 +52,10 @@ impl Client {
             target.extend(["/", &encode(segment)]);
         }
         Request {
-            client: self.clone(),
+            transport: Arc::clone(&self.transport),
             method,
             target,
-            headers: Vec::new(),
+            headers: self.headers.clone(),
         }
     }
 }
@@ -129,7 +130,7 @@ impl Request {
             request = request.header(CONTENT_LENGTH, len);
         }
         let request = request.body(body).map_err(Error::invalid)?;
-        let (head, body) = self.client.0.send(request).await?.into_parts();
+        let (head, body) = self.transport.send(request).await?.into_parts();
         if head.status.is_success() {
             return Ok(Response {
                 headers: head.headers,

@@ -10,11 +10,13 @@ from stores import (
     finish,
     listing,
     new_bucket,
+    paused,
     refused,
     route,
     settle,
     start,
     state,
+    with_key,
 )
 
 TAGS = {"TagSet": [{"Key": "k", "Value": "v"}]}
@@ -81,6 +83,23 @@ def test_a_direct_write_over_a_mirrored_one_is_reported(store, other, name, vers
     write_here()
     store.admin(f"import sync {name}")
     finish(store, name)
+
+
+def test_an_address_that_comes_to_lead_to_this_store_counts_as_an_outage(store, other, proxy, name):
+    new_bucket(other, name)
+    other.s3.put_object(Bucket=name, Key="a", Body=b"old")
+    with paused(store, "import"):
+        start(store, proxy, name, "--mirror-back")
+        proxy.target, proxy.forwarded = store.s3_url.removeprefix("http://"), []
+        assert code(store.client("s3", retries={"total_max_attempts": 1}).get_object, Bucket=name, Key="a") == "ServiceUnavailable"
+        assert proxy.forwarded.count(("HEAD", f"/{name}/a")) == 1
+        store.s3.put_object(Bucket=name, Key="b", Body=b"new")
+    wait("the import's error", lambda: "is this store" in (state(store, name)["error"] or ""))
+    wait("the mirror's error", lambda: "this bucket itself" in (route(store, name)["error"] or ""))
+    with_key(store, f"link update {state(store, name)['link']} --url {other.s3_url} KEY")
+    finish(store, name)
+    settle(store, name)
+    assert listing(store, name) == listing(other, name) == ["a", "b"]
 
 
 def test_an_object_with_the_name_of_a_folder_loses_no_other(store, other, name):

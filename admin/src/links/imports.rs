@@ -196,11 +196,10 @@ fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
         .collect()
 }
 
-fn options(admin: &Admin, bucket: &str, skipped_settings: Vec<String>) -> Reply<ImportOptions> {
+fn options(bucket: &str, skipped_settings: Vec<String>) -> Reply<ImportOptions> {
     Ok(ImportOptions {
         bucket: buckets::parse_name(bucket)?,
         skipped_settings,
-        own_host_id: admin.facts.cluster.to_string(),
     })
 }
 
@@ -235,7 +234,7 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
         .map(serde_json::from_str)
         .transpose();
     let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
-    let options = options(admin, &request.bucket, request.skip_settings)?;
+    let options = options(&request.bucket, request.skip_settings)?;
     let page = admin
         .gateway()
         .preview_import(request.source.open().await?, options, from)
@@ -256,11 +255,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
     let link = registry::require(admin, &new.link).await?.name;
     let notes = admin
         .gateway()
-        .start_import(
-            link,
-            options(admin, name, new.skip_settings)?,
-            new.mirror_back,
-        )
+        .start_import(link, options(name, new.skip_settings)?, new.mirror_back)
         .await?;
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })

@@ -26,6 +26,7 @@ headers! {
     AS_OF "x-holdfast-as-of"
     COMMIT "x-holdfast-commit"
     GROUP "x-holdfast-group"
+    IMPORTER "x-holdfast-importer"
     REPLICA "x-amz-holdfast-replica"
     CONTENT_MD5 "content-md5"
     CONTENT_SHA256 "x-amz-content-sha256"

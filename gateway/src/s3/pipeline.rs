@@ -261,6 +261,7 @@ impl Pipeline {
         &self,
         head: &Parts,
     ) -> Result<(Cow<'_, Addressing>, ReadPlan), S3Error> {
+        self.refuse_own_import(head)?;
         if let Some(bucket) = self.addressing.below_localhost(head) {
             let by_host = self.addressing.with_localhost();
             let plan = self.plan(head, &by_host).await;
@@ -272,6 +273,19 @@ impl Pipeline {
         }
         let plan = self.plan(head, &self.addressing).await;
         Ok((Cow::Borrowed(&self.addressing), plan))
+    }
+
+    /// After a change of DNS or of a load balancer, an import would otherwise read from itself in an endless loop.
+    fn refuse_own_import(&self, head: &Parts) -> Result<(), S3Error> {
+        if head
+            .headers
+            .get(header::IMPORTER)
+            .is_none_or(|id| *id != self.host_id)
+        {
+            return Ok(());
+        }
+        let message = "The source is this store. Use the source's own address; `holdfast admin link update NAME --url` changes it.";
+        Err(S3Error::message(ErrorCode::InvalidBucketState, message))
     }
 
     /// Answers what a browser asks before a page's script may ask. It is not signed: see `cors`.

@@ -45,6 +45,11 @@ impl Metadata {
         self.run(RemoveLink(name.to_owned())).await
     }
 
+    /// The id of this store, as in `x-amz-id-2`.
+    pub async fn store_id(&self) -> Result<String> {
+        query!(self.reader, place::store_id())
+    }
+
     /// The name of this store and bucket in the replicas that it sends.
     pub async fn replica_origin(&self, bucket: BucketId) -> Result<String> {
         query!(self.reader, place::own_origin(bucket))

@@ -30,6 +30,10 @@ const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 
 /// Names this store and one of its buckets.
 pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
+    Ok(format!("{}/{}", store_id(tx).await?, bucket.0))
+}
+
+pub(crate) async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
     let row = tx
         .fetch_one(
             "SELECT value FROM settings WHERE name = 'cluster'",
@@ -40,7 +44,7 @@ pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Stri
     // In the form of `x-amz-id-2`, so that a link to this store itself can be noticed.
     let cluster =
         serde_json::from_value::<ClusterId>(fixed["cluster"].clone()).map(|it| it.to_string());
-    Ok(format!("{}/{}", cluster.unwrap_or_default(), bucket.0))
+    Ok(cluster.unwrap_or_default())
 }
 
 /// `PreconditionFailed` if the key already has the version.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::Import;
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
-use holdfast_s3_client::{Body, Error, ListRequest, Listed, Marker, Page, Request, Response};
+use holdfast_s3_client::{
+    Body, Client, Error, ListRequest, Listed, Marker, Page, Request, Response,
+};
 use http::Method;
 use uuid::Uuid;
 
@@ -23,6 +25,7 @@ pub(super) const PAGE_LEN: usize = 1000;
 #[derive(Clone)]
 pub(in crate::ops) struct Source {
     pub(super) remote: Arc<Remote>,
+    pub(super) client: Client,
     /// On both sides.
     pub(super) name: BucketName,
     pub(super) bucket: BucketId,
@@ -45,10 +48,12 @@ impl Gateway {
     }
 
     pub(super) async fn source_of(&self, import: &Import) -> Result<Source> {
+        let remote = self
+            .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
+            .await?;
         Ok(Source {
-            remote: self
-                .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
-                .await?,
+            client: self.import_client(&remote).await?,
+            remote,
             name: BucketName::parse(&import.name)?,
             bucket: import.bucket,
             is_versioned: import.job.is_versioned,
@@ -62,7 +67,7 @@ impl Gateway {
 
 impl Source {
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
-        self.remote.client.request(method, self.name.as_str(), key)
+        self.client.request(method, self.name.as_str(), key)
     }
 
     /// A listing of all versions.
@@ -82,7 +87,7 @@ impl Source {
         if self.is_unsorted && folders.any(|it| matches!(it, "" | "." | "..")) {
             return Ok(Page::default());
         }
-        match self.remote.client.list(list, from).await {
+        match self.client.list(list, from).await {
             // MinIO refuses names that it can't store, such as `a//b`.
             Err(error) if !list.prefix.is_empty() && is_invalid_name(&error) => Ok(Page::default()),
             page => {

@@ -25,8 +25,6 @@ pub struct ImportOptions {
     pub bucket: BucketName,
     /// Settings to leave out, by the name of their subresource.
     pub skipped_settings: Vec<String>,
-    /// The `x-amz-id-2` of this store, which can't be its own source.
-    pub own_host_id: String,
 }
 
 impl ImportOptions {
@@ -53,8 +51,13 @@ pub struct ImportPreview {
 }
 
 impl Source {
-    async fn connect(remote: Arc<Remote>, options: &ImportOptions) -> Result<Self> {
+    async fn connect(
+        gateway: &Gateway,
+        remote: Arc<Remote>,
+        options: &ImportOptions,
+    ) -> Result<Self> {
         let mut source = Self {
+            client: gateway.import_client(&remote).await?,
             remote,
             name: options.bucket.clone(),
             bucket: BucketId(0),
@@ -67,11 +70,6 @@ impl Source {
         source.is_versioned = !options.is_current_only() && source.read_versioning().await?;
         source.probe().await?;
         let head = source.request(Method::HEAD, "").send().await?;
-        if head.header("x-amz-id-2") == Some(&options.own_host_id) {
-            return Err(TransferError::Refused(
-                "the source is this store".to_owned(),
-            ));
-        }
         source.is_unsorted = head
             .header("server")
             .is_some_and(|it| it.starts_with("SeaweedFS"));
@@ -116,7 +114,7 @@ impl Gateway {
         from: Option<(String, Option<String>)>,
     ) -> BoxFuture<'_, Result<ImportPreview>> {
         Box::pin(async move {
-            let source = Source::connect(remote, &options).await?;
+            let source = Source::connect(self, remote, &options).await?;
             let mut preview = ImportPreview::default();
             if from.is_none() {
                 let settings = source.read_settings(&options.skipped_settings).await?;
@@ -170,7 +168,7 @@ impl Gateway {
     ) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
             let existing = self.empty_bucket(&options.bucket).await?;
-            let mut source = Source::connect(self.remote(&link).await?, &options).await?;
+            let mut source = Source::connect(self, self.remote(&link).await?, &options).await?;
             let settings = source.read_settings(&options.skipped_settings).await?;
             if !settings.obstacles.is_empty() {
                 return Err(TransferError::Refused(settings.obstacles.join("; ")));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_metadata::links::{QueuedKey, Route};
-use holdfast_s3_client::{Request, Response};
+use holdfast_s3_client::{Client, Request, Response};
 use http::Method;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -26,6 +26,7 @@ pub(super) struct OpenRoute {
     pub(super) route: Route,
     pub(super) name: BucketName,
     pub(super) remote: Arc<Remote>,
+    client: Client,
     /// The name of the source bucket in replicas, if the destination is a versioned bucket of a Holdfast.
     pub(super) origin: Option<String>,
     /// Whether the destination is known not to read keys as paths.
@@ -62,7 +63,12 @@ impl OpenRoute {
             Some(link) => gateway.remote(link).await?,
             None => gateway.local_remote(gateway.existing_bucket(&name).await?.bucket.owner),
         };
+        let client = match route.plan.is_mirror() {
+            true => gateway.import_client(&remote).await?,
+            false => remote.client.clone(),
+        };
         let mut open = Self {
+            client,
             gateway,
             route,
             name,
@@ -91,8 +97,7 @@ impl OpenRoute {
     }
 
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
-        self.remote
-            .client
+        self.client
             .request(method, &self.route.plan.destination.bucket, key)
     }
 
@@ -129,6 +134,9 @@ impl OpenRoute {
             Err(error) if error.status() == Some(404) => "does not exist: create it",
             Err(error) if error.status() == Some(403) => {
                 "refuses access: check the link's key, and its right s3:ListBucket"
+            }
+            Err(error) if error.status() == Some(409) && self.route.plan.is_mirror() => {
+                "is this bucket itself: check the link's address"
             }
             Err(error) => return Err(error.into()),
         };

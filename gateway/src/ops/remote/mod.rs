@@ -17,7 +17,7 @@ use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_metadata::model::{BucketId, ChangeCause};
 use holdfast_net::Allowance;
 use holdfast_s3_client::{Client, Endpoint, HttpTransport};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
 pub(super) use self::description::Description;
@@ -26,6 +26,7 @@ pub(super) use self::error::retrying;
 use super::{Gateway, Handler};
 use crate::request::Request;
 use crate::s3::error::S3Error;
+use crate::s3::header::IMPORTER;
 use crate::s3::name::BucketName;
 
 pub(super) type Result<T> = std::result::Result<T, TransferError>;
@@ -47,9 +48,12 @@ pub struct Remote {
     spent_until: Mutex<Instant>,
 }
 
-/// The open links, each with the row that it was opened from.
 #[derive(Default)]
-pub(super) struct Remotes(tokio::sync::Mutex<HashMap<String, (Link, Arc<Remote>)>>);
+pub(super) struct Remotes {
+    /// The open links, each with the row that it was opened from.
+    open: tokio::sync::Mutex<HashMap<String, (Link, Arc<Remote>)>>,
+    own_id: OnceCell<String>,
+}
 
 impl Remote {
     /// Checks the settings. Sends nothing yet.
@@ -135,7 +139,7 @@ impl Gateway {
         let link = self.metadata.links(Some(name)).await?.pop();
         let link =
             link.ok_or_else(|| TransferError::Refused(format!("there is no link {name}")))?;
-        let mut open = self.remotes.0.lock().await;
+        let mut open = self.remotes.open.lock().await;
         if let Some((_, remote)) = open.get(name).filter(|it| it.0 == link) {
             return Ok(Arc::clone(remote));
         }
@@ -147,6 +151,16 @@ impl Gateway {
         let remote = Remote::open(link.settings.clone(), secret).await?;
         open.insert(name.to_owned(), (link, Arc::clone(&remote)));
         Ok(remote)
+    }
+
+    /// A client for the source of an import. This store refuses its requests.
+    pub(super) async fn import_client(&self, remote: &Remote) -> Result<Client> {
+        let id = self
+            .remotes
+            .own_id
+            .get_or_try_init(|| self.metadata.store_id())
+            .await?;
+        Ok(remote.client.clone().with_header(IMPORTER.as_str(), id))
     }
 
     pub(super) async fn existing_bucket(
