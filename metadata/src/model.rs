@@ -96,7 +96,7 @@ pub struct Bucket {
     pub replication: BucketReplication,
     /// The account that owns it.
     pub owner: AccountId,
-    /// Whether it has history, an import or links, or is a fork.
+    /// Whether the bucket has history, an import or links, or is a fork.
     pub history: crate::snapshots::HistoryFlags,
     /// Only filled inside the commands that write to it.
     pub account_room: AccountRoom,
@@ -239,7 +239,7 @@ pub struct Attributes {
     /// Its ETag is another store's, and says nothing about its bytes. A copy that shares the ETag must keep this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_foreign_etag: bool,
-    /// What created it, if not a client.
+    /// The origin of a version that no client wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<crate::foreign::Provenance>,
 }

@@ -65,7 +65,7 @@ pub(crate) async fn connect_checked(
 /// Opens the connections of a pool. It goes to its server whatever a request's address says.
 #[derive(Debug, Clone)]
 pub struct Connector {
-    /// How it is reached.
+    /// Plain TCP or TLS.
     pub wire: Wire,
     /// `host:port`.
     pub authority: String,
@@ -132,7 +132,7 @@ impl Service<Uri> for QueuedConnector {
 pub struct CheckedConnector {
     /// The server.
     pub url: HttpUrl,
-    /// How it is reached.
+    /// Plain TCP or TLS.
     pub wire: Wire,
     /// The address ranges that it may be in.
     pub allowance: Allowance,

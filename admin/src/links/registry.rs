@@ -48,7 +48,7 @@ pub struct LinkFields {
     pub ca_pem: Option<String>,
     /// Whether the address may be in a private network.
     pub allow_private: Option<bool>,
-    /// Whether it may be a loopback address.
+    /// Whether the address may be a loopback address.
     pub allow_loopback: Option<bool>,
     /// The limit for background transfers; 0 for none.
     pub bytes_per_second: Option<u64>,

@@ -44,7 +44,7 @@ pub struct RouteView {
     pub bucket: String,
     /// `LINK/BUCKET`, or a bucket of this store.
     pub destination: String,
-    /// Whether it mirrors writes back to the source of an import.
+    /// Whether the destination is the source of an import with a mirror.
     pub is_mirror: bool,
     /// Keys that wait, failed ones included. Counting stops at about 100,000.
     pub pending: u64,
