@@ -1,11 +1,15 @@
 """Live imports from MinIO, SeaweedFS and another Holdfast."""
 
 import concurrent.futures
+import io
 import json
 import os
 import random
+import time
+import urllib.parse
 
 import pytest
+import urllib3
 from lab import ROOT, fetch, wait
 from stores import (
     CUSTOMER_KEY,
@@ -276,9 +280,9 @@ def test_nothing_is_lost_under_writes_faults_and_kills(store, other, proxy, name
     seed = int(os.environ.get("HOLDFAST_SEED_SHARE", "1"))
     print("seed", seed)
     dice, folders = random.Random(seed), OBJECTS // 50
-    sizes = dice.choices([0, 100, 5000, 70_000, 1_200_000], [50, 400, 500, 48, 2], k=OBJECTS)
+    sizes = dice.choices([0, 100, 5000, 70_000, 1_200_000, 20_000_000], [50, 400, 500, 48, 2, 0.1], k=OBJECTS)
     model = {f"{number % folders}/{number}{dice.choice(ODD_KEYS)}": (number, size) for number, size in enumerate(sizes)}
-    keys = list(model)
+    keys, connections = list(model), urllib3.PoolManager(maxsize=4)
 
     def body(key):
         return random.Random(model[key][0]).randbytes(model[key][1])
@@ -287,8 +291,22 @@ def test_nothing_is_lost_under_writes_faults_and_kills(store, other, proxy, name
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             return list(pool.map(work, model))
 
+    def anonymous(side, method, key, content=None):
+        """Takes a fraction of boto3's CPU time."""
+        response = connections.request(method, f"{side.s3_url}/{name}/{urllib.parse.quote(key)}", body=content)
+        assert response.status == 200, (key, response.data)
+        return response.data
+
+    def upload(key):
+        if model[key][1] < 8 << 20:
+            anonymous(other, "PUT", key, body(key))
+        else:
+            other.s3.upload_fileobj(io.BytesIO(body(key)), name, key)
+
     new_bucket(other, name, versioned=False)
-    each(lambda key: other.s3.put_object(Bucket=name, Key=key, Body=body(key)))
+    other.s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": f"arn:aws:s3:::{name}/*"}]}))
+    each(upload)
     start(store, proxy, name, "--limit 256KiB")
     proxy.fail_some(0.02, [500, 503, 429, "lost", "cut"])
     link, turn = state(store, name)["link"], 0
@@ -311,8 +329,11 @@ def test_nothing_is_lost_under_writes_faults_and_kills(store, other, proxy, name
             proxy.heal()
             store.admin(f"link update {link} --limit off")
             proxy.fault = faults
+        if turn > 12:
+            time.sleep(0.3)
+    print(turn, "rounds of writes")
     assert listing(store, name) == sorted(model)
     proxy.heal()
     finish(store, name)
     assert listing(store, name) == sorted(model)
-    assert all(each(lambda key: store.read(name, key) == body(key)))
+    assert all(each(lambda key: anonymous(store, "GET", key) == body(key)))
