@@ -35,6 +35,12 @@ impl Error {
                 text = format!("{text}: {cause}");
             }
         }
+        if ["UnknownIssuer", "CaUsedAsEndEntity"]
+            .iter()
+            .any(|it| text.contains(it))
+        {
+            text += ". Its certificate is not trusted: give the authority's with --remote-ca-file";
+        }
         Self::Connection(text)
     }
 

@@ -24,7 +24,7 @@ use crate::{Body, Error, Key, Signing, Transport, UNSIGNED_PAYLOAD};
 /// How long a request may make no progress.
 const STALL: Duration = Duration::from_secs(30);
 /// The same for CompleteMultipartUpload, which some services answer only after they have joined the parts.
-const STALL_OF_POST: Duration = Duration::from_secs(600);
+const STALL_OF_COMPLETION: Duration = Duration::from_secs(600);
 /// Below the 20 s after which AWS closes an idle connection.
 const IDLE: Duration = Duration::from_secs(15);
 
@@ -136,8 +136,13 @@ impl Transport for HttpTransport {
         self.sign(&mut request)?;
         let agent = HeaderValue::from_static(concat!("holdfast/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(USER_AGENT, agent);
-        let stall = if request.method() == Method::POST {
-            STALL_OF_POST
+        let stall = if request.method() == Method::POST
+            && request
+                .uri()
+                .query()
+                .is_some_and(|it| it.contains("uploadId="))
+        {
+            STALL_OF_COMPLETION
         } else {
             STALL
         };

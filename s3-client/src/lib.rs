@@ -49,6 +49,12 @@ impl Client {
         }
     }
 
+    /// Its transport, for a wrapper to send through.
+    #[must_use]
+    pub fn transport(&self) -> &dyn Transport {
+        &*self.transport
+    }
+
     /// The same service, with a header in every request.
     #[must_use]
     pub fn with_header(mut self, name: &str, value: &str) -> Self {

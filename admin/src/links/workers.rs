@@ -198,7 +198,7 @@ impl Worker for LinkWorker {
                 || route.due_ms.is_some_and(|ms| ms <= now_ms)
             {
                 self.jobs.start(route.id, settings(&route), || {
-                    self.gateway.clone().run_route(route)
+                    self.gateway.clone().run_route(route, self.metadata.clone())
                 });
             }
         }

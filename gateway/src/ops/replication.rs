@@ -96,6 +96,10 @@ impl Handler {
         match found.filter(|it| {
             it.bucket.owner == source.bucket.owner && it.bucket.name == destination.bucket
         }) {
+            // The worker that writes the replicas can be in any region.
+            Some(found) if !found.bucket.regions.is_empty() => Err(S3Error::invalid_request(
+                "Destination bucket must not be confined to regions.",
+            )),
             Some(found) if found.bucket.versioning == Versioning::Enabled => Ok(()),
             Some(_) => Err(S3Error::invalid_request(
                 "Destination bucket must have versioning enabled.",

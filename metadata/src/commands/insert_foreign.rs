@@ -128,11 +128,14 @@ impl Apply for InsertForeign {
                 .await?
             }
             Arrival::Replica { origin } => {
-                content.attributes.provenance = Some(Provenance::Replica(origin.as_str().into()));
+                let own = links::place::own_origin(tx, bucket.id).await?;
+                // A version that returns to its origin is no replica, so later changes of its tags and lock are sent.
+                content.attributes.provenance =
+                    (*origin != own).then(|| Provenance::Replica(origin.as_str().into()));
                 if !is_marker {
                     content.lock = object_lock::of_new(bucket, writing.head, &content.lock)?;
                 }
-                links::place::find(tx, writing, foreign, origin).await?
+                links::place::find(tx, writing, foreign, origin, &own).await?
             }
         };
         if foreign.last_modified_ms >= writing.head.last_modified_ms {

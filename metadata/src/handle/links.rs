@@ -137,6 +137,11 @@ impl Metadata {
         query!(self.reader, queue::key_state(bucket, queued))
     }
 
+    /// When a queued key was last changed.
+    pub async fn last_change_ms(&self, bucket: BucketId, queued: &QueuedKey) -> Result<u64> {
+        query!(self.reader, queue::last_change_ms(bucket, queued))
+    }
+
     /// Stores or removes the receipt for a version.
     pub async fn set_receipt(
         &self,

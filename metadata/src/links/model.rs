@@ -161,6 +161,11 @@ pub struct MirroredKey {
     pub(crate) sequence: Option<u64>,
 }
 
+impl MirroredKey {
+    /// The error of a key that needs an operator's decision. It is stored in `link_queue`.
+    pub const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
+}
+
 /// A row of `link_routes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {

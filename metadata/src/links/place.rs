@@ -27,6 +27,9 @@ type Result<T> = std::result::Result<T, MetadataError>;
 const GAP: u64 = 1 << 12;
 /// A replica's date is also that of the key's next writes, so a wrong clock must not move it far.
 const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
+const ALREADY_HERE: MetadataError = MetadataError::PreconditionFailed {
+    condition: "x-amz-holdfast-replica",
+};
 
 /// Names this store and one of its buckets.
 pub(crate) async fn own_origin(tx: &mut Tx<'_>, bucket: BucketId) -> Result<String> {
@@ -47,17 +50,26 @@ pub(crate) async fn store_id(tx: &mut Tx<'_>) -> Result<String> {
     Ok(cluster.unwrap_or_default())
 }
 
-/// `PreconditionFailed` if the key already has the version.
+/// `PreconditionFailed` if the key already has the version. `own` is the origin of this bucket.
 pub(crate) async fn find(
     tx: &mut Tx<'_>,
     writing: Writing<'_>,
     replica: &Foreign,
     origin: &str,
+    own: &str,
 ) -> Result<Slot> {
     let (bucket, key, at_ms) = (writing.bucket.id, writing.key, replica.last_modified_ms);
     check(tx, &writing, replica).await?;
-    let own = own_origin(tx, bucket).await?;
-    let origin_of = |version: &Version| version.replica_origin().unwrap_or(&own).to_owned();
+    // A null version and an imported one were sent under their uid.
+    if origin == own
+        && let Ok(uid) = Uuid::try_parse(&replica.version_id.0)
+        && versions::of_uid(tx, &uid)
+            .await?
+            .is_some_and(|it| it.bucket == bucket && it.key == key)
+    {
+        return Err(ALREADY_HERE);
+    }
+    let origin_of = |version: &Version| version.replica_origin().unwrap_or(own).to_owned();
     let mut older = versions::next_older(tx, bucket, key, u64::MAX, at_ms).await?;
     while let Some(tied) =
         older.take_if(|it| it.last_modified_ms == at_ms && origin_of(it).as_str() > origin)
@@ -124,9 +136,7 @@ async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Res
         ));
     }
     match write::exact(tx, bucket.id, writing.key, &replica.version_id).await? {
-        Some(_) => Err(MetadataError::PreconditionFailed {
-            condition: "x-amz-holdfast-replica",
-        }),
+        Some(_) => Err(ALREADY_HERE),
         None => Ok(()),
     }
 }

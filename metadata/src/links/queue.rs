@@ -237,6 +237,20 @@ pub(crate) async fn key_state(
     ))
 }
 
+/// The time of a key's last change, or of its first unsent one if the log has been trimmed.
+pub(crate) async fn last_change_ms(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    queued: &QueuedKey,
+) -> Result<u64> {
+    let sql = "SELECT COALESCE((SELECT at_ms FROM changes WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1), changed_ms, 0) \
+               FROM link_queue WHERE route_id = $3 AND key = $2";
+    let row = tx
+        .fetch_one(sql, values![bucket.0, &queued.key, &queued.route])
+        .await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
 /// Records a step of the visit to a key.
 pub(crate) enum Visit {
     /// Stores or removes the receipt for a version.

@@ -109,6 +109,7 @@ pub(crate) async fn mirrored(
         return Ok(None);
     };
     let etag = match (row.optional_json::<Receipt>(0)?, current) {
+        _ if row.optional_text(2)?.as_deref() == Some(MirroredKey::CONFLICT) => None,
         (Some(receipt), _) => Some(receipt.etag),
         (None, Some(current)) if current.is_imported() => Some(current.etag),
         (None, None) if row.optional_text(2)?.is_none() => None,

@@ -179,7 +179,7 @@ impl Admin {
         progress.stop();
         self.order_imports(&buckets, ImportOrder::Stop).await?;
         let text = format!(
-            "the source has the current objects of {}: point all clients at it now. Buckets that were created here were not sent",
+            "the source has received all writes to {}: point all clients at it now. Buckets that were created here were not sent",
             buckets.join(", ")
         );
         self.print_value(&DoneView { done: text }, done)

@@ -3,7 +3,6 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
-use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
 
 use super::sync_key::{KeySync, Mode};
@@ -171,31 +170,6 @@ impl Gateway {
             Ok::<_, TransferError>(())
         };
         unless_ended(refresh.await).map(drop)
-    }
-
-    /// Refuses to mirror the object `a` while the import needs `a/b`, which MinIO would then no longer list.
-    pub(in crate::ops) async fn check_hides_no_keys(
-        &self,
-        bucket: BucketId,
-        key: &str,
-    ) -> Result<()> {
-        let Some(source) = unless_ended(self.source(bucket).await)? else {
-            return Ok(());
-        };
-        let below = ListRequest {
-            prefix: &format!("{key}/"),
-            limit: 2,
-            ..source.everything()
-        };
-        if source
-            .list(below, &Marker::default())
-            .await?
-            .keys
-            .is_empty()
-        {
-            return Ok(());
-        }
-        Err(TransferError::Refused("it would hide the source's folder of the same name, so it waits until the import is finished".to_owned()))
     }
 
     /// Makes a key independent of the source, so that the import does not take a mirrored write for a new version.

@@ -52,7 +52,7 @@ impl Gateway {
             .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
             .await?;
         Ok(Source {
-            client: self.import_client(&remote).await?,
+            client: self.import_client(&remote.client).await?,
             remote,
             name: BucketName::parse(&import.name)?,
             bucket: import.bucket,

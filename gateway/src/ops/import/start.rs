@@ -57,7 +57,7 @@ impl Source {
         options: &ImportOptions,
     ) -> Result<Self> {
         let mut source = Self {
-            client: gateway.import_client(&remote).await?,
+            client: gateway.import_client(&remote.client).await?,
             remote,
             name: options.bucket.clone(),
             bucket: BucketId(0),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use futures::TryStreamExt;
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::KeyState;
+use holdfast_metadata::links::MirroredKey;
 use holdfast_metadata::model::{RetentionMode, Version, VersionLock};
 use http::Method;
 
@@ -37,8 +38,6 @@ impl Mode {
         ..Self::FETCH_ALL
     };
 }
-
-const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
 
 /// The differences that remain.
 #[derive(Default)]
@@ -119,7 +118,7 @@ impl KeySync<'_> {
                 .map(|it| it.last_modified_ms);
             if let Some(changed_ms) = replaced_ms.max(state.overrides.get(&id.0).copied()) {
                 if self.is_conflict(version, own, changed_ms) {
-                    outcome.problem = Some(CONFLICT.to_owned());
+                    outcome.problem = Some(MirroredKey::CONFLICT.to_owned());
                 }
                 if !own.is_some_and(Version::is_imported) {
                     continue;
@@ -173,12 +172,11 @@ impl KeySync<'_> {
             return Ok(Outcome::default());
         };
         let at_source = self.source.versions_of(self.key).await?;
-        let differs = current_object(&at_source)
-            .is_some_and(|it| Some(&it.etag) != mirrored.etag.as_ref())
-            && read().await? == Some(mirrored);
+        let etag = current_object(&at_source).map(|it| &it.etag);
+        let differs = etag != mirrored.etag.as_ref() && read().await? == Some(mirrored);
         Ok(Outcome {
-            problem: differs.then(|| CONFLICT.to_owned()),
-            deleted_at_source: 0,
+            problem: (differs && etag.is_some()).then(|| MirroredKey::CONFLICT.to_owned()),
+            deleted_at_source: (differs && etag.is_none()).into(),
         })
     }
 

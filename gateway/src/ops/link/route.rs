@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_metadata::Metadata;
 use holdfast_metadata::links::{QueuedKey, Route};
 use holdfast_s3_client::{Client, Request, Response};
 use http::Method;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
+use super::leased::Leased;
 use super::visit::Visit;
 use crate::ops::remote::{Remote, Result, TransferError};
 use crate::ops::{Gateway, convert};
@@ -26,7 +28,7 @@ pub(super) struct OpenRoute {
     pub(super) route: Route,
     pub(super) name: BucketName,
     pub(super) remote: Arc<Remote>,
-    client: Client,
+    pub(super) client: Client,
     /// The name of the source bucket in replicas, if the destination is a versioned bucket of a Holdfast.
     pub(super) origin: Option<String>,
     /// Whether the destination is known not to read keys as paths.
@@ -36,11 +38,12 @@ pub(super) struct OpenRoute {
 
 impl Gateway {
     /// Returns when no key is due, or when the destination as a whole fails. Can be cancelled at any time.
-    pub fn run_route(self, route: Route) -> BoxFuture<'static, Result<()>> {
+    /// `lease` is a handle under the worker's lease.
+    pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let (id, mut recorded) = (route.id, route.error.clone());
             let run = async {
-                let open = OpenRoute::open(self.clone(), route).await?;
+                let open = OpenRoute::open(self.clone(), route, lease.clone()).await?;
                 if recorded.take().is_some() {
                     self.metadata.set_route_error(id, None).await?;
                 }
@@ -48,7 +51,7 @@ impl Gateway {
             };
             let result = run.await;
             let error = result.as_ref().err().map(ToString::to_string);
-            if error != recorded {
+            if error != recorded && lease.may_act() {
                 self.metadata.set_route_error(id, error).await?;
             }
             result
@@ -57,16 +60,19 @@ impl Gateway {
 }
 
 impl OpenRoute {
-    async fn open(gateway: Gateway, route: Route) -> Result<Self> {
+    async fn open(gateway: Gateway, route: Route, lease: Metadata) -> Result<Self> {
         let name = BucketName::parse(&route.name)?;
         let remote = match &route.plan.destination.link {
             Some(link) => gateway.remote(link).await?,
             None => gateway.local_remote(gateway.existing_bucket(&name).await?.bucket.owner),
         };
-        let client = match route.plan.is_mirror() {
-            true => gateway.import_client(&remote).await?,
-            false => remote.client.clone(),
-        };
+        let mut client = Client::new(Leased {
+            client: remote.client.clone(),
+            lease,
+        });
+        if route.plan.is_mirror() {
+            client = gateway.import_client(&client).await?;
+        }
         let mut open = Self {
             client,
             gateway,
@@ -93,7 +99,19 @@ impl OpenRoute {
             }
             open.origin = Some(origin);
         }
+        open.check_not_restored().await?;
         Ok(open)
+    }
+
+    /// Restored metadata would replace newer objects, except at a Holdfast, which puts each version into its place.
+    async fn check_not_restored(&self) -> Result<()> {
+        if self.origin.is_some() || self.gateway.metadata.reconcile_pending().await?.is_none() {
+            return Ok(());
+        }
+        Err(TransferError::Refused(
+            "this store's metadata was restored, so the destination may have newer objects. Copy those back or end the \
+             replication, then run `holdfast admin metadata reconcile --confirm`".to_owned(),
+        ))
     }
 
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
@@ -152,6 +170,7 @@ impl OpenRoute {
         loop {
             if busy.len() <= parallel {
                 let due = metadata.due_keys(&self.route, 3 * parallel).await?;
+                self.check_not_restored().await?;
                 // A comparison adds keys only when few wait, so that it delays new writes little.
                 let has_room = due.len() < 3 * parallel;
                 for queued in due {

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::links::{QueuedKey, Receipt};
-use holdfast_metadata::model::{Encryption, Version, Versioning};
+use holdfast_metadata::links::{LinkRule, QueuedKey, Receipt};
+use holdfast_metadata::model::{Encryption, Version};
 use holdfast_s3_client::{Request, Response};
 use http::Method;
 use uuid::Uuid;
@@ -17,11 +17,12 @@ use super::receive::replica_id;
 use super::route::OpenRoute;
 use crate::ops::Handler;
 use crate::ops::remote::{Description, Result, TransferError, is_ambiguous};
+use crate::s3::header::REPLICATION_STATUS;
 
 /// Sending a smaller replica twice costs less than a HEAD before each.
 const LOOK_FIRST_FROM: u64 = 1 << 20;
 
-type Receipts = HashMap<Uuid, Receipt>;
+pub(super) type Receipts = HashMap<Uuid, Receipt>;
 
 pub(super) struct Visit<'a> {
     pub(super) to: &'a OpenRoute,
@@ -33,28 +34,13 @@ pub(super) struct Visit<'a> {
 
 impl Visit<'_> {
     pub(super) async fn run(&self) -> Result<()> {
-        let (bucket, is_mirror) = (&self.bucket.bucket, self.to.route.plan.is_mirror());
-        let read = || {
-            self.handler
-                .metadata
-                .queued_key_state(bucket.id, self.queued)
-        };
-        let (mut versions, mut receipts) = read().await?;
-        if is_mirror {
+        let (mut versions, mut receipts) = self.read_state().await?;
+        if self.to.route.plan.is_mirror() {
             // Without a client's change, a key that is missing here may only not have arrived.
             if !self.queued.is_changed && versions.last().is_none_or(Version::is_imported) {
                 return Ok(());
             }
-            if bucket.history.is_importing {
-                if !self.to.has_literal_keys
-                    && versions.last().is_some_and(|it| !it.is_delete_marker)
-                {
-                    Box::pin(self.handler.check_hides_no_keys(bucket.id, self.key)).await?;
-                }
-                Box::pin(self.handler.detach_key(bucket, self.key)).await?;
-                versions = read().await?.0;
-            }
-            self.mirror(versions.last()).await?;
+            Box::pin(self.mirror(&mut versions, &mut receipts)).await?;
         } else {
             self.replicate(&versions, &mut receipts).await?;
         }
@@ -67,63 +53,47 @@ impl Visit<'_> {
         Ok(())
     }
 
-    /// Makes the destination's current object the same as here.
-    async fn mirror(&self, current: Option<&Version>) -> Result<()> {
-        let Some(object) = current.filter(|it| !it.is_delete_marker) else {
-            return self.delete_current().await.map(drop);
-        };
-        // Only its tags were changed here, which must not undo a write to the source.
-        if object.is_imported()
-            && self.bucket.bucket.versioning != Versioning::Enabled
-            && object.version_id.is_null()
-            && self
-                .head(None)
-                .await?
-                .is_some_and(|it| Self::receipt_of(&it).etag != object.etag)
-        {
-            return Err(TransferError::Refused(
-                "it was overwritten directly at the source: write the key here again to decide"
-                    .to_owned(),
-            ));
-        }
-        let receipt = self.deliver(object, None, &Receipts::new()).await?;
-        self.store(object.uid, Some(self.update(object, receipt).await?))
-            .await
+    pub(super) async fn read_state(&self) -> Result<(Vec<Version>, Receipts)> {
+        let metadata = &self.handler.metadata;
+        Ok(metadata
+            .queued_key_state(self.bucket.bucket.id, self.queued)
+            .await?)
     }
 
     /// Sends the versions that have no receipt, the oldest first.
     async fn replicate(&self, versions: &[Version], receipts: &mut Receipts) -> Result<()> {
         let plan = &self.to.route.plan;
         let is_ordered_there = self.to.origin.is_some();
+        // A site that was restored can have a version with older tags or an older lock than its receipt says.
+        let is_rebuild = is_ordered_there && self.queued.sends_replicas;
         let last_sent = newest_sent(versions, receipts);
         self.forget_lost(versions, receipts).await?;
         let (newest_there, mut refusal) = (newest_sent(versions, receipts), None);
         for (index, version) in versions.iter().enumerate() {
             let Some(rule) = plan.rule_for(version) else {
-                if self.queued.sends_replicas
-                    && is_ordered_there
+                if is_rebuild
                     && version.replica_origin().is_some()
                     && let Some(rule) = plan.matching(version).next()
                 {
-                    Box::pin(self.deliver(version, rule.class.as_deref(), receipts)).await?;
+                    match Box::pin(self.send(version, rule, receipts)).await {
+                        Err(error) if error.is_permanent() => {
+                            refusal = Some(of_version(version, &error))
+                        }
+                        sent => drop(sent?),
+                    }
                 }
                 continue;
             };
             let can_be_sent = is_ordered_there || Some(index) >= newest_there;
             let stored = receipts.get(&version.uid).cloned();
             let is_valid = stored.as_ref().is_some_and(|it| !it.is_skipped);
-            let receipt = match stored.clone().filter(|_| is_valid) {
+            let receipt = match stored.clone().filter(|_| is_valid && !is_rebuild) {
                 // Without an id, only the newest can be addressed.
                 Some(receipt) if receipt.id.is_some() || Some(index) == last_sent => {
                     self.update(version, receipt).await
                 }
                 Some(replaced) => Ok(Self::with_state_of(version, replaced)),
-                None if can_be_sent => {
-                    match self.deliver(version, rule.class.as_deref(), receipts).await {
-                        Ok(receipt) => self.update(version, receipt).await,
-                        failed => failed,
-                    }
-                }
+                None if can_be_sent => Box::pin(self.send(version, rule, receipts)).await,
                 None => Ok(Receipt {
                     is_skipped: true,
                     ..Receipt::default()
@@ -136,11 +106,44 @@ impl Visit<'_> {
                     receipts.insert(version.uid, receipt);
                 }
                 // A version that can never be sent, or only lacks an update, does not hold up the newer ones.
-                Err(error) if is_valid || error.is_permanent() => refusal = Some(error),
-                Err(error) => return Err(error),
+                Err(error) if is_valid || error.is_permanent() => {
+                    refusal = Some(of_version(version, &error))
+                }
+                Err(error) => return Err(of_version(version, &error)),
             }
         }
         refusal.map_or(Ok(()), Err)
+    }
+
+    async fn send(
+        &self,
+        version: &Version,
+        rule: &LinkRule,
+        receipts: &Receipts,
+    ) -> Result<Receipt> {
+        let receipt = self
+            .deliver(version, rule.class.as_deref(), receipts)
+            .await?;
+        self.update(version, receipt).await
+    }
+
+    /// Whether the destination's current object is a second copy of an older version: a write that arrived late.
+    async fn is_overtaken(&self, newest: &Receipt, receipts: &Receipts) -> Result<bool> {
+        if !self.queued.is_compared
+            || self.to.origin.is_some()
+            || receipts.len() < 2
+            || self.may_hit_another_key()
+        {
+            return Ok(false);
+        }
+        let current = self.head(None).await?.as_ref().map(Self::receipt_of);
+        Ok(current.is_some_and(|current| {
+            current.etag != newest.etag
+                && receipts.values().any(|it| it.etag == current.etag)
+                && receipts
+                    .values()
+                    .all(|it| it.id.is_none() || it.id != current.id)
+        }))
     }
 
     /// Removes the receipts of versions that the destination turns out to lack.
@@ -159,7 +162,9 @@ impl Visit<'_> {
                 Some(_) => self.queued.is_compared,
                 None => Some(version.uid) == newest && (self.queued.is_compared || has_deleted),
             };
-            if is_checked && !self.is_there(version, receipt).await? {
+            if is_checked && !self.is_there(version, receipt).await?
+                || Some(version.uid) == newest && self.is_overtaken(receipt, receipts).await?
+            {
                 lost.push(*version);
             } else {
                 has_object |= !version.is_delete_marker && !receipt.is_skipped;
@@ -177,7 +182,7 @@ impl Visit<'_> {
         Ok(())
     }
 
-    async fn store(&self, uid: Uuid, receipt: Option<Receipt>) -> Result<()> {
+    pub(super) async fn store(&self, uid: Uuid, receipt: Option<Receipt>) -> Result<()> {
         Ok(self
             .handler
             .metadata
@@ -192,7 +197,7 @@ impl Visit<'_> {
     }
 
     /// `None` if there is no such object.
-    async fn head(&self, id: Option<&str>) -> Result<Option<Response>> {
+    pub(super) async fn head(&self, id: Option<&str>) -> Result<Option<Response>> {
         match self.request(Method::HEAD, id).send().await {
             // An id can be that of the link's previous address, which this store finds invalid.
             Err(error)
@@ -218,10 +223,16 @@ impl Visit<'_> {
         Ok(self.head(receipt.id.as_deref()).await?.is_some_and(|it| {
             it.number("content-length") == Some(version.size)
                 && Self::receipt_of(&it).etag == receipt.etag
+                && !self.has_lost_data(&it)
         }))
     }
 
-    async fn deliver(
+    /// A Holdfast does not send a replica on, so it is `FAILED` there only if it was lost with a region.
+    fn has_lost_data(&self, replica: &Response) -> bool {
+        self.to.origin.is_some() && replica.header(REPLICATION_STATUS.as_str()) == Some("FAILED")
+    }
+
+    pub(super) async fn deliver(
         &self,
         version: &Version,
         class: Option<&str>,
@@ -260,7 +271,8 @@ impl Visit<'_> {
 
     async fn deliver_replica(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
         let id = replica_id(version);
-        if version.size >= LOOK_FIRST_FROM
+        if (version.size >= LOOK_FIRST_FROM
+            || self.queued.sends_replicas && !version.is_delete_marker)
             && let Some(found) = self.adopt(version, Some(&id)).await?
         {
             return Ok(found);
@@ -280,14 +292,24 @@ impl Visit<'_> {
                         id: Some(id),
                         ..Receipt::default()
                     }),
-                    false => self.adopt(version, Some(&id)).await?.ok_or(error.into()),
+                    false => {
+                        // Its origin has it under the id `null` or an imported id, by which it can't be addressed.
+                        let original = version.replica_origin().map(|_| Receipt {
+                            is_skipped: true,
+                            ..Receipt::default()
+                        });
+                        self.adopt(version, Some(&id))
+                            .await?
+                            .or(original)
+                            .ok_or(error.into())
+                    }
                 }
             }
             failed => failed,
         }
     }
 
-    fn may_hit_another_key(&self) -> bool {
+    pub(super) fn may_hit_another_key(&self) -> bool {
         !self.to.has_literal_keys && is_ambiguous(self.key)
     }
 
@@ -312,6 +334,9 @@ impl Visit<'_> {
         if receipt.etag != version.etag || response.number("content-length") != Some(version.size) {
             return Ok(None);
         }
+        if version.replica_origin().is_none() && self.has_lost_data(&response) {
+            return Err(TransferError::Refused("the destination has lost its data: delete that version there, so that it can be sent again".to_owned()));
+        }
         let found = Description::read(
             &response.headers,
             self.request(Method::GET, receipt.id.as_deref()),
@@ -326,6 +351,10 @@ impl Visit<'_> {
             ..receipt
         }))
     }
+}
+
+fn of_version(version: &Version, error: &TransferError) -> TransferError {
+    TransferError::Refused(format!("version {}: {error}", version.version_id.0))
 }
 
 fn newest_sent(versions: &[Version], receipts: &Receipts) -> Option<usize> {

@@ -31,6 +31,7 @@ impl TransferError {
     pub(in crate::ops) fn is_permanent(&self) -> bool {
         match self {
             Self::Remote(error) => error.status() == Some(501),
+            Self::Local(error) => error.code() == ErrorCode::ObjectLost,
             other => matches!(other, Self::Refused(_)),
         }
     }

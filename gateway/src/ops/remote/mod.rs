@@ -154,13 +154,13 @@ impl Gateway {
     }
 
     /// A client for the source of an import. This store refuses its requests.
-    pub(super) async fn import_client(&self, remote: &Remote) -> Result<Client> {
+    pub(super) async fn import_client(&self, client: &Client) -> Result<Client> {
         let id = self
             .remotes
             .own_id
             .get_or_try_init(|| self.metadata.store_id())
             .await?;
-        Ok(remote.client.clone().with_header(IMPORTER.as_str(), id))
+        Ok(client.clone().with_header(IMPORTER.as_str(), id))
     }
 
     pub(super) async fn existing_bucket(

@@ -1,0 +1,146 @@
+//! Makes a key's current object at the source of an import the same as here.
+//!
+//! Some clients may still write to the source. An object there that this store does not know, and that is newer than the
+//! change here, is left alone and reported.
+
+use holdfast_metadata::links::{MirroredKey, Receipt};
+use holdfast_metadata::model::{Version, Versioning};
+use holdfast_s3_client::{ListRequest, Marker, Response};
+use uuid::Uuid;
+
+use super::visit::{Receipts, Visit};
+use crate::ops::remote::{Result, TransferError};
+use crate::s3::time::Timestamp;
+
+/// A receipt of this uid exists while a write may have reached the source without a receipt of its own.
+const IN_FLIGHT: Uuid = Uuid::max();
+
+/// The source's current object.
+struct SourceObject {
+    receipt: Receipt,
+    /// To about a second, and corrected if the source's clock is ahead.
+    written_ms: u64,
+}
+
+impl Visit<'_> {
+    /// Reads `versions` again if it imports some.
+    pub(super) async fn mirror(
+        &self,
+        versions: &mut Vec<Version>,
+        receipts: &mut Receipts,
+    ) -> Result<()> {
+        let bucket = &self.bucket.bucket;
+        if versions.last().is_some_and(|it| !it.is_delete_marker) {
+            self.check_hides_no_folder().await?;
+        }
+        if bucket.history.is_importing {
+            Box::pin(self.handler.detach_key(bucket, self.key)).await?;
+            *versions = self.read_state().await?.0;
+        }
+        let there = match self.may_hit_another_key() {
+            true => None,
+            false => self.head(None).await?.map(|it| self.source_object(&it)),
+        };
+        if let Some(there) = &there
+            && self
+                .is_later_direct_write(there, versions, receipts)
+                .await?
+        {
+            return Err(TransferError::Refused(MirroredKey::CONFLICT.to_owned()));
+        }
+        let Some(object) = versions.last().filter(|it| !it.is_delete_marker) else {
+            if there.is_some() {
+                self.delete(None).await?;
+            }
+            return Ok(());
+        };
+        // Without version ids, another write with the same bytes may have replaced it.
+        let is_current = |sent: &&Receipt| {
+            there
+                .as_ref()
+                .map(|it| &it.receipt)
+                .is_some_and(|it| it.id == sent.id && it.etag == sent.etag)
+                && !receipts.contains_key(&IN_FLIGHT)
+                && receipts.values().filter(|it| it.id == sent.id).count() == 1
+        };
+        let sent = receipts.get(&object.uid).filter(is_current).cloned();
+        let receipt = match sent {
+            Some(receipt) => receipt,
+            None => {
+                self.store(IN_FLIGHT, Some(Receipt::default())).await?;
+                receipts.insert(IN_FLIGHT, Receipt::default());
+                self.deliver(object, None, &Receipts::new()).await?
+            }
+        };
+        self.store(object.uid, Some(self.update(object, receipt).await?))
+            .await
+    }
+
+    async fn is_later_direct_write(
+        &self,
+        there: &SourceObject,
+        versions: &[Version],
+        receipts: &Receipts,
+    ) -> Result<bool> {
+        let etag = there.receipt.etag.as_str();
+        if receipts.contains_key(&IN_FLIGHT)
+            || receipts.values().any(|it| it.etag == etag)
+            || versions.iter().any(|it| it.etag == etag)
+        {
+            return Ok(false);
+        }
+        let (bucket, metadata) = (&self.bucket.bucket, &self.handler.metadata);
+        let changed_ms = match versions.last() {
+            // The source had this object, and only its tags or its lock were changed here.
+            Some(current)
+                if receipts.contains_key(&current.uid)
+                    || current.is_imported()
+                        && current.version_id.is_null()
+                        && bucket.versioning != Versioning::Enabled =>
+            {
+                return Ok(true);
+            }
+            Some(current) if !current.is_imported() => current.last_modified_ms,
+            _ => metadata.last_change_ms(bucket.id, self.queued).await?,
+        };
+        Ok(there.written_ms > changed_ms)
+    }
+
+    fn source_object(&self, response: &Response) -> SourceObject {
+        let ms_of = |name| {
+            response
+                .header(name)
+                .and_then(Timestamp::from_http_date)
+                .map_or(0, Timestamp::as_ms)
+        };
+        let ahead_ms = ms_of("date").saturating_sub(self.handler.metadata.now_ms());
+        SourceObject {
+            receipt: Self::receipt_of(response),
+            written_ms: ms_of("last-modified").saturating_sub(ahead_ms),
+        }
+    }
+
+    /// MinIO no longer lists `a/b` once it has an object `a`.
+    async fn check_hides_no_folder(&self) -> Result<()> {
+        if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
+            return Ok(());
+        }
+        let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
+        let below = ListRequest {
+            bucket: &self.to.route.plan.destination.bucket,
+            // The import also needs the versions of deleted keys.
+            versions: bucket.history.is_importing && bucket.versioning != Versioning::Unversioned,
+            prefix,
+            delimiter: None,
+            limit: 2,
+        };
+        let page = self.to.client.list(below, &Marker::default()).await?;
+        if page.keys.keys().any(|key| key.starts_with(prefix)) {
+            return Err(TransferError::Refused(
+                "it would hide the source's folder of the same name: rename the object here"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
