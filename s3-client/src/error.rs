@@ -8,6 +8,9 @@ pub enum Error {
     /// There is no complete response. A write may have happened.
     #[error("{0}")]
     Connection(String),
+    /// The same after so many seconds without progress.
+    #[error("no response for {0} s")]
+    Stalled(u64),
     /// The service returned an error.
     #[error("{} {code}{}{message}", status.as_u16(), if message.is_empty() { "" } else { ": " })]
     Status {
@@ -84,7 +87,7 @@ impl Error {
     /// Whether the same request may succeed later.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
-        matches!(self, Self::Connection(_))
+        matches!(self, Self::Connection(_) | Self::Stalled(_))
             || matches!(self.status(), Some(408 | 429 | 500 | 502..))
     }
 }

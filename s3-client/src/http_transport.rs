@@ -146,7 +146,7 @@ impl Transport for HttpTransport {
         } else {
             STALL
         };
-        let stalled = move || Error::Connection(format!("no response for {} s", stall.as_secs()));
+        let stalled = move || Error::Stalled(stall.as_secs());
         let has_body = request.headers().contains_key(CONTENT_LENGTH);
         let progress = Arc::new(Notify::new());
         let sent = Arc::clone(&progress);

@@ -46,7 +46,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             "`holdfast admin link status` shows the keys and the causes.",
         )
     });
-    let imports = summary(imports.iter().filter_map(import_trouble)).map(|cause| {
+    let imports = summary(imports.iter().filter_map(|it| import_trouble(facts, it))).map(|cause| {
         let risk = "Some objects are only at the source, so it must stay in service.";
         Finding::new(
             Warning,
@@ -84,8 +84,13 @@ fn route_trouble(route: &RouteView) -> Option<String> {
     ))
 }
 
-fn import_trouble(import: &ImportView) -> Option<String> {
-    let trouble = match &import.error {
+fn import_trouble(facts: &Facts, import: &ImportView) -> Option<String> {
+    let regions = (&facts.region, &facts.first_region);
+    let no_worker = facts
+        .records
+        .iter()
+        .find_map(|it| import.missing_worker(&it.processes, regions));
+    let trouble = match no_worker.as_ref().or(import.error.as_ref()) {
         Some(error) => format!("is waiting: {error}"),
         None if import.problems > 0 => {
             format!("has problems with {}", count(import.problems, "key"))

@@ -2,12 +2,15 @@
 
 use holdfast_gateway::ops::ImportOptions;
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem, Pass};
+use holdfast_types::Region;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::registry::{self, LinkFields};
 use super::routes::KeyProblem;
+use super::workers::{self, IMPORT};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, Reply};
@@ -107,6 +110,9 @@ pub enum ImportOrder {
         /// Removes imported versions that the source has deleted.
         #[serde(default)]
         delete: bool,
+        /// Accepts that the source's bucket has become empty.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        allow_empty: bool,
     },
     /// Compares both sides.
     Verify {
@@ -134,6 +140,9 @@ pub struct ImportView {
     pub bucket: String,
     /// The source; `null` once it is no longer read.
     pub link: Option<String>,
+    /// The region whose workers copy.
+    #[serde(default)]
+    pub region: String,
     /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
     #[schemars(with = "String")]
     pub phase: ImportPhase,
@@ -149,6 +158,9 @@ pub struct ImportView {
     pub left_seconds: Option<u64>,
     /// Imported versions that the source has deleted since, and that are still here.
     pub deleted_at_source: u64,
+    /// Those that the pass has removed here.
+    #[serde(default)]
+    pub removed: u64,
     /// Keys that are missing or differ.
     pub problems: u64,
     /// The first of those. The log has all.
@@ -177,12 +189,36 @@ impl ImportView {
             bytes_total: job.total_bytes,
             left_seconds: is_known.then(|| (seconds * (total - done) / done).ceil() as u64),
             deleted_at_source: tally.deleted_at_source,
+            removed: tally.removed,
+            region: job.region.to_string(),
             problems: tally.problems,
             first_problems: key_problems(tally.first_problems),
             error: job.pass.error.clone(),
             bucket: import.name,
             link: import.link,
         }
+    }
+
+    /// The reason why the import waits, if it belongs to another region than this worker's and no worker runs there.
+    pub(crate) fn missing_worker(
+        &self,
+        processes: &[SeenProcess],
+        (own, first): (&Region, &Region),
+    ) -> Option<String> {
+        let workers = processes
+            .iter()
+            .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker);
+        let mut regions = workers
+            .map(|it| it.process.region.as_ref().unwrap_or(first))
+            .chain([own]);
+        let step = match self.phase {
+            ImportPhase::Verifying => "verify",
+            ImportPhase::Finishing | ImportPhase::Locking => "finish",
+            ImportPhase::Stopping => "stop",
+            _ => "sync",
+        };
+        (self.phase.is_running() && regions.all(|it| it.as_str() != self.region)).then(|| format!(
+            "region {} has no running worker. To continue in another region, run `holdfast admin import {step} {}` there", self.region, self.bucket))
     }
 }
 
@@ -257,21 +293,34 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
         .gateway()
         .start_import(link, options(name, new.skip_settings)?, new.mirror_back)
         .await?;
+    let _others_poll = admin.upkeep.workers.wake(IMPORT);
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })
 }
 
 async fn list(admin: &Admin, _: &Call<api::ListImports>) -> Reply<ImportsView> {
-    let imports = admin
-        .metadata
-        .imports(None)
-        .await?
+    let (metadata, regions) = (
+        &admin.metadata,
+        (&admin.facts.region, &admin.facts.first_region),
+    );
+    let (imports, processes, paused) = tokio::try_join!(
+        metadata.imports(None),
+        metadata.processes(),
+        workers::pause_notice(metadata, IMPORT)
+    )?;
+    let imports = imports
         .into_iter()
-        .filter(|it| !it.name.is_empty());
+        .filter(|it| !it.name.is_empty())
+        .map(|import| {
+            let mut view = ImportView::new(import, metadata.now_ms());
+            let paused = paused.clone().filter(|_| view.phase.is_running());
+            if let Some(reason) = view.missing_worker(&processes, regions).or(paused) {
+                (view.error, view.left_seconds) = (Some(reason), None);
+            }
+            view
+        });
     Ok(ImportsView {
-        imports: imports
-            .map(|it| ImportView::new(it, admin.metadata.now_ms()))
-            .collect(),
+        imports: imports.collect(),
     })
 }
 
@@ -294,6 +343,15 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
                 ..pass
             };
         }
+        if matches!(
+            order,
+            ImportOrder::Sync {
+                allow_empty: true,
+                ..
+            }
+        ) {
+            import.job.total_versions = 0;
+        }
         import.job.phase = phase;
         // So an import outlives the loss of the region that began it.
         if bucket.admits(metadata.region()) {
@@ -301,7 +359,11 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
         }
         match metadata.begin_import_phase(&import).await {
             Err(MetadataError::SourceChanged) => {}
-            begun => return Ok(begun.map(|()| ImportView::new(import, metadata.now_ms()))?),
+            begun => {
+                begun?;
+                let _others_poll = admin.upkeep.workers.wake(IMPORT);
+                return Ok(ImportView::new(import, metadata.now_ms()));
+            }
         }
     }
 }
@@ -339,7 +401,7 @@ fn next_phase(
         (ImportOrder::Stop, _) => begin(Stopping, false, false),
         (_, Locking | Finished | Stopping) => refuse("has ended"),
         (ImportOrder::Sync { .. }, Counting) => begin(Counting, false, false),
-        (ImportOrder::Sync { deep, delete }, _) => begin(Copying, deep, delete),
+        (ImportOrder::Sync { deep, delete, .. }, _) => begin(Copying, deep, delete),
         (_, Counting | Copying) => {
             refuse("is still copying: follow it with `holdfast admin import status --watch`")
         }

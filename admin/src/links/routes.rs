@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::workers::{self, LINKS};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, DoneView, Reply, done, page_limit};
@@ -126,9 +127,13 @@ async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<Rou
         Some(name) => Some(find_bucket(catalog, name).await?.id),
         None => None,
     };
+    let paused = workers::pause_notice(&catalog.metadata, LINKS).await?;
     let mut routes = Vec::new();
     for status in catalog.metadata.route_statuses(only).await? {
         let (id, mut view) = (status.route.id, RouteView::from(status));
+        if view.pending > 0 || view.is_comparing {
+            view.error = paused.clone().or(view.error);
+        }
         if view.failed > 0 {
             let failed = catalog
                 .metadata

@@ -5,19 +5,33 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
-use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::{Advance, Progress, WorkError, Worker};
 use uuid::Uuid;
 
 use super::jobs::Jobs;
 use crate::units::count;
 
+pub(super) const IMPORT: &str = "import";
+pub(super) const LINKS: &str = "links";
 /// Each holds a few pages of its source's listing in memory.
 const IMPORTS_AT_ONCE: usize = 8;
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
+
+/// The reason why transfers wait, if an operator has paused their worker.
+pub(super) async fn pause_notice(
+    metadata: &Metadata,
+    worker: &str,
+) -> Result<Option<String>, MetadataError> {
+    let orders = metadata.worker_orders().await?;
+    Ok(orders
+        .iter()
+        .any(|it| it.name == worker && it.paused)
+        .then(|| format!("the worker is paused: run `holdfast admin worker resume {worker}`")))
+}
 
 async fn pause(is_in_use: bool) {
     tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
@@ -56,7 +70,7 @@ impl ImportWorker {
 #[async_trait]
 impl Worker for ImportWorker {
     fn name(&self) -> &'static str {
-        "import"
+        IMPORT
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {
@@ -157,7 +171,7 @@ impl LinkWorker {
 #[async_trait]
 impl Worker for LinkWorker {
     fn name(&self) -> &'static str {
-        "links"
+        LINKS
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {

@@ -68,7 +68,8 @@ impl Handler {
                     body
                 };
                 let View { mut head, range } = view;
-                head.served_from = (self.blobs.region_count() > 1).then(|| region.to_string());
+                head.served_from = (self.blobs.region_count() > 1 && !is_at_source(&found.version))
+                    .then(|| region.to_string());
                 return Ok(GetObjectOutput { head, range, body });
             }
         }

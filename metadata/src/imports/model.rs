@@ -1,9 +1,10 @@
 //! The state of an import.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::model::{BucketId, Version};
 
@@ -129,6 +130,9 @@ pub struct Tally {
     pub bytes: u64,
     /// Imported versions that are still here, but no longer at the source.
     pub deleted_at_source: u64,
+    /// Imported versions that were removed, because the source no longer has them.
+    #[serde(default)]
+    pub removed: u64,
     /// Keys that are missing or differ.
     pub problems: u64,
     /// The first of those.
@@ -151,6 +155,8 @@ pub struct KeyState {
     pub versions: Vec<Version>,
     /// When each version id was overridden.
     pub overrides: BTreeMap<String, u64>,
+    /// The uids of imported versions whose bytes are recorded as lost.
+    pub lost: BTreeSet<Uuid>,
 }
 
 impl KeyState {

@@ -13,6 +13,7 @@ use crate::model::{Bucket, BucketId};
 use crate::queries::versions::{self, version_columns};
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
+use crate::tables::intact::has_source;
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -110,6 +111,13 @@ pub(crate) async fn states(
         KEYS,
         "SELECT key, version_id, at_ms FROM import_overrides WHERE bucket_id = $2 AND key {IN_LIST}",
     );
+    static LOST: ListSql = ListSql::new(
+        KEYS,
+        concat!(
+            "SELECT key, uid FROM versions WHERE bucket_id = $2 AND key {IN_LIST} AND sequence < $3 AND NOT ",
+            has_source!("versions.uid")
+        ),
+    );
     require_attached(tx, bucket).await?;
     let (keys, dialect) = (
         list(keys.iter().map(|key| [hex::encode(key)]))?,
@@ -136,6 +144,21 @@ pub(crate) async fn states(
             .or_default()
             .overrides
             .insert(row.text(1)?, row.number(2)?);
+    }
+    if !states.is_empty() {
+        for row in tx
+            .fetch(
+                LOST.text(dialect),
+                values![&keys, bucket.0, RESERVED_SEQUENCES],
+            )
+            .await?
+        {
+            states
+                .entry(row.bytes(0)?)
+                .or_default()
+                .lost
+                .insert(row.uuid(1)?);
+        }
     }
     Ok(states)
 }

@@ -37,6 +37,9 @@ pub(crate) enum ImportCommand {
         /// Permanently remove imported versions that the source no longer has.
         #[arg(long)]
         delete: bool,
+        /// Continue although the source's bucket has become empty.
+        #[arg(long)]
+        allow_empty: bool,
     },
     /// Compare every version with the source: ids, dates, metadata, tags, locks and bytes.
     Verify {
@@ -101,9 +104,14 @@ impl Admin {
                 buckets,
                 deep,
                 delete,
+                allow_empty,
             } => (
                 buckets,
-                ImportOrder::Sync { deep, delete },
+                ImportOrder::Sync {
+                    deep,
+                    delete,
+                    allow_empty,
+                },
                 ImportPhase::Copied,
             ),
             ImportCommand::Verify { buckets, quick } => (

@@ -281,6 +281,12 @@ fn table(view: &ImportsView) -> String {
                 .map(|error| format!("{name}: waiting: {error}\n")),
         );
         details += &problem_lines(name, &import.first_problems, import.problems);
+        if import.removed > 0 {
+            details += &format!(
+                "{name}: removed {} that the source has deleted\n",
+                count(import.removed, "version")
+            );
+        }
         if import.deleted_at_source > 0 {
             details += &format!(
                 "{name}: the source has deleted {} after the copy: kept here\n",

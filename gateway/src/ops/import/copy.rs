@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace};
-use holdfast_metadata::model::Version;
+use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
+use holdfast_metadata::model::{BucketId, Upload, Version};
+use holdfast_metadata::{MetadataError, UploadEntry};
 use http::Method;
 
-use super::source::Source;
+use super::source::{PAGE_LEN, Source};
 use crate::ops::copy_bytes::digested;
-use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, even_parts, retrying};
+use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 use crate::ops::{Gateway, Handler, convert};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
@@ -29,6 +30,37 @@ struct VersionCopy<'a> {
 }
 
 impl Gateway {
+    /// Frees the parts of copies that were killed. A copy that a gateway is making starts again.
+    pub(super) async fn abort_import_uploads(&self, bucket: BucketId) -> Result<()> {
+        let mut last: Option<Upload> = None;
+        loop {
+            let after = last.as_ref().map(|it| (&it.key[..], Some(it.id)));
+            let page = self
+                .metadata
+                .list_uploads(bucket, b"", None, after, PAGE_LEN)
+                .await?;
+            for entry in page.entries {
+                let UploadEntry::Upload(upload) = entry else {
+                    continue;
+                };
+                if upload.attributes.provenance == Some(Provenance::Import) {
+                    match self
+                        .metadata
+                        .abort_upload(bucket, &upload.key, upload.id)
+                        .await
+                    {
+                        Err(MetadataError::NoSuchUpload) => {}
+                        aborted => aborted?,
+                    }
+                }
+                last = Some(upload);
+            }
+            if !page.truncated {
+                return Ok(());
+            }
+        }
+    }
+
     pub(super) async fn copy_version(
         &self,
         source: &Source,
@@ -37,6 +69,10 @@ impl Gateway {
     ) -> Result<()> {
         VersionId::parse(&version.version_id.0)?;
         let key = ObjectKey::parse(&convert::text(version.key.clone())?)?;
+        let (mut handler, context) = self.as_owner(&source.name, source.bucket).await?;
+        if !version.is_delete_marker {
+            handler.check_region(&context.bucket)?;
+        }
         let mut parts = source.parts(version).await?;
         if parts.is_empty() && version.size > MAX_SINGLE_BODY_LEN {
             parts = even_parts(version.size);
@@ -51,7 +87,6 @@ impl Gateway {
             false => Some(source.open(method, version).await?),
         };
         place.lock = object.as_ref().map(|it| it.0.lock).unwrap_or_default();
-        let (mut handler, _) = self.as_owner(&source.name, source.bucket).await?;
         handler.foreign = Some(Arc::new(Foreign {
             version_id: version.version_id.clone(),
             last_modified_ms: version.last_modified_ms,
@@ -131,8 +166,11 @@ impl VersionCopy<'_> {
         };
         let mut unfinished = Unfinished(Some((self.handler.clone(), abort)));
         let (copy, id) = (&self, &upload_id);
-        let parts = stream::iter((1..).zip(parts))
-            .map(|(number, range)| retrying(move |_| copy.part(id, number, range.clone())));
+        let parts = stream::iter((1..).zip(parts)).map(|(number, range)| {
+            retrying(TransferError::is_transient, move |_| {
+                copy.part(id, number, range.clone())
+            })
+        });
         let input = CompleteMultipartUploadInput {
             bucket,
             key,
@@ -179,7 +217,7 @@ impl VersionCopy<'_> {
     }
 }
 
-/// Aborts an upload whose copy fails or is cancelled. After a crash it expires like any other.
+/// Aborts an upload whose copy fails or is cancelled.
 struct Unfinished(Option<(Handler, AbortMultipartUploadInput)>);
 
 impl Drop for Unfinished {

@@ -43,6 +43,8 @@ struct Walk {
     source: Source,
     /// `None` only counts.
     mode: Option<Mode>,
+    /// Whether the last complete listing of the source had versions.
+    had_versions: bool,
 }
 
 impl Gateway {
@@ -61,6 +63,9 @@ impl Gateway {
 
     async fn run_phase(&self, import: &mut Import) -> Result<()> {
         let phase = import.job.phase;
+        if phase == ImportPhase::Copying || phase.is_detached() && !import.name.is_empty() {
+            self.abort_import_uploads(import.bucket).await?;
+        }
         if phase.is_detached() {
             while self.metadata.clean_up_import(import).await? {}
             return Ok(());
@@ -105,6 +110,7 @@ impl Gateway {
             gateway: self.clone(),
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
+            had_versions: import.job.total_versions > 0,
         });
         let mut tally = pass.saved.clone();
         let pages = stream::try_unfold(Some(pass.cursor.clone()), move |cursor| {
@@ -152,6 +158,7 @@ impl Gateway {
 
 fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
     tally.deleted_at_source += outcome.deleted_at_source;
+    tally.removed += outcome.removed;
     if let Some(reason) = outcome.problem {
         tracing::warn!(
             bucket,
@@ -180,7 +187,17 @@ impl Walk {
             key: cursor.marker,
             token: cursor.token,
         };
-        let mut page = retrying(|_| source.list(source.everything(), &from)).await?;
+        let mut page = retrying(TransferError::is_brief, |_| {
+            source.list(source.everything(), &from)
+        })
+        .await?;
+        if page.keys.is_empty() && self.had_versions && source.is_empty().await? {
+            return Err(TransferError::Refused(format!(
+                "the source's bucket has become empty: check its address and its drives. If it was emptied on purpose, \
+                 run `holdfast admin import sync {} --allow-empty`",
+                source.name.as_str()
+            )));
+        }
         let last = page
             .keys
             .keys()
@@ -276,7 +293,7 @@ impl Walk {
         }
         Ok(result.unwrap_or_else(|error| Outcome {
             problem: Some(error.to_string()),
-            deleted_at_source: 0,
+            ..Outcome::default()
         }))
     }
 }

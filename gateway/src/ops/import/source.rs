@@ -102,15 +102,16 @@ impl Source {
 
     /// Fails if the bucket can't be listed.
     pub(super) async fn probe(&self) -> Result<()> {
-        self.list(
-            ListRequest {
-                limit: 2,
-                ..self.everything()
-            },
-            &Marker::default(),
-        )
-        .await
-        .map(drop)
+        self.is_empty().await.map(drop)
+    }
+
+    pub(super) async fn is_empty(&self) -> Result<bool> {
+        let first = ListRequest {
+            limit: 2,
+            ..self.everything()
+        };
+        let page = self.list(first, &Marker::default()).await?;
+        Ok(page.keys.is_empty() && page.next.is_none())
     }
 
     pub(super) fn version(&self, key: &str, listed: Listed) -> Version {
@@ -182,6 +183,10 @@ impl Source {
                     && !error.may_be_from_proxy()
                     && error.header("x-amz-delete-marker") != Some("true") =>
             {
+                // Only MinIO says whether the key or the whole bucket is missing.
+                if error.header("x-minio-error-code") != Some("NoSuchKey") {
+                    self.request(Method::HEAD, "").send().await?;
+                }
                 return Ok(None);
             }
             // A delete marker, a name or an id that the source can't have, SSE-C, or a proxy: a HEAD does not say which.

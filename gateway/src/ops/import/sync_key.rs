@@ -39,11 +39,14 @@ impl Mode {
     };
 }
 
+const UNREADABLE: &str = "its copy here can't be read";
+
 /// The differences that remain.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) problem: Option<String>,
     pub(super) deleted_at_source: u64,
+    pub(super) removed: u64,
 }
 
 pub(super) struct KeySync<'a> {
@@ -64,19 +67,17 @@ impl KeySync<'_> {
                 .eq(versions.iter().map(listed_fields));
             agrees || state.is_detached() || state.versions.iter().all(|it| !it.is_imported())
         });
-        retrying(|attempt| async move {
+        retrying(TransferError::is_brief, |attempt| async move {
             if let (0, Some((versions, state))) = (attempt, listed) {
                 return self.attempt(versions, state).await;
             }
             let state = self.gateway.key_state(self.source.bucket, self.key).await?;
-            if state.is_detached() {
-                return Box::pin(self.compare_mirrored()).await;
-            }
             let outcome = self
                 .attempt(&self.source.versions_of(self.key).await?, &state)
                 .await?;
             // The difference may be a write that was mirrored after the state was read.
             if outcome.problem.is_some()
+                && !state.is_detached()
                 && self
                     .gateway
                     .key_state(self.source.bucket, self.key)
@@ -91,10 +92,14 @@ impl KeySync<'_> {
     }
 
     async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Outcome> {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            problem: lost_and_changed(state),
+            ..Outcome::default()
+        };
         if state.is_detached() {
-            return match current_object(at_source).map(|it| &it.etag)
-                == current_object(&state.versions).map(|it| &it.etag)
+            return match outcome.problem.is_some()
+                || current_object(at_source).map(|it| &it.etag)
+                    == current_object(&state.versions).map(|it| &it.etag)
             {
                 true => Ok(outcome),
                 false => Box::pin(self.compare_mirrored()).await,
@@ -123,7 +128,7 @@ impl KeySync<'_> {
                 if !own.is_some_and(Version::is_imported) {
                     continue;
                 }
-            } else if let Some(difference) = self.difference(version, own).await? {
+            } else if let Some(difference) = self.difference(version, own, state).await? {
                 if !self.mode.repairs {
                     outcome.problem = Some(if id.is_null() {
                         difference.to_owned()
@@ -154,11 +159,21 @@ impl KeySync<'_> {
                     .find(self.key, Some(&deleted.version_id.0))
                     .await?
                     .is_some() => {}
-                true => self.gateway.metadata.retract_imported(deleted).await?,
-                false => outcome.deleted_at_source += 1,
+                true if !self.is_undeletable(deleted).await? => {
+                    self.gateway.metadata.retract_imported(deleted).await?;
+                    outcome.removed += 1;
+                }
+                _ => outcome.deleted_at_source += 1,
             }
         }
         Ok(outcome)
+    }
+
+    /// A source that lacks a version under COMPLIANCE retention has lost it, and not deleted it.
+    async fn is_undeletable(&self, own: &Version) -> Result<bool> {
+        let metadata = &self.gateway.metadata;
+        let is_retained = matches!(own.lock, VersionLock::Known(lock) if lock.retention.is_some_and(|it| it.until_ms > metadata.now_ms()));
+        Ok(is_retained && metadata.has_deferred_lock(own).await?)
     }
 
     /// Reports an object at the source that the mirror did not put there.
@@ -177,6 +192,7 @@ impl KeySync<'_> {
         Ok(Outcome {
             problem: (differs && etag.is_some()).then(|| MirroredKey::CONFLICT.to_owned()),
             deleted_at_source: (differs && etag.is_none()).into(),
+            removed: 0,
         })
     }
 
@@ -195,9 +211,11 @@ impl KeySync<'_> {
         &self,
         at_source: &Version,
         own: Option<&Version>,
+        state: &KeyState,
     ) -> Result<Option<&'static str>> {
         Ok(match own {
             None => Some("it is missing here"),
+            Some(own) if state.lost.contains(&own.uid) => Some(UNREADABLE),
             Some(own) if listed_fields(own) != listed_fields(at_source) => {
                 Some("it was overwritten at the source")
             }
@@ -233,6 +251,8 @@ impl KeySync<'_> {
         at_source: &Version,
         own: &Version,
     ) -> Result<Option<&'static str>> {
+        let (handler, context) = self.gateway.as_owner(&self.source.name, own.bucket).await?;
+        handler.check_region(&context.bucket)?;
         let (description, theirs) = self.source.open(Method::GET, at_source).await?;
         if !self.is_described_by(own, description).await? {
             // A client may have changed them here, and the mirror there.
@@ -246,13 +266,31 @@ impl KeySync<'_> {
             }
             return Ok(Some("its metadata, tags or object lock differ"));
         }
-        let (handler, _) = self.gateway.as_owner(&self.source.name, own.bucket).await?;
-        let ours = handler
-            .read_for_transfer(&self.source.name, own, 0..own.size)
-            .await?;
-        let (theirs, ours) = tokio::try_join!(checksum(theirs), checksum(ours))?;
-        Ok((theirs != ours).then_some("its bytes differ"))
+        let ours = async {
+            checksum(
+                handler
+                    .read_for_transfer(&self.source.name, own, 0..own.size)
+                    .await?,
+            )
+            .await
+        };
+        match tokio::join!(checksum(theirs), ours) {
+            (Ok(_), Err(TransferError::Local(_))) if self.mode.repairs => Ok(Some(UNREADABLE)),
+            (theirs, ours) => Ok((theirs? != ours?).then_some("its bytes differ")),
+        }
     }
+}
+
+/// The problem of a lost version that can't be imported again, because that would undo a client's change.
+fn lost_and_changed(state: &KeyState) -> Option<String> {
+    let lost = state
+        .versions
+        .iter()
+        .find(|it| state.lost.contains(&it.uid) && state.is_overridden(&it.version_id.0))?;
+    Some(format!(
+        "version {}: {UNREADABLE}, and the key was changed here: download it from the source, then replace or delete it here",
+        lost.version_id.0
+    ))
 }
 
 fn current_object(newest_first: &[Version]) -> Option<&Version> {

@@ -16,7 +16,7 @@ use super::visit::Visit;
 use crate::ops::convert;
 use crate::ops::kms::context_json;
 use crate::ops::object_lock::shown_lock;
-use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, even_parts, retrying};
+use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 use crate::s3::header;
 use crate::s3::op::ObjectLock;
 use crate::s3::xml::{self, XmlWriter};
@@ -74,7 +74,7 @@ impl Visit<'_> {
                     .object_parts(version.uid, 0, count as usize)
                     .await?;
                 if parts.len() != count as usize {
-                    return Err(crate::ops::TransferError::Changed);
+                    return Err(TransferError::Changed);
                 }
                 parts
                     .iter()
@@ -123,7 +123,7 @@ impl Visit<'_> {
         parts: Vec<Range<u64>>,
     ) -> Result<Receipt> {
         let sent = stream::iter((1_u32..).zip(parts)).map(|(number, range)| {
-            retrying(move |_| {
+            retrying(TransferError::is_transient, move |_| {
                 let request = self
                     .request(Method::PUT, None)
                     .query("partNumber", &number.to_string())

@@ -36,6 +36,11 @@ impl TransferError {
         }
     }
 
+    /// Whether a retry may help, and the failed attempt did not already take half a minute.
+    pub(in crate::ops) fn is_brief(&self) -> bool {
+        self.is_transient() && !matches!(self, Self::Remote(holdfast_s3_client::Error::Stalled(_)))
+    }
+
     pub(in crate::ops) fn is_transient(&self) -> bool {
         match self {
             Self::Remote(error) => error.is_transient(),
@@ -48,15 +53,18 @@ impl TransferError {
     }
 }
 
-/// Repeats `attempt` for a few seconds while it fails with a transient error. Its argument counts from 0.
-pub(in crate::ops) async fn retrying<T, F>(attempt: impl Fn(usize) -> F) -> Result<T, TransferError>
+/// Repeats `attempt` a few times while it fails with an error that `is_retried`. Its argument counts from 0.
+pub(in crate::ops) async fn retrying<T, F>(
+    is_retried: fn(&TransferError) -> bool,
+    attempt: impl Fn(usize) -> F,
+) -> Result<T, TransferError>
 where
     F: Future<Output = Result<T, TransferError>>,
 {
     let mut number = 0;
     loop {
         match (Box::pin(attempt(number)).await, RETRY_AFTER_MS.get(number)) {
-            (Err(error), Some(ms)) if error.is_transient() => {
+            (Err(error), Some(ms)) if is_retried(&error) => {
                 tokio::time::sleep(Duration::from_millis(*ms)).await
             }
             (result, _) => return result,
@@ -68,7 +76,7 @@ where
 impl From<S3Error> for TransferError {
     fn from(error: S3Error) -> Self {
         match error.code() {
-            ErrorCode::PreconditionFailed => Self::Changed,
+            ErrorCode::PreconditionFailed | ErrorCode::NoSuchUpload => Self::Changed,
             _ => Self::Local(error),
         }
     }
