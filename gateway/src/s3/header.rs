@@ -26,7 +26,8 @@ headers! {
     AS_OF "x-holdfast-as-of"
     COMMIT "x-holdfast-commit"
     GROUP "x-holdfast-group"
-    IMPORTER "x-holdfast-importer"
+    // Not `x-holdfast-`: an older release, as the source, would refuse it.
+    IMPORTER "x-importing-cluster"
     REPLICA "x-amz-holdfast-replica"
     CONTENT_MD5 "content-md5"
     CONTENT_SHA256 "x-amz-content-sha256"
