@@ -15,6 +15,8 @@ from peers import weed
 
 KEY = f"--allow-loopback --remote-access-key {ROOT_KEY[0]} --remote-secret-file remote-secret"
 ODD_KEYS = ["a b+c", "näh/ö", "🎬", "%2F&<x>", "q?=#", " lead", "dir/one", "dir/sub/two", "dir.txt", "dir0", "x" * 200]
+ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
+TAGS = {"TagSet": [{"Key": "k", "Value": "v"}]}
 CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"0123456789abcdef" * 2}
 
 
@@ -47,9 +49,11 @@ class Proxy(http.server.ThreadingHTTPServer):
 
     request_queue_size = 256
 
-    def __init__(self, store):
+    def __init__(self, store, tls=None):
         super().__init__(("127.0.0.1", next(PORTS)), Forward)
         self.target, self.s3_url = store.s3_url.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
+        if tls:
+            self.socket, self.s3_url = tls.wrap_socket(self.socket, server_side=True), self.s3_url.replace("http", "https")
         self.forwarded = []
         self.heal()
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
@@ -200,3 +204,14 @@ def finish(store, name):
 
 def state(store, name):
     return json.loads(store.admin(f"import status {name} --json"))["imports"][0]
+
+
+def rules(destination, **more):
+    rule = {"Priority": 1, "Filter": {}, "DeleteMarkerReplication": ON, "Destination": {"Bucket": f"arn:aws:s3:::{destination}"}}
+    return {"Role": "", "Rules": [ON | rule | more]}
+
+
+def connect(store, to, name, **more):
+    """Replicates the bucket `name` over a link of that name."""
+    with_key(store, f"link add {name} --url {to.s3_url} KEY")
+    store.s3.put_bucket_replication(Bucket=name, ReplicationConfiguration=rules(f"{name}/{name}", **more))

@@ -1,11 +1,15 @@
 """Imports from a source that is still written to, hides keys, or reads policies in its own way."""
 
 import json
+import ssl
+import time
 
 import pytest
 from lab import Serve, fetch, wait
 from minio_lab import key_of_user
 from stores import (
+    TAGS,
+    Proxy,
     code,
     finish,
     listing,
@@ -18,8 +22,6 @@ from stores import (
     state,
     with_key,
 )
-
-TAGS = {"TagSet": [{"Key": "k", "Value": "v"}]}
 
 
 def copied(store, other, name, keys, options=""):
@@ -85,6 +87,68 @@ def test_a_direct_write_over_a_mirrored_one_is_reported(store, other, name, vers
     finish(store, name)
 
 
+@pytest.mark.parametrize("store", ["serve", "cluster"], indirect=True)
+def test_the_mirror_leaves_a_later_direct_write_alone(store, other, name):
+    new_bucket(other, name, versioned=False)
+    copied(store, other, name, "abcd", "--mirror-back")
+    for key in "cd":
+        store.s3.put_object(Bucket=name, Key=key, Body=b"here")
+    settle(store, name)
+    with paused(store, "links"):
+        wait("the pause", lambda: "paused" in store.admin("worker list"))
+        store.s3.put_object(Bucket=name, Key="a", Body=b"here")
+        store.s3.delete_object(Bucket=name, Key="b")
+        # Last-Modified has whole seconds.
+        time.sleep(1.1)
+        for key in "abc":
+            other.s3.put_object(Bucket=name, Key=key, Body=b"there")
+        store.s3.put_object_tagging(Bucket=name, Key="c", Tagging=TAGS)
+        other.s3.delete_object(Bucket=name, Key="d")
+    wait("the conflicts", lambda: route(store, name)["failed"] == 3)
+    assert "directly at the source" in refused(store, f"import verify {name}")
+    assert {it["key"]: other.read(name, it["key"]) for it in state(store, name)["first_problems"]} == dict.fromkeys("abc", b"there")
+    store.s3.put_object(Bucket=name, Key="a", Body=b"decided")
+    for key in "bc":
+        store.s3.delete_object(Bucket=name, Key=key)
+    store.admin(f"link compare {name}")
+    settle(store, name)
+    store.admin(f"import revert {name}")
+    assert {key: other.read(name, key) for key in listing(other, name)} == {"a": b"decided", "d": b"here"}
+
+
+def test_the_mirror_does_not_take_its_own_write_for_a_direct_one(store, other, proxy, name):
+    def overwrite_during_the_first_put(method, _):
+        if method != "PUT":
+            return None
+        proxy.heal()
+        store.s3.put_object(Bucket=name, Key="a", Body=b"second")
+        time.sleep(1.1)
+        return "lost"
+
+    new_bucket(other, name, versioned=False)
+    start(store, proxy, name, "--mirror-back")
+    proxy.fault = overwrite_during_the_first_put
+    store.s3.put_object(Bucket=name, Key="a", Body=b"first")
+    store.admin(f"import revert {name}")
+    assert other.read(name, "a") == b"second"
+
+
+def test_an_import_and_its_mirror_work_over_tls(store, other, name):
+    store.shell("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out ca.pem -subj /CN=source "
+                "-addext subjectAltName=IP:127.0.0.1")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(store.folder / "ca.pem", store.folder / "key.pem")
+    new_bucket(other, name)
+    other.s3.put_object(Bucket=name, Key="a", Body=b"x")
+    with Proxy(other, tls) as source:
+        assert "--remote-ca-file" in refused(store, f"import start {name} --from {source.s3_url} KEY")
+        start(store, source, name, "--remote-ca-file ca.pem --mirror-back")
+        store.s3.put_object(Bucket=name, Key="b", Body=b"x")
+        finish(store, name)
+        store.admin(f"import revert {name}")
+    assert store.read(name, "a") == other.read(name, "b") == b"x"
+
+
 def test_an_address_that_comes_to_lead_to_this_store_counts_as_an_outage(store, other, proxy, name):
     new_bucket(other, name)
     other.s3.put_object(Bucket=name, Key="a", Body=b"old")
@@ -112,6 +176,11 @@ def test_an_object_with_the_name_of_a_folder_loses_no_other(store, other, name):
     store.admin(f"import sync {name} --delete")
     finish(store, name)
     assert listing(store, name) == ["here", "here/1", "there", "there/1"]
+    store.s3.put_object(Bucket=name, Key="folder/1")
+    wait("the folder", lambda: "folder/1" in listing(other, name))
+    store.s3.put_object(Bucket=name, Key="folder")
+    wait("the refusal after the import", lambda: route(store, name)["failed"] == 2)
+    assert "has not taken all writes" in refused(store, f"import revert {name}")
     store.admin(f"import stop {name}")
 
 

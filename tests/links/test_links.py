@@ -12,14 +12,18 @@ from botocore.exceptions import ClientError
 from lab import ROOT_KEY, Serve, fetch, wait
 from stores import (
     CUSTOMER_KEY,
+    OFF,
+    ON,
     Proxy,
     code,
+    connect,
     contents,
     fill,
     listing,
     new_bucket,
     refused,
     route,
+    rules,
     settle,
     versions,
     with_key,
@@ -27,18 +31,6 @@ from stores import (
 
 FIRST_SEED = int(os.environ.get("HOLDFAST_SEED_SHARE", "1"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("HOLDFAST_LINK_SEEDS", "1")))
-ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
-
-
-def rules(destination, **more):
-    rule = {"Priority": 1, "Filter": {}, "DeleteMarkerReplication": ON, "Destination": {"Bucket": f"arn:aws:s3:::{destination}"}}
-    return {"Role": "", "Rules": [ON | rule | more]}
-
-
-def connect(store, to, name, **more):
-    """Replicates the bucket `name` over a link of that name."""
-    with_key(store, f"link add {name} --url {to.s3_url} KEY")
-    store.s3.put_bucket_replication(Bucket=name, ReplicationConfiguration=rules(f"{name}/{name}", **more))
 
 
 def status(store, bucket, key):
