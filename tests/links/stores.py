@@ -114,6 +114,7 @@ def refused(store, words):
 def paused(store, worker):
     store.admin(f"worker pause {worker}")
     try:
+        wait("the pause", lambda: "paused" in store.admin("worker list"))
         yield
     finally:
         store.admin(f"worker resume {worker}")

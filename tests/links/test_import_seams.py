@@ -95,7 +95,6 @@ def test_the_mirror_leaves_a_later_direct_write_alone(store, other, name):
         store.s3.put_object(Bucket=name, Key=key, Body=b"here")
     settle(store, name)
     with paused(store, "links"):
-        wait("the pause", lambda: "paused" in store.admin("worker list"))
         store.s3.put_object(Bucket=name, Key="a", Body=b"here")
         store.s3.delete_object(Bucket=name, Key="b")
         # Last-Modified has whole seconds.
@@ -131,6 +130,23 @@ def test_the_mirror_does_not_take_its_own_write_for_a_direct_one(store, other, p
     store.s3.put_object(Bucket=name, Key="a", Body=b"first")
     store.admin(f"import revert {name}")
     assert other.read(name, "a") == b"second"
+
+
+def test_the_mirror_can_roll_back_and_empty_the_source(store, other, name):
+    new_bucket(other, name, versioned=False)
+    for status in ["Enabled", "Suspended"]:
+        newest = other.s3.put_object(Bucket=name, Key="a", Body=f"before {status}".encode())
+        other.s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": status})
+    start(store, other, name, "--mirror-back")
+    store.admin(f"import sync {name}")
+    store.s3.delete_object(Bucket=name, Key="a", VersionId=newest["VersionId"])
+    settle(store, name)
+    assert other.read(name, "a") == b"before Enabled"
+    new_bucket(other, scratch := f"{name}-scratch", versioned=False)
+    copied(store, other, scratch, "a", "--mirror-back")
+    store.s3.delete_object(Bucket=scratch, Key="a")
+    wait("the delete", lambda: not listing(other, scratch))
+    finish(store, f"{name} {scratch}")
 
 
 def test_an_import_and_its_mirror_work_over_tls(store, other, name):

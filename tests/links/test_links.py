@@ -14,6 +14,7 @@ from stores import (
     CUSTOMER_KEY,
     OFF,
     ON,
+    TAGS,
     Proxy,
     code,
     connect,
@@ -118,6 +119,20 @@ def test_a_bucket_of_the_same_store_keeps_its_policy_and_kms_keys(store, name):
     wait("the refusal", lambda: status(store, name, "denied") == "FAILED")
     assert listing(store, copy) == ["other", "own", "plain"]
     s3.delete_bucket_replication(Bucket=name)
+
+
+def test_an_update_is_undone_although_its_reply_was_lost(store, other, proxy, bucket):
+    connect(store, proxy, bucket)
+    store.s3.put_object(Bucket=bucket, Key="a")
+    settle(store, bucket)
+    proxy.fault = lambda method, _: "lost" if method == "PUT" else None
+    store.s3.put_object_tagging(Bucket=bucket, Key="a", Tagging=TAGS)
+    wait("the tags", lambda: other.s3.get_object_tagging(Bucket=bucket, Key="a")["TagSet"])
+    store.s3.delete_object_tagging(Bucket=bucket, Key="a")
+    assert status(store, bucket, "a") != "COMPLETED"
+    proxy.heal()
+    settle(store, bucket)
+    assert other.s3.get_object_tagging(Bucket=bucket, Key="a")["TagSet"] == []
 
 
 def test_a_disabled_rule_resumes_without_duplicates_or_deletes(store, other, bucket):

@@ -22,7 +22,6 @@ from stores import (
     settle,
     start,
     state,
-    versions,
 )
 
 
@@ -52,7 +51,7 @@ def test_restored_metadata_sends_nothing_until_it_is_confirmed(victim, other, na
     settle(victim, name)
     restore(victim)
     victim.admin("worker resume links")
-    assert "reconcile --confirm" in wait("the error", lambda: route(victim, name)["error"])
+    assert "metadata reconcile" in wait("the error", lambda: route(victim, name)["error"])
     victim.s3.put_object(Bucket=name, Key="a", Body=other.read(name, "a"))
     victim.admin("metadata reconcile || true")
     victim.admin("metadata reconcile --confirm")
@@ -85,8 +84,11 @@ def test_a_rebuilt_site_has_each_version_once_with_its_tags(victim, serve, name)
     restore(victim)
     serve.admin(f"link compare {name} --replicas")
     assert converged() and contents(victim, name) == before
-    victim.s3.put_object_tagging(Bucket=name, Key="late", Tagging=TAGS)
-    assert converged()
+    with paused(victim, "links"):
+        victim.s3.put_object_tagging(Bucket=name, Key="late", Tagging=TAGS)
+        serve.admin(f"link compare {name} --replicas")
+        settle(serve, name)
+    assert converged() and serve.s3.get_object_tagging(Bucket=name, Key="late")["TagSet"] == TAGS["TagSet"]
     serve.s3.delete_bucket_replication(Bucket=name)
 
 
@@ -154,11 +156,12 @@ def test_a_source_that_has_lost_its_bucket_takes_nothing_away(store, other, clus
     proxy.target = cluster.s3_url.removeprefix("http://")
     assert code(store.client("s3", retries={"total_max_attempts": 1}).get_object, Bucket=name, Key="unknown") == "ServiceUnavailable"
     new_bucket(cluster, name)
+    cluster.s3.put_object(Bucket=name, Key="new")
     waiting = threading.Thread(target=store.admin, args=[f"import sync {name} --delete"], daemon=True)
     waiting.start()
     assert "--allow-empty" in wait("the error", lambda: state(store, name)["error"])
-    assert versions(store, name) == versions(other, name)
+    assert listing(store, name) == ["locked", "new", "plain"]
     assert "removed 1 version" in store.admin(f"import sync {name} --delete --allow-empty")
     waiting.join()
     finish(store, name)
-    assert listing(store, name) == ["locked"]
+    assert listing(store, name) == ["locked", "new"]

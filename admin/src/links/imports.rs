@@ -343,14 +343,8 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
                 ..pass
             };
         }
-        if matches!(
-            order,
-            ImportOrder::Sync {
-                allow_empty: true,
-                ..
-            }
-        ) {
-            import.job.total_versions = 0;
+        if let ImportOrder::Sync { allow_empty, .. } = order {
+            import.job.allows_empty = allow_empty;
         }
         import.job.phase = phase;
         // So an import outlives the loss of the region that began it.

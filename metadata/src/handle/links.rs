@@ -15,6 +15,7 @@ use crate::links::{
 };
 use crate::model::{BucketId, Version};
 use crate::regions::Replication;
+use crate::tables::copies;
 
 /// Links.
 impl Metadata {
@@ -68,6 +69,11 @@ impl Metadata {
     /// A version's state on each route that sends it.
     pub async fn route_states_of(&self, version: &Version) -> Result<Vec<Replication>> {
         query!(self.reader(Lookup), status::of_version(version))
+    }
+
+    /// Whether bytes of the version were lost with a region.
+    pub async fn is_lost(&self, version: &Version) -> Result<bool> {
+        query!(self.reader(Lookup), copies::has_lost(&version.uid))
     }
 
     /// `None` while the mirror of the bucket's import may still change the key at the source.

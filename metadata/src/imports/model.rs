@@ -81,6 +81,9 @@ pub struct ImportJob {
     pub is_unsorted: bool,
     /// A copy has ended without problems.
     pub was_copied: bool,
+    /// The operator has confirmed that the source was emptied on purpose.
+    #[serde(default)]
+    pub allows_empty: bool,
     /// When the import began, by the source's clock.
     pub source_began_ms: u64,
     /// The source's versions and delete markers at the last complete listing.
@@ -167,6 +170,14 @@ impl KeyState {
     #[must_use]
     pub fn is_detached(&self) -> bool {
         self.overrides.contains_key(Self::ALL_VERSIONS)
+    }
+
+    /// Whether the key has an imported version that no client has changed.
+    #[must_use]
+    pub fn follows_source(&self) -> bool {
+        self.versions
+            .iter()
+            .any(|it| it.is_imported() && !self.is_overridden(&it.version_id.0))
     }
 
     /// Whether the source's version of this id was deleted or changed here.

@@ -237,13 +237,18 @@ pub struct Receipt {
     /// It is not there and can't be sent, because it would hide a newer version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_skipped: bool,
+    /// Other tags or another legal hold may have arrived without a response.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncertain: bool,
 }
 
 impl Receipt {
     /// Whether the version's tags and lock are as they were sent.
     #[must_use]
     pub fn is_up_to_date(&self, version: &Version) -> bool {
-        self.tags == version.attributes.tags && VersionLock::Known(self.lock) == version.lock
+        !self.is_uncertain
+            && self.tags == version.attributes.tags
+            && VersionLock::Known(self.lock) == version.lock
     }
 }
 

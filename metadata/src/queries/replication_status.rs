@@ -48,7 +48,7 @@ pub(crate) fn durable_in(row: &Row) -> Result<Vec<Region>, MetadataError> {
     Ok(regions)
 }
 
-/// `None` if no region is to get the version, and it is not lost.
+/// `None` if no region is to get the version.
 pub(crate) async fn read(
     tx: &mut Tx<'_>,
     row: &Row,
@@ -63,11 +63,11 @@ pub(crate) async fn read(
         bucket,
         &object.written_at(version.last_modified_ms),
     );
-    if durable_in.is_empty() && version.size > 0 && copies::has_lost(tx, &version.uid).await? {
-        return Ok(Some(Replication::Failed));
-    }
     if wanted.is_empty() {
         return Ok(None);
+    }
+    if durable_in.is_empty() && version.size > 0 && copies::has_lost(tx, &version.uid).await? {
+        return Ok(Some(Replication::Failed));
     }
     let mut has_arrived =
         version.size == 0 || wanted.iter().all(|to| durable_in.contains(&to.region));

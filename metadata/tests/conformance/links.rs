@@ -45,6 +45,7 @@ async fn start_import(world: &World) {
         is_current_only: false,
         is_unsorted: false,
         was_copied: false,
+        allows_empty: false,
         source_began_ms: 0,
         total_versions: 0,
         total_bytes: 0,

@@ -165,11 +165,13 @@ impl VersionCopy<'_> {
             upload_id: upload_id.clone(),
         };
         let mut unfinished = Unfinished(Some((self.handler.clone(), abort)));
+        // After `Changed` the whole copy starts again.
+        let is_retried = |error: &TransferError| {
+            error.is_transient() && !matches!(error, TransferError::Changed)
+        };
         let (copy, id) = (&self, &upload_id);
         let parts = stream::iter((1..).zip(parts)).map(|(number, range)| {
-            retrying(TransferError::is_transient, move |_| {
-                copy.part(id, number, range.clone())
-            })
+            retrying(is_retried, move |_| copy.part(id, number, range.clone()))
         });
         let input = CompleteMultipartUploadInput {
             bucket,

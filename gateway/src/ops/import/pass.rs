@@ -3,6 +3,7 @@
 //! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
 //! resumes compares some keys again and copies none twice.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use holdfast_metadata::imports::{
     Import, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally,
 };
 use holdfast_metadata::model::Version;
-use holdfast_s3_client::Marker;
+use holdfast_s3_client::{Listed, Marker};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::source::{PAGE_LEN, Source};
@@ -43,8 +44,9 @@ struct Walk {
     source: Source,
     /// `None` only counts.
     mode: Option<Mode>,
-    /// Whether the last complete listing of the source had versions.
-    had_versions: bool,
+    /// Whether versions were counted that may not have arrived.
+    expects_versions: bool,
+    allows_empty: bool,
 }
 
 impl Gateway {
@@ -110,7 +112,8 @@ impl Gateway {
             gateway: self.clone(),
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
-            had_versions: import.job.total_versions > 0,
+            expects_versions: import.job.total_versions > 0 && !import.job.was_copied,
+            allows_empty: import.job.allows_empty,
         });
         let mut tally = pass.saved.clone();
         let pages = stream::try_unfold(Some(pass.cursor.clone()), move |cursor| {
@@ -191,13 +194,6 @@ impl Walk {
             source.list(source.everything(), &from)
         })
         .await?;
-        if page.keys.is_empty() && self.had_versions && source.is_empty().await? {
-            return Err(TransferError::Refused(format!(
-                "the source's bucket has become empty: check its address and its drives. If it was emptied on purpose, \
-                 run `holdfast admin import sync {} --allow-empty`",
-                source.name.as_str()
-            )));
-        }
         let last = page
             .keys
             .keys()
@@ -226,6 +222,13 @@ impl Walk {
             }
             let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
             states = metadata.import_states(source.bucket, &keys).await?;
+            if !self.allows_empty && self.is_source_emptied(&page.keys, &states).await? {
+                return Err(TransferError::Refused(format!(
+                    "the source has none of its earlier objects: check its address and its drives. If they were deleted on \
+                 purpose, run `holdfast admin import sync {} --allow-empty`",
+                    source.name.as_str()
+                )));
+            }
         }
         let mut work = Vec::<Work>::new();
         for (key, listed) in page.keys {
@@ -257,6 +260,45 @@ impl Walk {
                 .map(|next| std::future::ready(Ok(Step::PageEnd(next))).boxed()),
         );
         Ok(Some((work, next)))
+    }
+
+    /// Whether the source lacks all keys that came from it. It need not be empty, because a mirror adds others.
+    async fn is_source_emptied(
+        &self,
+        page: &BTreeMap<String, Vec<Listed>>,
+        states: &BTreeMap<Vec<u8>, KeyState>,
+    ) -> Result<bool> {
+        let (source, metadata) = (&self.source, &self.gateway.metadata);
+        if page.is_empty() {
+            return Ok(self.expects_versions && source.is_empty().await?);
+        }
+        let is_listed: Vec<bool> = page
+            .iter()
+            .filter(|(key, _)| {
+                states
+                    .get(key.as_bytes())
+                    .is_some_and(KeyState::follows_source)
+            })
+            .map(|(_, listed)| !listed.is_empty())
+            .collect();
+        if is_listed.is_empty() || is_listed.contains(&true) {
+            return Ok(false);
+        }
+        let mut next = Some(Marker::default());
+        while let Some(from) = next {
+            let page = source.list(source.everything(), &from).await?;
+            let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
+            if metadata
+                .import_states(source.bucket, &keys)
+                .await?
+                .values()
+                .any(KeyState::follows_source)
+            {
+                return Ok(false);
+            }
+            next = page.next;
+        }
+        Ok(true)
     }
 
     /// An error stops the pass. A failure that concerns only this key is an outcome.

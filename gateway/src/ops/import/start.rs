@@ -192,6 +192,7 @@ impl Gateway {
                 is_current_only: options.is_current_only() || source.is_unsorted,
                 is_unsorted: source.is_unsorted,
                 was_copied: false,
+                allows_empty: false,
                 source_began_ms: source.began_ms,
                 total_versions: 0,
                 total_bytes: 0,

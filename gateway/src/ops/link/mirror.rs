@@ -96,7 +96,7 @@ impl Visit<'_> {
                 if receipts.contains_key(&current.uid)
                     || current.is_imported()
                         && current.version_id.is_null()
-                        && bucket.versioning != Versioning::Enabled =>
+                        && there.receipt.id.is_none() =>
             {
                 return Ok(true);
             }

@@ -119,6 +119,15 @@ impl Handler {
                 .await
                 .map_err(metadata_failure)?;
         }
+        // The sender's comparison relies on this, also when the store has only one region left.
+        if version.replica_origin().is_some()
+            && self.request.facts.operation() == OperationKind::HeadObject
+            && Box::pin(self.metadata.is_lost(version))
+                .await
+                .map_err(metadata_failure)?
+        {
+            return Ok(Some(ReplicationStatus::Failed));
+        }
         let has = |state| of_regions == Some(state) || of_routes.contains(&state);
         Ok(if has(Replication::Failed) {
             Some(ReplicationStatus::Failed)

@@ -110,7 +110,7 @@ impl OpenRoute {
         }
         Err(TransferError::Refused(
             "this store's metadata was restored, so the destination may have newer objects. Copy those back or end the \
-             replication, then run `holdfast admin metadata reconcile --confirm`".to_owned(),
+             replication, then run `holdfast admin metadata reconcile` and confirm it".to_owned(),
         ))
     }
 

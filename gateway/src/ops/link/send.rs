@@ -44,6 +44,7 @@ impl Visit<'_> {
         Receipt {
             tags: version.attributes.tags.clone(),
             lock: known_lock(version),
+            is_uncertain: false,
             ..receipt
         }
     }
@@ -263,17 +264,29 @@ impl Visit<'_> {
         if receipt.is_skipped {
             return Ok(receipt);
         }
-        if receipt.tags != version.attributes.tags {
+        let sends_tags = receipt.is_uncertain || receipt.tags != version.attributes.tags;
+        let hold = lock
+            .legal_hold
+            .filter(|_| receipt.is_uncertain || stored.legal_hold != receipt.lock.legal_hold);
+        // If the response is lost and a client undoes the change, the old receipt would look up to date.
+        if (sends_tags || hold.is_some()) && version.replica_origin().is_none() {
+            self.store(
+                version.uid,
+                Some(Receipt {
+                    is_uncertain: true,
+                    ..receipt.clone()
+                }),
+            )
+            .await?;
+        }
+        if sends_tags {
             send_document(
                 put("tagging"),
                 xml::tags::tagging_document(&convert::tags(&version.attributes)?),
             )
             .await?;
         }
-        if let Some(hold) = lock
-            .legal_hold
-            .filter(|_| stored.legal_hold != receipt.lock.legal_hold)
-        {
+        if let Some(hold) = hold {
             send_document(
                 put("legal-hold"),
                 xml::object_lock::legal_hold_document(hold),

@@ -100,7 +100,7 @@ impl Visit<'_> {
                 }),
             };
             match receipt {
-                Ok(receipt) if Some(&receipt) == stored.as_ref() => {}
+                Ok(receipt) if Some(&receipt) == stored.as_ref() && !is_rebuild => {}
                 Ok(receipt) => {
                     self.store(version.uid, Some(receipt.clone())).await?;
                     receipts.insert(version.uid, receipt);
@@ -337,6 +337,12 @@ impl Visit<'_> {
         if version.replica_origin().is_none() && self.has_lost_data(&response) {
             return Err(TransferError::Refused("the destination has lost its data: delete that version there, so that it can be sent again".to_owned()));
         }
+        // A replica's tags and lock must not replace newer ones that its origin has yet to send.
+        let is_skipped = version.replica_origin().is_some()
+            && matches!(
+                response.header(REPLICATION_STATUS.as_str()),
+                Some("PENDING" | "FAILED")
+            );
         let found = Description::read(
             &response.headers,
             self.request(Method::GET, receipt.id.as_deref()),
@@ -348,6 +354,7 @@ impl Visit<'_> {
         Ok(is_same.then(|| Receipt {
             tags: found.stored().tags,
             lock: found.lock,
+            is_skipped,
             ..receipt
         }))
     }
