@@ -127,17 +127,15 @@ pub(crate) async fn schema_of_postgres(
             "the tables of schema version {version} are unknown to this binary: use a newer one"
         ))
     })?;
+    // With the views of `information_schema`, the time grows with the square of the number of tables.
     let rows = sqlx::query(
-        "SELECT CAST(c.table_name AS TEXT), CAST(c.column_name AS TEXT), \
-         CAST(c.is_identity AS TEXT) = 'YES', \
-         CAST((SELECT k.ordinal_position FROM information_schema.key_column_usage k \
-          JOIN information_schema.table_constraints t USING (constraint_schema, constraint_name) \
-          WHERE t.constraint_type = 'PRIMARY KEY' AND k.table_schema = c.table_schema \
-          AND k.table_name = c.table_name AND k.column_name = c.column_name) AS BIGINT) \
-         FROM information_schema.columns c JOIN information_schema.tables b \
-         USING (table_schema, table_name) \
-         WHERE c.table_schema = current_schema() AND b.table_type = 'BASE TABLE' \
-         ORDER BY CAST(c.table_name AS TEXT) COLLATE \"C\", c.ordinal_position",
+        "SELECT CAST(t.relname AS TEXT), CAST(c.attname AS TEXT), c.attidentity <> '', \
+         CAST((SELECT array_position(k.conkey, c.attnum) FROM pg_constraint k \
+          WHERE k.conrelid = t.oid AND k.contype = 'p') AS BIGINT) \
+         FROM pg_class t JOIN pg_attribute c ON c.attrelid = t.oid \
+         WHERE t.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema()) \
+         AND t.relkind IN ('r', 'p') AND c.attnum > 0 AND NOT c.attisdropped \
+         ORDER BY CAST(t.relname AS TEXT) COLLATE \"C\", c.attnum",
     )
     .fetch_all(&mut *connection)
     .await?;
