@@ -293,7 +293,8 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
         .gateway()
         .start_import(link, options(name, new.skip_settings)?, new.mirror_back)
         .await?;
-    let _others_poll = admin.upkeep.workers.wake(IMPORT);
+    // An import worker in another process finds the change at its next poll.
+    let _runs_here = admin.upkeep.workers.wake(IMPORT);
     tracing::info!(bucket = name, link = new.link, "started an import");
     Ok(StartedView { notes })
 }
@@ -355,7 +356,8 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             Err(MetadataError::SourceChanged) => {}
             begun => {
                 begun?;
-                let _others_poll = admin.upkeep.workers.wake(IMPORT);
+                // An import worker in another process finds the change at its next poll.
+                let _runs_here = admin.upkeep.workers.wake(IMPORT);
                 return Ok(ImportView::new(import, metadata.now_ms()));
             }
         }
