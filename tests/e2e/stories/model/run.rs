@@ -215,6 +215,9 @@ impl Run {
             self.faults = Some(faults);
         }
         self.settle_in_time();
+        if self.step >= self.plan.steps && self.step_for_a_missing_operation() {
+            return;
+        }
         match self.random.below(1000) {
             0..165 => self.put(),
             165..340 => self.get(),
@@ -237,6 +240,30 @@ impl Run {
             990..995 => self.restart(),
             _ => self.compare_everything(),
         }
+    }
+
+    /// Takes the kind of step that can send one of the operations that are still missing. Random steps alone would need
+    /// thousands of tries for the rarest. Returns false if a random step is due, which also creates what the others need.
+    fn step_for_a_missing_operation(&mut self) -> bool {
+        let missing = operations::missing(&self.asked);
+        if missing.is_empty() || self.random.percent(20) {
+            return false;
+        }
+        let name = *self.random.pick(&missing);
+        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
+        match name {
+            "CreateBucket" | "DeleteBucket" | "GetBucketLocation" | "HeadBucket"
+            | "ListBuckets" => self.bucket_operations(),
+            "DeleteBucketPolicy" | "PutBucketAcl" | "PutBucketPolicy" => self.share(),
+            _ if has(&["ObjectTagging", "PartCopy", "GetObjects", "Attributes"]) => self.edge(),
+            _ if has(&["Retention", "LegalHold", "ObjectLock"]) => self.locks(),
+            _ if has(&["Upload", "Parts"]) => self.multipart(),
+            _ if has(&["Lifecycle"]) => self.lifecycle(),
+            _ if has(&["Versioning"]) => self.versioning(),
+            _ if has(&["Bucket", "AccessBlock", "Acl"]) => self.configurations(),
+            _ => return false,
+        }
+        true
     }
 
     fn restart(&mut self) {
