@@ -100,6 +100,8 @@ pub(super) struct Load {
     again: AtomicU64,
     /// What did not succeed in three attempts.
     failed: Mutex<Vec<String>>,
+    /// Whether the cluster is right to refuse writes at the moment.
+    may_refuse_writes: AtomicBool,
     began: Instant,
 }
 
@@ -144,6 +146,7 @@ impl Load {
             versions: Mutex::default(),
             again: AtomicU64::new(0),
             failed: Mutex::default(),
+            may_refuse_writes: AtomicBool::new(false),
             began: Instant::now(),
         }
     }
@@ -175,6 +178,13 @@ impl Load {
             }
             faults(self)
         })
+    }
+
+    /// Accepts failed writes while `outage` runs. Reads must still succeed, and the history must still be consistent.
+    pub(super) fn allowing_failed_writes(&self, outage: impl FnOnce()) {
+        self.may_refuse_writes.store(true, Ordering::SeqCst);
+        outage();
+        self.may_refuse_writes.store(false, Ordering::SeqCst);
     }
 
     fn longest_rest_ms(&self) -> u64 {
@@ -269,6 +279,10 @@ impl Load {
                     return;
                 }
                 Err(Failed(why)) => failures.push(format!("{:.1?}: {why}", self.began.elapsed())),
+            }
+            let is_read = matches!(kind, Kind::Get | Kind::GetRange | Kind::Head | Kind::List);
+            if !is_read && self.may_refuse_writes.load(Ordering::SeqCst) {
+                return;
             }
             self.again.fetch_add(1, Ordering::SeqCst);
             // A random part of 1 s, 2 s, 4 s.

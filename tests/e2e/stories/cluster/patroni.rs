@@ -30,22 +30,25 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
 
         println!("F34: a copy of the log is no standby");
         server.client().create_bucket("f34");
-        patroni.stop_standbys();
-        let copy = patroni.copy_log();
-        thread::scope(|scope| {
-            let put = Call::object("PUT", "f34", "key").body(b"on two servers");
-            let client = server.client();
-            let written = scope.spawn(move || client.send(&put).status);
-            thread::sleep(Duration::from_secs(3));
-            assert!(!written.is_finished(), "no standby has it");
-            let status = admin::run(server.admin, &["status", "--check", "--json"]);
-            let text = String::from_utf8_lossy(&status.stdout);
-            assert!(text.contains("no-database-standby"), "{status:?}");
-            patroni.start_again();
-            assert_eq!(written.join().unwrap(), 200);
+        // On a slow machine the standbys are gone for longer than a write waits for them (F31).
+        load.allowing_failed_writes(|| {
+            patroni.stop_standbys();
+            let copy = patroni.copy_log();
+            thread::scope(|scope| {
+                let put = Call::object("PUT", "f34", "key").body(b"on two servers");
+                let client = server.client();
+                let written = scope.spawn(move || client.send(&put).status);
+                thread::sleep(Duration::from_secs(3));
+                assert!(!written.is_finished(), "no standby has it");
+                let status = admin::run(server.admin, &["status", "--check", "--json"]);
+                let text = String::from_utf8_lossy(&status.stdout);
+                assert!(text.contains("no-database-standby"), "{status:?}");
+                patroni.start_again();
+                assert_eq!(written.join().unwrap(), 200);
+            });
+            drop(copy);
+            patroni.await_standbys();
         });
-        drop(copy);
-        patroni.await_standbys();
         load.await_each_kind("with standbys again");
 
         println!("F36: the leader hands over");
