@@ -15,7 +15,7 @@ use super::admin;
 use super::clock::{ClockLibrary, FakeClock};
 use super::http::{self, Response};
 use super::links::{Cut, End, Link};
-use super::server::{ACCESS_KEY, SECRET_KEY, binary, free_address};
+use super::server::{ACCESS_KEY, METADATA_URL, SECRET_KEY, binary, free_address};
 
 /// The zones, with two nodes each.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -555,6 +555,17 @@ impl Process {
                 true => text.replace("[cluster]\n", &own),
                 false => text + &own,
             };
+        }
+        // Every new connection costs PostgreSQL a process and a plan for each statement. With standbys the pool keeps
+        // its default size, because a commit that waits for one holds its connection.
+        let has_one_server =
+            |(name, url): &(String, String)| name == METADATA_URL && !url.contains(',');
+        if is_alone
+            && self.role != Role::Node
+            && environment.iter().any(has_one_server)
+            && !text.contains("[metadata]")
+        {
+            text += "[metadata]\nconnections = 6\n";
         }
         if let Some(secret) = &self.secret {
             text += &format!("[peers]\nsecret = {secret:?}\n");

@@ -456,7 +456,7 @@ impl Drop for Server {
 }
 
 /// Says to `serve` where its metadata is.
-const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
+pub(super) const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
 
 /// The PostgreSQL server of this test process. With `HOLDFAST_TEST_METADATA=postgres` every test server
 /// has its metadata there; with `cluster` each is a cluster besides.

@@ -65,11 +65,17 @@ impl Server {
 
     /// Makes an empty database and gives its name.
     pub(crate) async fn database(&self) -> String {
+        self.copy_database("template1").await
+    }
+
+    /// Copies a database that has no connections, and returns the name of the copy.
+    pub(crate) async fn copy_database(&self, template: &str) -> String {
         let name = format!("test_{}", self.databases.fetch_add(1, Ordering::Relaxed));
         let mut connection = sqlx::PgConnection::connect(&self.url("postgres", "maker"))
             .await
             .unwrap();
-        sqlx::raw_sql(sqlx::AssertSqlSafe(format!("CREATE DATABASE {name}")))
+        let create = format!("CREATE DATABASE {name} TEMPLATE {template}");
+        sqlx::raw_sql(sqlx::AssertSqlSafe(create))
             .execute(&mut connection)
             .await
             .unwrap();

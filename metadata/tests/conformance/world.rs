@@ -2,7 +2,7 @@
 //! short words for what it does.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use holdfast_metadata::command::{
@@ -74,10 +74,30 @@ pub(crate) fn on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F
     let Some(server) = postgres_server::server() else {
         return;
     };
+    let template = postgres_template(server);
     runtime().block_on(async {
-        let place = Place::Postgres(server.database().await);
+        let place = Place::Postgres(server.copy_database(template).await);
         story(World::new(place).await).await;
     });
+}
+
+/// A database with the schema and no data. Copying it takes a fraction of the time of the migrations.
+fn postgres_template(server: &postgres_server::Server) -> &'static str {
+    static TEMPLATE: OnceLock<String> = OnceLock::new();
+    // Its runtime ends here, which closes every connection to it.
+    TEMPLATE.get_or_init(|| {
+        runtime().block_on(async {
+            let name = server.database().await;
+            let config = Place::Postgres(name.clone()).config("template");
+            let clock = Arc::new(ManualClock::new(START_MS));
+            Metadata::open(&config, region(), clock)
+                .await
+                .unwrap()
+                .close()
+                .await;
+            name
+        })
+    })
 }
 
 /// The same on a server that no other test uses. Only one test may call this.
