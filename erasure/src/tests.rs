@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use holdfast_codec::Reference;
+use holdfast_codec::Vectorized;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_types::{BlobId, BlobLocation, FailureDomain, Generation, Layout, Pool};
 
@@ -62,7 +62,7 @@ impl Lab {
         let reports = Arc::new(Reports::default());
         let blobs = Blobs::with_seed(
             Arc::new(store.clone()),
-            Arc::new(Reference::new()),
+            Arc::new(Vectorized::new()),
             &Config {
                 memory_budget_bytes,
             },

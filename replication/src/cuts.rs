@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_codec::Reference;
+use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, FragmentCheck, NoObserver};
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::DriveDuty;
@@ -217,7 +217,7 @@ impl Process {
         });
         let blobs = Blobs::with_seed(
             Arc::clone(&store),
-            Arc::new(Reference::new()),
+            Arc::new(Vectorized::new()),
             &Config::default(),
             Arc::new(NoObserver),
             7,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream;
-use holdfast_codec::Reference;
+use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, NoObserver, PutSpec, Receipt};
 use holdfast_metadata::command::{CopyObject, DeleteObject, NewBlob, PutObject, WriteCondition};
 use holdfast_metadata::model::{
@@ -119,7 +119,7 @@ impl World {
             .unwrap();
         let blobs = Blobs::with_seed(
             Arc::new(store.clone()),
-            Arc::new(Reference::new()),
+            Arc::new(Vectorized::new()),
             &Config::default(),
             Arc::new(NoObserver),
             7,

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_codec::Reference;
+use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, Config, Damage, DebtObserver, FragmentReport, PutSpec};
 use holdfast_metadata::command::{NewBlob, ReportDebts};
 use holdfast_metadata::model::{Debt, DebtKind, Policy, Version};
@@ -147,7 +147,7 @@ impl Machine {
         let reports = Arc::new(Reports::default());
         let blobs = Blobs::with_seed(
             Arc::clone(&store) as Arc<dyn FragmentStore>,
-            Arc::new(Reference::new()),
+            Arc::new(Vectorized::new()),
             &Config::default(),
             Arc::clone(&reports) as Arc<dyn DebtObserver>,
             7,
