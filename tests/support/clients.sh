@@ -1,6 +1,15 @@
 # shellcheck shell=bash
 # Sourced by what runs the tests of clients, from the top folder: installs them.
 
+UV=target/venv-uv/bin/uv
+
+# It installs Python packages in a fifth of the time of pip.
+install_uv() (
+    mkdir -p target && exec 9>target/uv.lock && flock 9
+    [ -x "$UV" ] && return 0
+    python3 -m venv target/venv-uv && target/venv-uv/bin/pip install -q --disable-pip-version-check uv==0.13.15
+)
+
 # install_clients FOLDER REQUIREMENTS
 install_clients() (
     venv=$1 wanted=$2
@@ -8,8 +17,8 @@ install_clients() (
     mkdir -p "$venv" && exec 9>"$venv/lock" && flock 9
     [ -e "$venv/installed" ] && cmp -s "$wanted" "$venv/installed" && return 0
     printf '\n== installing the clients into %s\n' "$venv"
-    "${PYTHON:-python3}" -m venv "$venv" &&
-        "$venv/bin/pip" install -q --no-compile --disable-pip-version-check -r "$wanted" &&
+    install_uv && "${PYTHON:-python3}" -m venv --without-pip "$venv" &&
+        "$UV" pip install -q --system-certs --python "$venv/bin/python" -r "$wanted" &&
         cp "$wanted" "$venv/installed"
 )
 
