@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MAX_ROWS, Metadata, Result};
+use super::{Metadata, Result};
 use crate::command::Published;
 use crate::commands::insert_foreign::InsertForeign;
 use crate::foreign::{Foreign, ForeignWrite};
@@ -86,16 +86,17 @@ impl Metadata {
         query!(self.reader, overrides::touched(bucket, keys, prefixes))
     }
 
-    /// The first 10,000 keys in `(after, until]` that have an imported version.
+    /// The first `limit` keys in `(after, until]` that have an imported version.
     pub async fn imported_keys(
         &self,
         bucket: BucketId,
         after: &[u8],
         until: &[u8],
+        limit: usize,
     ) -> Result<Vec<Vec<u8>>> {
         query!(
             self.reader,
-            overrides::imported_keys(bucket, after, until, MAX_ROWS)
+            overrides::imported_keys(bucket, after, until, limit)
         )
     }
 

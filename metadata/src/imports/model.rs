@@ -81,9 +81,12 @@ pub struct ImportJob {
     pub is_unsorted: bool,
     /// A copy has ended without problems.
     pub was_copied: bool,
-    /// The operator has confirmed that the source was emptied on purpose.
+    /// The operator has confirmed that the source was emptied on purpose. Reset after a pass at whose end it is not.
     #[serde(default)]
     pub allows_empty: bool,
+    /// A sample of the keys that the last complete pass listed and that may not have arrived.
+    #[serde(default)]
+    pub awaited_keys: Vec<String>,
     /// When the import began, by the source's clock.
     pub source_began_ms: u64,
     /// The source's versions and delete markers at the last complete listing.
@@ -172,12 +175,11 @@ impl KeyState {
         self.overrides.contains_key(Self::ALL_VERSIONS)
     }
 
-    /// Whether the key has an imported version that no client has changed.
-    #[must_use]
-    pub fn follows_source(&self) -> bool {
+    /// The imported versions that no client has changed.
+    pub fn unchanged_imports(&self) -> impl Iterator<Item = &Version> {
         self.versions
             .iter()
-            .any(|it| it.is_imported() && !self.is_overridden(&it.version_id.0))
+            .filter(|it| it.is_imported() && !self.is_overridden(&it.version_id.0))
     }
 
     /// Whether the source's version of this id was deleted or changed here.

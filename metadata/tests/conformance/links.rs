@@ -46,6 +46,7 @@ async fn start_import(world: &World) {
         is_unsorted: false,
         was_copied: false,
         allows_empty: false,
+        awaited_keys: Vec::new(),
         source_began_ms: 0,
         total_versions: 0,
         total_bytes: 0,

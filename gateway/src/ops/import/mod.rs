@@ -4,7 +4,9 @@
 //! [`holdfast_metadata::imports`] states the rules that all of them rely on.
 
 mod copy;
+mod emptied;
 mod listing;
+mod page;
 mod pass;
 mod read_through;
 mod settings;

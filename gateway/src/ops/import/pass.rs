@@ -3,7 +3,6 @@
 //! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
 //! resumes compares some keys again and copies none twice.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,18 +12,20 @@ use holdfast_metadata::imports::{
     Import, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally,
 };
 use holdfast_metadata::model::Version;
-use holdfast_s3_client::{Listed, Marker};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::emptied::EmptiedCheck;
+use super::page::Page;
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{KeySync, Mode, Outcome};
-use crate::ops::remote::{Result, TransferError, retrying};
-use crate::ops::{Gateway, convert};
+use crate::ops::Gateway;
+use crate::ops::remote::{Result, TransferError};
 
 /// How far the pass runs ahead of a key that takes long.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 const MAX_LISTED_PROBLEMS: usize = 50;
+const MAX_AWAITED_KEYS: usize = 50;
 
 /// A finished piece of a pass.
 enum Step {
@@ -44,9 +45,6 @@ struct Walk {
     source: Source,
     /// `None` only counts.
     mode: Option<Mode>,
-    /// Whether versions were counted that may not have arrived.
-    expects_versions: bool,
-    allows_empty: bool,
 }
 
 impl Gateway {
@@ -76,6 +74,19 @@ impl Gateway {
         let mut next = import.clone();
         let (job, tally) = (&mut next.job, &import.job.pass.tally);
         (job.total_versions, job.total_bytes, job.pass.error) = (tally.versions, tally.bytes, None);
+        if phase != ImportPhase::Counting {
+            job.awaited_keys = tally
+                .first_problems
+                .iter()
+                .map(|it| it.key.clone())
+                .collect();
+            if job.allows_empty {
+                let source = self.source_of(import).await?;
+                job.allows_empty = EmptiedCheck::new(&source, &self.metadata)
+                    .is_emptied(&job.awaited_keys)
+                    .await?;
+            }
+        }
         job.phase = match (phase, tally.problems) {
             (ImportPhase::Counting, _) => {
                 job.pass = Pass {
@@ -108,17 +119,34 @@ impl Gateway {
             deletes: pass.deletes,
             is_current_only: false,
         };
-        let walk = Arc::new(Walk {
+        let walk = &Arc::new(Walk {
             gateway: self.clone(),
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
-            expects_versions: import.job.total_versions > 0 && !import.job.was_copied,
-            allows_empty: import.job.allows_empty,
         });
+        let mut check = (walk.mode.is_some() && !import.job.allows_empty)
+            .then(|| EmptiedCheck::new(&walk.source, &self.metadata));
+        if let Some(check) = &mut check {
+            check.before_pass(&import.job.awaited_keys).await?;
+        }
         let mut tally = pass.saved.clone();
-        let pages = stream::try_unfold(Some(pass.cursor.clone()), move |cursor| {
-            Arc::clone(&walk).page(cursor)
-        });
+        let pages = stream::try_unfold(
+            (Some(pass.cursor.clone()), check),
+            move |(cursor, mut check)| async move {
+                let Some(cursor) = cursor else {
+                    return Ok::<_, TransferError>(None);
+                };
+                let page = match walk.mode {
+                    Some(_) => Page::join(&walk.source, &self.metadata, &cursor).await?,
+                    None => Page::list(&walk.source, &cursor).await?,
+                };
+                if let Some(check) = &mut check {
+                    check.before_page(&page).await?;
+                }
+                let next = page.next.clone();
+                Ok(Some((walk.work_for(page, &cursor), (next, check))))
+            },
+        );
         let mut steps = pages
             .map_ok(|work| stream::iter(work).map(Ok::<Work, TransferError>))
             .try_flatten()
@@ -147,6 +175,9 @@ impl Gateway {
                     pass.error = None;
                     tally.versions += versions;
                     tally.bytes += bytes;
+                    if walk.mode.is_none() && import.job.awaited_keys.len() < MAX_AWAITED_KEYS {
+                        import.job.awaited_keys.push(key.clone());
+                    }
                     record(&mut tally, &import.name, key, outcome);
                 }
                 Some(Step::PageEnd(cursor)) => (pass.cursor, pass.saved) = (cursor, tally.clone()),
@@ -177,68 +208,19 @@ fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
 }
 
 impl Walk {
-    /// The work for the page at `cursor`, and the next cursor.
-    async fn page(
-        self: Arc<Self>,
-        cursor: Option<PassCursor>,
-    ) -> Result<Option<(Vec<Work>, Option<PassCursor>)>> {
-        let Some(cursor) = cursor else {
-            return Ok(None);
-        };
-        let (source, metadata) = (&self.source, &self.gateway.metadata);
-        let from = Marker {
-            key: cursor.marker,
-            token: cursor.token,
-        };
-        let mut page = retrying(TransferError::is_brief, |_| {
-            source.list(source.everything(), &from)
-        })
-        .await?;
-        let last = page
-            .keys
-            .keys()
-            .chain([&cursor.after])
-            .max()
-            .cloned()
-            .unwrap_or_default();
-        let next = page.next.map(|next| PassCursor {
-            marker: next.key,
-            token: next.token,
-            after: last.clone(),
-        });
-        let mut states = Default::default();
-        if self.mode.is_some() {
-            // Keys that the source has deleted are only here.
-            let until = if next.is_some() {
-                last.as_bytes()
-            } else {
-                &[0xFF]
-            };
-            for key in metadata
-                .imported_keys(source.bucket, cursor.after.as_bytes(), until)
-                .await?
-            {
-                page.keys.entry(convert::text(key)?).or_default();
-            }
-            let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
-            states = metadata.import_states(source.bucket, &keys).await?;
-            if !self.allows_empty && self.is_source_emptied(&page.keys, &states).await? {
-                return Err(TransferError::Refused(format!(
-                    "the source has none of its earlier objects: check its address and its drives. If they were deleted on \
-                 purpose, run `holdfast admin import sync {} --allow-empty`",
-                    source.name.as_str()
-                )));
-            }
-        }
+    fn work_for(self: &Arc<Self>, page: Page, cursor: &PassCursor) -> Vec<Work> {
         let mut work = Vec::<Work>::new();
-        for (key, listed) in page.keys {
+        for (key, (listed, state)) in page.keys {
+            if page.is_listed_again && !listed.is_empty() {
+                continue;
+            }
             let (versions, bytes) = (listed.len() as u64, listed.iter().map(|it| it.size).sum());
             // The versions of a page's last key may continue on the next page. That key is listed again by itself.
-            let is_cut = source.is_versioned && next.is_some() && key == last;
-            let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_latest);
-            let state = states.remove(key.as_bytes()).unwrap_or_default();
-            let listed = is_complete.then(|| (source.versions(&key, listed), state));
-            let (walk, mode) = (Arc::clone(&self), self.mode.filter(|_| key != cursor.after));
+            let is_cut =
+                self.source.is_versioned && page.next.as_ref().is_some_and(|it| it.after == key);
+            let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_current);
+            let listed = is_complete.then_some((listed, state));
+            let (walk, mode) = (Arc::clone(self), self.mode.filter(|_| key != cursor.after));
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {
@@ -256,49 +238,10 @@ impl Walk {
             }));
         }
         work.extend(
-            next.clone()
+            page.next
                 .map(|next| std::future::ready(Ok(Step::PageEnd(next))).boxed()),
         );
-        Ok(Some((work, next)))
-    }
-
-    /// Whether the source lacks all keys that came from it. It need not be empty, because a mirror adds others.
-    async fn is_source_emptied(
-        &self,
-        page: &BTreeMap<String, Vec<Listed>>,
-        states: &BTreeMap<Vec<u8>, KeyState>,
-    ) -> Result<bool> {
-        let (source, metadata) = (&self.source, &self.gateway.metadata);
-        if page.is_empty() {
-            return Ok(self.expects_versions && source.is_empty().await?);
-        }
-        let is_listed: Vec<bool> = page
-            .iter()
-            .filter(|(key, _)| {
-                states
-                    .get(key.as_bytes())
-                    .is_some_and(KeyState::follows_source)
-            })
-            .map(|(_, listed)| !listed.is_empty())
-            .collect();
-        if is_listed.is_empty() || is_listed.contains(&true) {
-            return Ok(false);
-        }
-        let mut next = Some(Marker::default());
-        while let Some(from) = next {
-            let page = source.list(source.everything(), &from).await?;
-            let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
-            if metadata
-                .import_states(source.bucket, &keys)
-                .await?
-                .values()
-                .any(KeyState::follows_source)
-            {
-                return Ok(false);
-            }
-            next = page.next;
-        }
-        Ok(true)
+        work
     }
 
     /// An error stops the pass. A failure that concerns only this key is an outcome.

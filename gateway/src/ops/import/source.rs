@@ -102,16 +102,11 @@ impl Source {
 
     /// Fails if the bucket can't be listed.
     pub(super) async fn probe(&self) -> Result<()> {
-        self.is_empty().await.map(drop)
-    }
-
-    pub(super) async fn is_empty(&self) -> Result<bool> {
         let first = ListRequest {
             limit: 2,
             ..self.everything()
         };
-        let page = self.list(first, &Marker::default()).await?;
-        Ok(page.keys.is_empty() && page.next.is_none())
+        self.list(first, &Marker::default()).await.map(drop)
     }
 
     pub(super) fn version(&self, key: &str, listed: Listed) -> Version {

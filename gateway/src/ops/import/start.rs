@@ -193,6 +193,7 @@ impl Gateway {
                 is_unsorted: source.is_unsorted,
                 was_copied: false,
                 allows_empty: false,
+                awaited_keys: Vec::new(),
                 source_began_ms: source.began_ms,
                 total_versions: 0,
                 total_bytes: 0,

@@ -297,7 +297,7 @@ fn current_object(newest_first: &[Version]) -> Option<&Version> {
     newest_first.first().filter(|it| !it.is_delete_marker)
 }
 
-fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
+pub(super) fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
     (
         &version.version_id.0,
         version.is_delete_marker,

@@ -1,0 +1,85 @@
+//! A page of the source's listing, joined with what this store has in the same range of keys.
+
+use std::collections::BTreeMap;
+
+use holdfast_metadata::Metadata;
+use holdfast_metadata::imports::{KeyState, PassCursor};
+use holdfast_metadata::model::Version;
+use holdfast_s3_client::Marker;
+
+use super::source::{PAGE_LEN, Source};
+use crate::ops::convert;
+use crate::ops::remote::{Result, TransferError, retrying};
+
+/// Sorts after every key: no UTF-8 text has this byte.
+pub(super) const AFTER_ALL_KEYS: &[u8] = &[0xFF];
+
+pub(super) struct Page {
+    /// The listed versions of each key, and its state here. A key that the source has deleted has no versions.
+    pub(super) keys: BTreeMap<String, (Vec<Version>, KeyState)>,
+    pub(super) next: Option<PassCursor>,
+    /// The next page has the same listed keys, with more deleted ones.
+    pub(super) is_listed_again: bool,
+}
+
+impl Page {
+    /// Reads only the source's side.
+    pub(super) async fn list(source: &Source, cursor: &PassCursor) -> Result<Self> {
+        let from = Marker {
+            key: cursor.marker.clone(),
+            token: cursor.token.clone(),
+        };
+        let page = retrying(TransferError::is_brief, |_| {
+            source.list(source.everything(), &from)
+        })
+        .await?;
+        let next = page.next.map(|next| PassCursor {
+            marker: next.key,
+            token: next.token,
+            after: page.keys.keys().fold(&cursor.after, Ord::max).clone(),
+        });
+        let keys = page.keys.into_iter().map(|(key, listed)| {
+            let versions = source.versions(&key, listed);
+            (key, (versions, KeyState::default()))
+        });
+        Ok(Self {
+            keys: keys.collect(),
+            next,
+            is_listed_again: false,
+        })
+    }
+
+    /// Reads both sides.
+    pub(super) async fn join(
+        source: &Source,
+        metadata: &Metadata,
+        cursor: &PassCursor,
+    ) -> Result<Self> {
+        let mut page = Self::list(source, cursor).await?;
+        let until = page
+            .next
+            .as_ref()
+            .map_or(AFTER_ALL_KEYS, |it| it.after.as_bytes());
+        let limit = page.keys.len() + PAGE_LEN;
+        let imported = metadata
+            .imported_keys(source.bucket, cursor.after.as_bytes(), until, limit)
+            .await?;
+        page.is_listed_again = imported.len() == limit;
+        for key in imported {
+            page.keys.entry(convert::text(key)?).or_default();
+        }
+        if page.is_listed_again {
+            let last_deleted = page.keys.iter().rfind(|(_, (listed, _))| listed.is_empty());
+            page.next = last_deleted.map(|(key, _)| PassCursor {
+                after: key.clone(),
+                ..cursor.clone()
+            });
+        }
+        let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
+        let mut states = metadata.import_states(source.bucket, &keys).await?;
+        for (key, (_, state)) in &mut page.keys {
+            *state = states.remove(key.as_bytes()).unwrap_or_default();
+        }
+        Ok(page)
+    }
+}
