@@ -115,6 +115,19 @@ def test_the_mirror_leaves_a_later_direct_write_alone(store, other, name):
     assert {key: other.read(name, key) for key in listing(other, name)} == {"a": b"decided", "d": b"here"}
 
 
+def test_new_tags_do_not_mirror_old_bytes_when_versions_are_skipped(store, other, name):
+    new_bucket(other, name)
+    copied(store, other, name, "a", "--mirror-back --skip-setting versioning")
+    with paused(store, "links"):
+        store.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+        other.s3.put_object(Bucket=name, Key="a", Body=b"there")
+        store.s3.delete_object_tagging(Bucket=name, Key="a")
+    wait("the mirror", lambda: (it := route(store, name))["failed"] or not it["pending"])
+    assert other.read(name, "a") == b"there"
+    assert "directly at the source" in refused(store, f"import verify {name}")
+    store.admin(f"import stop {name} --yes")
+
+
 def test_the_mirror_does_not_take_its_own_write_for_a_direct_one(store, other, proxy, name):
     def overwrite_during_the_first_put(method, _):
         if method != "PUT":

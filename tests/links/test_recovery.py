@@ -1,8 +1,10 @@
 """Imports and links after one side has lost data or has gone back in time."""
 
+import contextlib
 import itertools
 import random
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from lab import Serve, wait
@@ -39,6 +41,22 @@ def restore(store):
     store.restart()
 
 
+def confirm_restore(store):
+    store.admin("metadata reconcile || true")
+    store.admin("metadata reconcile --confirm")
+
+
+@contextlib.contextmanager
+def held_as_emptied(store, name, command):
+    """The command must wait until the block confirms that the source was emptied."""
+    waiting = threading.Thread(target=store.admin, args=[f"import {command} {name} || true"], daemon=True)
+    waiting.start()
+    wait("the error", lambda: state(store, name)["error"] or not waiting.is_alive())
+    assert "--allow-empty" in (state(store, name)["error"] or "")
+    yield
+    waiting.join()
+
+
 def test_restored_metadata_sends_nothing_until_it_is_confirmed(victim, other, name):
     new_bucket(victim, name)
     new_bucket(other, name, versioned=False)
@@ -53,8 +71,7 @@ def test_restored_metadata_sends_nothing_until_it_is_confirmed(victim, other, na
     victim.admin("worker resume links")
     assert "metadata reconcile" in wait("the error", lambda: route(victim, name)["error"])
     victim.s3.put_object(Bucket=name, Key="a", Body=other.read(name, "a"))
-    victim.admin("metadata reconcile || true")
-    victim.admin("metadata reconcile --confirm")
+    confirm_restore(victim)
     settle(victim, name)
     assert other.read(name, "a") == b"new"
 
@@ -84,11 +101,37 @@ def test_a_rebuilt_site_has_each_version_once_with_its_tags(victim, serve, name)
     restore(victim)
     serve.admin(f"link compare {name} --replicas")
     assert converged() and contents(victim, name) == before
+    confirm_restore(victim)
     with paused(victim, "links"):
         victim.s3.put_object_tagging(Bucket=name, Key="late", Tagging=TAGS)
         serve.admin(f"link compare {name} --replicas")
-        settle(serve, name)
+        wait("the report", lambda: "either may be newer" in serve.admin(f"link status {name}"))
     assert converged() and serve.s3.get_object_tagging(Bucket=name, Key="late")["TagSet"] == TAGS["TagSet"]
+    serve.s3.delete_bucket_replication(Bucket=name)
+
+
+def test_a_site_restored_with_unsent_versions_does_not_erase_newer_tags(victim, serve, name):
+    for side in [serve, victim]:
+        new_bucket(side, name)
+    connect(serve, victim, name)
+    with paused(victim, "links"):
+        connect(victim, serve, name)
+        victim.s3.put_object(Bucket=name, Key="a", Body=b"x")
+        victim.admin(f"metadata backup --to {victim.folder}/image")
+    victim.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    settle(victim, name)
+    before = contents(serve, name)
+    restore(victim)
+    victim.admin("worker resume links")
+    serve.admin(f"link compare {name} --replicas")
+    for side, reason in [(victim, "metadata was restored"), (serve, "either may be newer")]:
+        wait("the report", lambda side=side: route(side, name)["failed"] or contents(serve, name) != before)
+        assert reason in side.admin(f"link status {name}")
+    victim.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    for side in [victim, serve]:
+        side.admin(f"link compare {name}")
+        settle(side, name)
+        assert contents(side, name) == before
     serve.s3.delete_bucket_replication(Bucket=name)
 
 
@@ -157,11 +200,49 @@ def test_a_source_that_has_lost_its_bucket_takes_nothing_away(store, other, clus
     assert code(store.client("s3", retries={"total_max_attempts": 1}).get_object, Bucket=name, Key="unknown") == "ServiceUnavailable"
     new_bucket(cluster, name)
     cluster.s3.put_object(Bucket=name, Key="new")
-    waiting = threading.Thread(target=store.admin, args=[f"import sync {name} --delete"], daemon=True)
-    waiting.start()
-    assert "--allow-empty" in wait("the error", lambda: state(store, name)["error"])
-    assert listing(store, name) == ["locked", "new", "plain"]
-    assert "removed 1 version" in store.admin(f"import sync {name} --delete --allow-empty")
-    waiting.join()
+    with held_as_emptied(store, name, "sync --delete"):
+        assert listing(store, name) == ["locked", "new", "plain"]
+        assert "removed 1 version" in store.admin(f"import sync {name} --delete --allow-empty")
     finish(store, name)
     assert listing(store, name) == ["locked", "new"]
+
+
+def test_pages_of_new_keys_do_not_hide_a_wipe_and_pages_of_deleted_keys_are_removed(store, other, name):
+    new_bucket(other, name, versioned=False)
+    for key in "yz":
+        other.s3.put_object(Bucket=name, Key=key)
+    start(store, other, name)
+    store.admin(f"import sync {name}")
+    other.s3.delete_object(Bucket=name, Key="z")
+    keys = [f"{number:04}" for number in range(1010)]
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda key: other.s3.put_object(Bucket=name, Key=key), [*keys, "y"]))
+    with held_as_emptied(store, name, "sync --delete"):
+        assert store.read(name, "z") == b""
+        store.admin(f"import sync {name} --allow-empty")
+    for deleted in [keys[:500], keys[501:]]:
+        other.s3.delete_objects(Bucket=name, Delete={"Objects": [{"Key": key} for key in deleted]})
+    store.admin(f"import sync {name} --delete")
+    finish(store, name)
+    assert listing(store, name) == ["0500", "y"]
+
+
+@pytest.mark.parametrize(("store", "is_written_late"), [("serve", False), ("cluster", True)], indirect=["store"])
+def test_a_source_that_is_wiped_before_anything_arrived_is_not_verified(store, other, proxy, name, is_written_late):
+    new_bucket(other, name, versioned=False)
+    if not is_written_late:
+        other.s3.put_object(Bucket=name, Key="a", Body=b"x")
+    with paused(store, "import"):
+        start(store, proxy, name, "--mirror-back")
+        proxy.fault = lambda method, path: 403 if method == "GET" and path.startswith(f"/{name}/a") else None
+    # This confirms nothing about a later wipe.
+    store.admin(f"import sync {name} --allow-empty || true")
+    if is_written_late:
+        other.s3.put_object(Bucket=name, Key="a", Body=b"x")
+        assert "missing here" in refused(store, f"import verify {name}")
+    other.s3.delete_object(Bucket=name, Key="a")
+    store.s3.put_object(Bucket=name, Key="mirrored")
+    settle(store, name)
+    with held_as_emptied(store, name, "verify"):
+        store.admin(f"import sync {name} --allow-empty")
+    finish(store, name)

@@ -96,7 +96,8 @@ impl Visit<'_> {
                 if receipts.contains_key(&current.uid)
                     || current.is_imported()
                         && current.version_id.is_null()
-                        && there.receipt.id.is_none() =>
+                        && (there.receipt.id.is_none()
+                            || bucket.versioning == Versioning::Unversioned) =>
             {
                 return Ok(true);
             }

@@ -268,6 +268,15 @@ impl Visit<'_> {
         let hold = lock
             .legal_hold
             .filter(|_| receipt.is_uncertain || stored.legal_hold != receipt.lock.legal_hold);
+        // Unlike versions, tags and legal holds carry no time by which the destination could keep the newer ones.
+        if (sends_tags || hold.is_some())
+            && self.handler.metadata.reconcile_pending().await?.is_some()
+        {
+            return Err(TransferError::Refused(
+                "this store's metadata was restored, so the destination may have newer tags or a newer legal hold. Set \
+                 the right ones here, then run `holdfast admin metadata reconcile` and confirm it".to_owned(),
+            ));
+        }
         // If the response is lost and a client undoes the change, the old receipt would look up to date.
         if (sends_tags || hold.is_some()) && version.replica_origin().is_none() {
             self.store(

@@ -337,12 +337,6 @@ impl Visit<'_> {
         if version.replica_origin().is_none() && self.has_lost_data(&response) {
             return Err(TransferError::Refused("the destination has lost its data: delete that version there, so that it can be sent again".to_owned()));
         }
-        // A replica's tags and lock must not replace newer ones that its origin has yet to send.
-        let is_skipped = version.replica_origin().is_some()
-            && matches!(
-                response.header(REPLICATION_STATUS.as_str()),
-                Some("PENDING" | "FAILED")
-            );
         let found = Description::read(
             &response.headers,
             self.request(Method::GET, receipt.id.as_deref()),
@@ -351,12 +345,25 @@ impl Visit<'_> {
         let is_same = id.is_some()
             || found.has_metadata(&version.attributes)
                 && found.is_encrypted >= version.attributes.encryption.is_some();
-        Ok(is_same.then(|| Receipt {
+        let receipt = Receipt {
             tags: found.stored().tags,
             lock: found.lock,
-            is_skipped,
             ..receipt
-        }))
+        };
+        // A replica's tags and lock must not replace newer ones that its origin has yet to send.
+        if version.replica_origin().is_some()
+            && matches!(
+                response.header(REPLICATION_STATUS.as_str()),
+                Some("PENDING" | "FAILED")
+            )
+            && !receipt.is_up_to_date(version)
+        {
+            return Err(TransferError::Refused(
+                "its tags or object lock differ at the destination, which has not finished replicating it, so either \
+                 may be newer: set the right ones at both sites, then compare again".to_owned(),
+            ));
+        }
+        Ok(is_same.then_some(receipt))
     }
 }
 
