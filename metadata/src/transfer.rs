@@ -343,7 +343,15 @@ pub fn set_aside<'a>(
             let ours = left.epoch;
             return Err(TransferError::Newer { ours, theirs });
         }
-        let name = format!("holdfast_left_{theirs}");
+        // Another store may have left the same database at the same epoch.
+        let taken: Vec<String> = sqlx::query_scalar("SELECT nspname::text FROM pg_namespace")
+            .fetch_all(&mut *transaction)
+            .await?;
+        let (mut name, mut number) = (format!("holdfast_left_{theirs}"), 1);
+        while taken.contains(&name) {
+            number += 1;
+            name = format!("holdfast_left_{theirs}_{number}");
+        }
         let make = AssertSqlSafe(format!("CREATE SCHEMA {name}"));
         sqlx::raw_sql(make).execute(&mut *transaction).await?;
         let schema = schema_of_postgres(&mut transaction).await?;

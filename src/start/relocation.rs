@@ -139,7 +139,15 @@ impl Relocation<'_> {
             setting: (SETTING, &setting),
             epoch,
         };
-        if let Some(schema) = transfer::set_aside(self.url.secret(), left).await? {
+        let schema = match transfer::set_aside(self.url.secret(), left).await {
+            Err(transfer::TransferError::Database(error)) => bail!(
+                "the store now uses the metadata in its data folder, but its old tables in PostgreSQL can't be moved \
+                 to a new schema: {error}. Check that the user has the CREATE privilege on the database, then run this \
+                 command again"
+            ),
+            moved => moved?,
+        };
+        if let Some(schema) = schema {
             (self.told)(Step::SetAside(format!("schema {schema} of {}", self.url)))?;
         }
         Ok(())

@@ -192,8 +192,9 @@ async fn leave(url: &str, file: &Path) {
         "{newer:?}"
     );
     assert_eq!(set_aside(url, left(6, "theirs")).await.unwrap(), None);
+    sql(url, "CREATE SCHEMA holdfast_left_5").await;
     let name = set_aside(url, left(6, "ours")).await.unwrap();
-    assert_eq!(name.as_deref(), Some("holdfast_left_5"));
+    assert_eq!(name.as_deref(), Some("holdfast_left_5_2"));
     assert_eq!(set_aside(url, left(6, "ours")).await.unwrap(), None);
     into_postgres(&metadata, url, &transfer(0)).await.unwrap();
     metadata.close().await;
