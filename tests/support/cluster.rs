@@ -557,12 +557,13 @@ impl Process {
             };
         }
         // Every new connection costs PostgreSQL a process and a plan for each statement. With standbys the pool keeps
-        // its default size, because a commit that waits for one holds its connection.
+        // its default size, because a commit that waits for one holds its connection. Soak runs keep it too.
         let has_one_server =
             |(name, url): &(String, String)| name == METADATA_URL && !url.contains(',');
         if is_alone
             && self.role != Role::Node
             && environment.iter().any(has_one_server)
+            && std::env::var_os("HOLDFAST_CLUSTER_SEEDS").is_none()
             && !text.contains("[metadata]")
         {
             text += "[metadata]\nconnections = 6\n";

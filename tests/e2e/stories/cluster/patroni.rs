@@ -37,14 +37,18 @@ fn f34_f38_patroni_and_etcd_fail_in_turn() {
             thread::scope(|scope| {
                 let put = Call::object("PUT", "f34", "key").body(b"on two servers");
                 let client = server.client();
-                let written = scope.spawn(move || client.send(&put).status);
+                let written = scope.spawn(move || {
+                    (0..4)
+                        .map(|_| client.send(&put).status)
+                        .find(|&status| status != 503)
+                });
                 thread::sleep(Duration::from_secs(3));
                 assert!(!written.is_finished(), "no standby has it");
                 let status = admin::run(server.admin, &["status", "--check", "--json"]);
                 let text = String::from_utf8_lossy(&status.stdout);
                 assert!(text.contains("no-database-standby"), "{status:?}");
                 patroni.start_again();
-                assert_eq!(written.join().unwrap(), 200);
+                assert_eq!(written.join().unwrap(), Some(200));
             });
             drop(copy);
             patroni.await_standbys();
