@@ -128,6 +128,7 @@ def test_a_site_restored_with_unsent_versions_does_not_erase_newer_tags(victim, 
         wait("the report", lambda side=side: route(side, name)["failed"] or contents(serve, name) != before)
         assert reason in side.admin(f"link status {name}")
     victim.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    confirm_restore(victim)
     for side in [victim, serve]:
         side.admin(f"link compare {name}")
         settle(side, name)
@@ -242,7 +243,34 @@ def test_a_source_that_is_wiped_before_anything_arrived_is_not_verified(store, o
         assert "missing here" in refused(store, f"import verify {name}")
     other.s3.delete_object(Bucket=name, Key="a")
     store.s3.put_object(Bucket=name, Key="mirrored")
+    other.s3.put_object(Bucket=name, Key="direct")
     settle(store, name)
     with held_as_emptied(store, name, "verify"):
         store.admin(f"import sync {name} --allow-empty")
+    finish(store, name)
+
+
+def test_a_wipe_is_noticed_although_its_key_was_written_again_and_imported(store, other, name):
+    new_bucket(other, name)
+    old = {"Bucket": name, "Key": "a", "VersionId": other.s3.put_object(Bucket=name, Key="a", Body=b"old")["VersionId"]}
+    start(store, other, name)
+    store.admin(f"import sync {name}")
+    other.s3.delete_object(**old)
+    store.s3.put_object(Bucket=name, Key="a", IfMatch=other.s3.put_object(Bucket=name, Key="a", Body=b"new")["ETag"])
+    with held_as_emptied(store, name, "sync --delete"):
+        store.admin(f"import sync {name} --allow-empty")
+    finish(store, name)
+    assert store.s3.get_object(**old)["Body"].read() == b"old"
+
+
+def test_old_versions_of_mirrored_keys_show_that_the_source_is_intact(store, other, name):
+    new_bucket(other, name)
+    ids = {key: other.s3.put_object(Bucket=name, Key=key)["VersionId"] for key in "ab"}
+    start(store, other, name, "--mirror-back")
+    store.admin(f"import sync {name}")
+    store.s3.put_object(Bucket=name, Key="a", Body=b"here")
+    settle(store, name)
+    other.s3.delete_object(Bucket=name, Key="b", VersionId=ids["b"])
+    store.shell(f"timeout 120 holdfast admin --endpoint {store.admin_url} import sync {name} --delete")
+    assert listing(store, name) == ["a"]
     finish(store, name)

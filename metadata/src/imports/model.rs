@@ -87,6 +87,8 @@ pub struct ImportJob {
     /// A sample of the keys that the last complete pass listed and that may not have arrived.
     #[serde(default)]
     pub awaited_keys: Vec<String>,
+    /// The latest modification time that a complete pass has listed.
+    pub newest_listed_ms: Option<u64>,
     /// When the import began, by the source's clock.
     pub source_began_ms: u64,
     /// The source's versions and delete markers at the last complete listing.
@@ -125,6 +127,8 @@ pub struct PassCursor {
     pub token: Option<String>,
     /// The greatest key of the pages before.
     pub after: String,
+    /// How far the keys that the source has deleted in this page's range are done.
+    pub deleted_after: Option<String>,
 }
 
 /// The results of a pass.
@@ -134,6 +138,8 @@ pub struct Tally {
     pub versions: u64,
     /// Their size.
     pub bytes: u64,
+    /// Their latest modification time.
+    pub newest_ms: Option<u64>,
     /// Imported versions that are still here, but no longer at the source.
     pub deleted_at_source: u64,
     /// Imported versions that were removed, because the source no longer has them.

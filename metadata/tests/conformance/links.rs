@@ -47,6 +47,7 @@ async fn start_import(world: &World) {
         was_copied: false,
         allows_empty: false,
         awaited_keys: Vec::new(),
+        newest_listed_ms: None,
         source_began_ms: 0,
         total_versions: 0,
         total_bytes: 0,

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
 use holdfast_metadata::model::{BucketId, Upload, Version};
 use holdfast_metadata::{MetadataError, UploadEntry};
@@ -102,9 +102,9 @@ impl Gateway {
         match object {
             None => copy.marker().await,
             Some((description, bytes)) if parts.is_empty() => {
-                Box::pin(copy.whole(description, bytes)).await
+                copy.whole(description, bytes).boxed().await
             }
-            Some((description, _)) => Box::pin(copy.in_parts(description, parts)).await,
+            Some((description, _)) => copy.in_parts(description, parts).boxed().await,
         }
     }
 }

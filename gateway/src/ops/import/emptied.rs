@@ -4,7 +4,8 @@
 //! It need not be empty: the mirror and clients may have written to it since.
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::imports::PassCursor;
+use holdfast_metadata::imports::{ImportJob, KeyState, PassCursor};
+use holdfast_metadata::model::Version;
 
 use super::page::{AFTER_ALL_KEYS, Page};
 use super::source::Source;
@@ -14,22 +15,26 @@ use crate::ops::remote::{Result, TransferError};
 pub(super) struct EmptiedCheck<'a> {
     source: &'a Source,
     metadata: &'a Metadata,
+    awaited_keys: Vec<String>,
+    newest_listed_ms: Option<u64>,
     /// Where the source last had an imported version. Looking there first saves a scan for each page.
     found_at: PassCursor,
 }
 
 impl<'a> EmptiedCheck<'a> {
-    pub(super) fn new(source: &'a Source, metadata: &'a Metadata) -> Self {
+    pub(super) fn new(source: &'a Source, metadata: &'a Metadata, job: &ImportJob) -> Self {
         Self {
             source,
             metadata,
+            awaited_keys: job.awaited_keys.clone(),
+            newest_listed_ms: job.newest_listed_ms,
             found_at: PassCursor::default(),
         }
     }
 
-    /// Must run before a pass copies anything, because its own copies would count as earlier objects.
-    pub(super) async fn before_pass(&mut self, awaited_keys: &[String]) -> Result<()> {
-        if !self.is_emptied(awaited_keys).await? {
+    /// Must run before a pass copies anything, because its copies of another store's old objects would hide the loss.
+    pub(super) async fn before_pass(&mut self) -> Result<()> {
+        if !self.is_emptied().await? {
             return Ok(());
         }
         Err(TransferError::Refused(format!(
@@ -41,69 +46,93 @@ impl<'a> EmptiedCheck<'a> {
 
     /// Refuses a source that was emptied during the pass.
     pub(super) async fn before_page(&mut self, page: &Page) -> Result<()> {
-        if !lacks_imported_key(page)
-            || has_imported_version(page)
-            || has_imported_version(&Page::join(self.source, self.metadata, &self.found_at).await?)
+        let is_suspect = page.next.is_none()
+            || page
+                .keys
+                .values()
+                .any(|(listed, state)| has_lost_version(listed, state));
+        if !is_suspect
+            || self.has_imported_version(page)
+            || self.has_imported_version(
+                &Page::join(self.source, self.metadata, &self.found_at).await?,
+            )
         {
             return Ok(());
         }
-        self.before_pass(&[]).await
+        self.before_pass().await
     }
 
-    /// Whether the source has no imported version any more, and has lost a key.
-    ///
-    /// The `awaited_keys` are only a sample, so they count as lost only if the source has nothing but mirrored keys.
-    pub(super) async fn is_emptied(&mut self, awaited_keys: &[String]) -> Result<bool> {
+    /// Whether the source has lost an imported version and kept none, or has lost an awaited key and kept nothing.
+    pub(super) async fn is_emptied(&mut self) -> Result<bool> {
         let (metadata, bucket) = (self.metadata, self.source.bucket);
         let is_first_copy = metadata
             .imported_keys(bucket, b"", AFTER_ALL_KEYS, 1)
             .await?
             .is_empty();
-        let (mut has_lost_key, mut has_own_key) = (false, false);
+        let mut unlisted: Vec<_> = self.awaited_keys.iter().map(String::as_str).collect();
+        let (mut has_loss, mut has_earlier_version) = (false, false);
         let mut next = Some(PassCursor::default());
         while let Some(cursor) = next {
             let page = Page::join(self.source, metadata, &cursor).await?;
-            has_lost_key |= lacks_imported_key(&page);
-            has_own_key |= page
+            has_earlier_version |= page
                 .keys
                 .values()
-                .any(|(listed, state)| !listed.is_empty() && !state.is_detached());
-            if has_imported_version(&page) || is_first_copy && has_own_key {
+                .flat_map(|(listed, _)| listed)
+                .any(|it| self.is_earlier(it));
+            if self.has_imported_version(&page) || is_first_copy && has_earlier_version {
                 self.found_at = cursor;
                 return Ok(false);
             }
+            has_loss = has_loss || self.has_loss(&page).await?;
+            unlisted.retain(|&key| {
+                page.keys
+                    .get(key)
+                    .is_none_or(|(listed, _)| listed.is_empty())
+            });
             next = page.next;
         }
-        Ok(has_lost_key || !has_own_key && self.is_any_unchanged_here(awaited_keys).await?)
-    }
-
-    async fn is_any_unchanged_here(&self, keys: &[String]) -> Result<bool> {
-        let keys: Vec<_> = keys.iter().map(String::as_str).collect();
-        let states = self
-            .metadata
-            .import_states(self.source.bucket, &keys)
-            .await?;
-        Ok(keys.iter().any(|key| {
+        let states = metadata.import_states(bucket, &unlisted).await?;
+        let is_unchanged_here = |key: &&str| {
             states
                 .get(key.as_bytes())
                 .is_none_or(|it| it.overrides.is_empty())
-        }))
+        };
+        Ok(has_loss || !has_earlier_version && unlisted.iter().any(is_unchanged_here))
+    }
+
+    async fn has_loss(&self, page: &Page) -> Result<bool> {
+        for (key, (listed, state)) in &page.keys {
+            // An unsorted source may list the key on another page.
+            if has_lost_version(listed, state)
+                && has_lost_version(&self.source.versions_of(key).await?, state)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// A newer version proves nothing: it may have been written after a wipe, and imported for a client's request.
+    fn is_earlier(&self, listed: &Version) -> bool {
+        self.newest_listed_ms
+            .is_none_or(|ms| listed.last_modified_ms <= ms)
+    }
+
+    fn has_imported_version(&self, page: &Page) -> bool {
+        page.keys.values().any(|(listed, state)| {
+            listed.iter().filter(|it| self.is_earlier(it)).any(|it| {
+                state
+                    .versions
+                    .iter()
+                    .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
+            })
+        })
     }
 }
 
-fn lacks_imported_key(page: &Page) -> bool {
-    page.keys
-        .values()
-        .any(|(listed, state)| listed.is_empty() && state.unchanged_imports().next().is_some())
-}
-
-/// The key alone would prove nothing: a client may have written it again.
-fn has_imported_version(page: &Page) -> bool {
-    page.keys.values().any(|(listed, state)| {
-        state.unchanged_imports().any(|own| {
-            listed
-                .iter()
-                .any(|it| listed_fields(it) == listed_fields(own))
-        })
-    })
+/// An overwrite without versioning is no loss: the id stays `null`.
+fn has_lost_version(listed: &[Version], state: &KeyState) -> bool {
+    state
+        .unchanged_imports()
+        .any(|own| listed.iter().all(|it| it.version_id != own.version_id))
 }

@@ -37,6 +37,7 @@ impl Page {
             marker: next.key,
             token: next.token,
             after: page.keys.keys().fold(&cursor.after, Ord::max).clone(),
+            deleted_after: None,
         });
         let keys = page.keys.into_iter().map(|(key, listed)| {
             let versions = source.versions(&key, listed);
@@ -60,9 +61,10 @@ impl Page {
             .next
             .as_ref()
             .map_or(AFTER_ALL_KEYS, |it| it.after.as_bytes());
+        let after = cursor.deleted_after.as_ref().unwrap_or(&cursor.after);
         let limit = page.keys.len() + PAGE_LEN;
         let imported = metadata
-            .imported_keys(source.bucket, cursor.after.as_bytes(), until, limit)
+            .imported_keys(source.bucket, after.as_bytes(), until, limit)
             .await?;
         page.is_listed_again = imported.len() == limit;
         for key in imported {
@@ -71,7 +73,7 @@ impl Page {
         if page.is_listed_again {
             let last_deleted = page.keys.iter().rfind(|(_, (listed, _))| listed.is_empty());
             page.next = last_deleted.map(|(key, _)| PassCursor {
-                after: key.clone(),
+                deleted_after: Some(key.clone()),
                 ..cursor.clone()
             });
         }

@@ -33,6 +33,7 @@ enum Step {
         key: String,
         versions: u64,
         bytes: u64,
+        newest_ms: Option<u64>,
         outcome: Outcome,
     },
     PageEnd(PassCursor),
@@ -74,6 +75,7 @@ impl Gateway {
         let mut next = import.clone();
         let (job, tally) = (&mut next.job, &import.job.pass.tally);
         (job.total_versions, job.total_bytes, job.pass.error) = (tally.versions, tally.bytes, None);
+        job.newest_listed_ms = job.newest_listed_ms.max(tally.newest_ms);
         if phase != ImportPhase::Counting {
             job.awaited_keys = tally
                 .first_problems
@@ -82,8 +84,8 @@ impl Gateway {
                 .collect();
             if job.allows_empty {
                 let source = self.source_of(import).await?;
-                job.allows_empty = EmptiedCheck::new(&source, &self.metadata)
-                    .is_emptied(&job.awaited_keys)
+                job.allows_empty = EmptiedCheck::new(&source, &self.metadata, job)
+                    .is_emptied()
                     .await?;
             }
         }
@@ -112,7 +114,7 @@ impl Gateway {
             is_throttled: true,
             ..self.source_of(import).await?
         };
-        let (phase, pass) = (import.job.phase, &mut import.job.pass);
+        let (phase, pass) = (import.job.phase, &import.job.pass);
         let mode = Mode {
             repairs: phase == ImportPhase::Copying,
             is_deep: pass.is_deep,
@@ -125,9 +127,9 @@ impl Gateway {
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
         let mut check = (walk.mode.is_some() && !import.job.allows_empty)
-            .then(|| EmptiedCheck::new(&walk.source, &self.metadata));
+            .then(|| EmptiedCheck::new(&walk.source, &self.metadata, &import.job));
         if let Some(check) = &mut check {
-            check.before_pass(&import.job.awaited_keys).await?;
+            check.before_pass().await?;
         }
         let mut tally = pass.saved.clone();
         let pages = stream::try_unfold(
@@ -170,11 +172,13 @@ impl Gateway {
                     key,
                     versions,
                     bytes,
+                    newest_ms,
                     outcome,
                 }) => {
                     pass.error = None;
                     tally.versions += versions;
                     tally.bytes += bytes;
+                    tally.newest_ms = tally.newest_ms.max(newest_ms);
                     if walk.mode.is_none() && import.job.awaited_keys.len() < MAX_AWAITED_KEYS {
                         import.job.awaited_keys.push(key.clone());
                     }
@@ -215,6 +219,7 @@ impl Walk {
                 continue;
             }
             let (versions, bytes) = (listed.len() as u64, listed.iter().map(|it| it.size).sum());
+            let newest_ms = listed.iter().map(|it| it.last_modified_ms).max();
             // The versions of a page's last key may continue on the next page. That key is listed again by itself.
             let is_cut =
                 self.source.is_versioned && page.next.as_ref().is_some_and(|it| it.after == key);
@@ -233,6 +238,7 @@ impl Walk {
                     key,
                     versions,
                     bytes,
+                    newest_ms,
                     outcome,
                 })
             }));
@@ -258,7 +264,7 @@ impl Walk {
             key: &key,
             mode,
         };
-        let mut result = Box::pin(sync.run(listed)).await;
+        let mut result = sync.run(listed).boxed().await;
         // The second round is for an outage that ended just before the probe.
         for is_last in [false, true] {
             match &result {
@@ -270,7 +276,7 @@ impl Walk {
                 Err(TransferError::Remote(error)) => {
                     self.source.probe().await?;
                     if error.is_transient() && !is_last {
-                        result = Box::pin(sync.run(None)).await;
+                        result = sync.run(None).boxed().await;
                     }
                 }
                 _ => break,

@@ -1,6 +1,6 @@
 //! Clients' reads and writes of keys that have not arrived yet.
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
 use http::Method;
@@ -165,7 +165,7 @@ impl Gateway {
                 .is_described_by(own, source.open(Method::HEAD, own).await?.0)
                 .await?
             {
-                Box::pin(sync.run(None)).await?;
+                sync.run(None).boxed().await?;
             }
             Ok::<_, TransferError>(())
         };
@@ -225,7 +225,7 @@ impl Handler {
             KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
                 let found = self.find_at_source(bucket, key, None).await?;
                 let Some(found) = found.filter(|it| !it.version.is_delete_marker) else {
-                    return Ok(Box::pin(self.refresh_key(bucket.id, key.as_str())).await?);
+                    return Ok(self.refresh_key(bucket.id, key.as_str()).boxed().await?);
                 };
                 // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
                 if let KeyWrite::Replace(_, _, condition) = write
@@ -244,8 +244,10 @@ impl Handler {
                     let mode = id.map_or(Mode::FETCH_CURRENT, |_| Mode::FETCH_ALL);
                     self.fetch_key(bucket.id, key.as_str(), mode).await?;
                 } else if found.is_imported() {
-                    Box::pin(self.refresh_key(bucket.id, key.as_str())).await?;
-                    Box::pin(self.refresh_description(&found, key.as_str())).await?;
+                    self.refresh_key(bucket.id, key.as_str()).boxed().await?;
+                    self.refresh_description(&found, key.as_str())
+                        .boxed()
+                        .await?;
                 }
             }
         }

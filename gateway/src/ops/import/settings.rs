@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt;
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_policy};
 use holdfast_s3_client::xml;
@@ -290,7 +291,7 @@ impl Gateway {
         operation: Operation,
     ) -> std::result::Result<(), S3Error> {
         let context = &Arc::clone(&self.as_owner(&source.name, source.bucket).await?.0.request);
-        Box::pin(dispatch(
+        dispatch(
             Asked {
                 service: self,
                 context,
@@ -298,7 +299,8 @@ impl Gateway {
                 location: "",
             },
             operation,
-        ))
+        )
+        .boxed()
         .await
         .map(drop)
     }

@@ -194,6 +194,7 @@ impl Gateway {
                 was_copied: false,
                 allows_empty: false,
                 awaited_keys: Vec::new(),
+                newest_listed_ms: None,
                 source_began_ms: source.began_ms,
                 total_versions: 0,
                 total_bytes: 0,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::links::MirroredKey;
@@ -102,7 +102,7 @@ impl KeySync<'_> {
                     == current_object(&state.versions).map(|it| &it.etag)
             {
                 true => Ok(outcome),
-                false => Box::pin(self.compare_mirrored()).await,
+                false => self.compare_mirrored().boxed().await,
             };
         }
         let mut here: HashMap<_, _> = state
@@ -143,7 +143,10 @@ impl KeySync<'_> {
                     replaces: own.map(|it| it.uid),
                     ..ImportPlace::default()
                 };
-                Box::pin(self.gateway.copy_version(self.source, version, place)).await?;
+                self.gateway
+                    .copy_version(self.source, version, place)
+                    .boxed()
+                    .await?;
             }
             if self.mode.is_current_only {
                 return Ok(outcome);
@@ -220,7 +223,7 @@ impl KeySync<'_> {
                 Some("it was overwritten at the source")
             }
             Some(own) if self.mode.is_deep && !own.is_delete_marker => {
-                Box::pin(self.deep_difference(at_source, own)).await?
+                self.deep_difference(at_source, own).boxed().await?
             }
             Some(_) => None,
         })
