@@ -3,6 +3,7 @@
 //! Some clients may still write to the source. An object there that this store does not know, and that is newer than the
 //! change here, is left alone and reported.
 
+use futures::FutureExt;
 use holdfast_metadata::links::{MirroredKey, Receipt};
 use holdfast_metadata::model::{Version, Versioning};
 use holdfast_s3_client::{ListRequest, Marker, Response};
@@ -34,7 +35,7 @@ impl Visit<'_> {
             self.check_hides_no_folder().await?;
         }
         if bucket.history.is_importing {
-            Box::pin(self.handler.detach_key(bucket, self.key)).await?;
+            self.handler.detach_key(bucket, self.key).boxed().await?;
             *versions = self.read_state().await?.0;
         }
         let there = match self.may_hit_another_key() {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::Published;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite};
@@ -115,14 +116,20 @@ impl Handler {
     ) -> Result<Option<ReplicationStatus>, S3Error> {
         let mut of_routes = Vec::new();
         if bucket.history.has_routes && !is_at_source(version) {
-            of_routes = Box::pin(self.metadata.route_states_of(version))
+            of_routes = self
+                .metadata
+                .route_states_of(version)
+                .boxed()
                 .await
                 .map_err(metadata_failure)?;
         }
         // The sender's comparison relies on this, also when the store has only one region left.
         if version.replica_origin().is_some()
             && self.request.facts.operation() == OperationKind::HeadObject
-            && Box::pin(self.metadata.is_lost(version))
+            && self
+                .metadata
+                .is_lost(version)
+                .boxed()
                 .await
                 .map_err(metadata_failure)?
         {

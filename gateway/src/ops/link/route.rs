@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::links::{QueuedKey, Route};
@@ -204,7 +205,7 @@ impl OpenRoute {
             queued: &queued,
             key: &key,
         };
-        match Box::pin(visit.run()).await {
+        match visit.run().boxed().await {
             Ok(()) => metadata.finish_key(&queued, began_ms).await?,
             Err(error) => {
                 if self.takes_replicas(&self.probe().await?) != self.origin.is_some() {

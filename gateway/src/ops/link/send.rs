@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Encryption, LockState, RetentionMode, Version, VersionLock};
 use holdfast_s3_client::{Error, Request, Response, encode, xml::texts};
@@ -254,6 +254,25 @@ impl Visit<'_> {
         headers
     }
 
+    /// Unlike versions, tags and legal holds carry no time by which the destination could keep the newer ones.
+    async fn check_update_after_restore(&self, version: &Version, receipt: &Receipt) -> Result<()> {
+        let is_same_store = self.to.route.plan.destination.link.is_none();
+        if is_same_store || self.handler.metadata.reconcile_pending().await?.is_none() {
+            return Ok(());
+        }
+        let there = self.adopt(version, receipt.id.as_deref()).await?;
+        if there.is_none_or(|it| {
+            it.tags == version.attributes.tags
+                && it.lock.legal_hold == known_lock(version).legal_hold
+        }) {
+            return Ok(());
+        }
+        Err(TransferError::Refused(
+            "this store's metadata was restored, so the destination may have newer tags or a newer legal hold. Set the \
+             right ones here, run `holdfast admin metadata reconcile` and confirm it, then run `holdfast admin link retry BUCKET`".to_owned(),
+        ))
+    }
+
     /// Sends the tags and the lock where they differ from the receipt's. A retention is never made weaker.
     pub(super) async fn update(&self, version: &Version, mut receipt: Receipt) -> Result<Receipt> {
         let (stored, lock) = (known_lock(version), self.lock_of(version));
@@ -268,14 +287,10 @@ impl Visit<'_> {
         let hold = lock
             .legal_hold
             .filter(|_| receipt.is_uncertain || stored.legal_hold != receipt.lock.legal_hold);
-        // Unlike versions, tags and legal holds carry no time by which the destination could keep the newer ones.
-        if (sends_tags || hold.is_some())
-            && self.handler.metadata.reconcile_pending().await?.is_some()
-        {
-            return Err(TransferError::Refused(
-                "this store's metadata was restored, so the destination may have newer tags or a newer legal hold. Set \
-                 the right ones here, then run `holdfast admin metadata reconcile` and confirm it".to_owned(),
-            ));
+        if sends_tags || hold.is_some() {
+            self.check_update_after_restore(version, &receipt)
+                .boxed()
+                .await?;
         }
         // If the response is lost and a client undoes the change, the old receipt would look up to date.
         if (sends_tags || hold.is_some()) && version.replica_origin().is_none() {

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{LinkRule, QueuedKey, Receipt};
 use holdfast_metadata::model::{Encryption, Version};
@@ -40,7 +41,7 @@ impl Visit<'_> {
             if !self.queued.is_changed && versions.last().is_none_or(Version::is_imported) {
                 return Ok(());
             }
-            Box::pin(self.mirror(&mut versions, &mut receipts)).await?;
+            self.mirror(&mut versions, &mut receipts).boxed().await?;
         } else {
             self.replicate(&versions, &mut receipts).await?;
         }
@@ -75,7 +76,7 @@ impl Visit<'_> {
                     && version.replica_origin().is_some()
                     && let Some(rule) = plan.matching(version).next()
                 {
-                    match Box::pin(self.send(version, rule, receipts)).await {
+                    match self.send(version, rule, receipts).boxed().await {
                         Err(error) if error.is_permanent() => {
                             refusal = Some(of_version(version, &error))
                         }
@@ -93,7 +94,7 @@ impl Visit<'_> {
                     self.update(version, receipt).await
                 }
                 Some(replaced) => Ok(Self::with_state_of(version, replaced)),
-                None if can_be_sent => Box::pin(self.send(version, rule, receipts)).await,
+                None if can_be_sent => self.send(version, rule, receipts).boxed().await,
                 None => Ok(Receipt {
                     is_skipped: true,
                     ..Receipt::default()
@@ -265,7 +266,7 @@ impl Visit<'_> {
             Some(found) if found.id.is_none() || receipts.values().all(|it| it.id != found.id) => {
                 Ok(found)
             }
-            _ => Box::pin(self.put(version, class)).await,
+            _ => self.put(version, class).boxed().await,
         }
     }
 
@@ -279,7 +280,7 @@ impl Visit<'_> {
         }
         let sent = match version.is_delete_marker {
             true => self.delete(Some(version)).await,
-            false => Box::pin(self.put(version, class)).await,
+            false => self.put(version, class).boxed().await,
         };
         match sent {
             Ok(receipt) => Ok(Receipt {
@@ -326,7 +327,11 @@ impl Visit<'_> {
     }
 
     /// A receipt for the destination's current object, or for its version `id`, if that is the same as `version`.
-    async fn adopt(&self, version: &Version, id: Option<&str>) -> Result<Option<Receipt>> {
+    pub(super) async fn adopt(
+        &self,
+        version: &Version,
+        id: Option<&str>,
+    ) -> Result<Option<Receipt>> {
         let Some(response) = self.head(id).await? else {
             return Ok(None);
         };
