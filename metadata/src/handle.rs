@@ -255,27 +255,30 @@ impl Metadata {
 /// Sends a query of one statement, or (`snapshot`) of several that see one state; again where another
 /// server has taken the leader's place meanwhile. `reader(Lookup)` names its [`engine::Extent`].
 ///
-/// Queries are boxed: otherwise each caller's future contains theirs, all the way up to the gateway,
-/// and compiling those types takes minutes.
+/// A query is a `BoxFuture`. With a plain `Box::pin` the compiler would prove it `Send` again for each caller's
+/// future, all the way up to the gateway.
 macro_rules! query {
     ($self:ident . $how:ident, $($query:tt)+) => {
         query!($self.$how(Any), $($query)+)
     };
     ($self:ident . $how:ident ($extent:ident), $($query:ident)::+ ( $($argument:expr),* )) => {{
-        let engine = $self.query_source();
-        let mut tries = crate::engine::postgres::Tries::default();
-        loop {
-            let mut reader = engine.$how(crate::engine::Extent::$extent).await?;
-            let bounds = reader.bounds();
-            let answer = bounds
-                .keep(Box::pin($($query)::+(&mut reader.tx_assuming($self.assumption.as_ref()), $($argument),*)))
-                .await;
-            reader.finish(answer.is_ok());
-            match answer {
-                Err(error) if engine.asks_again(&error, &mut tries).await => {}
-                answer => break answer,
+        let query: futures::future::BoxFuture<'_, crate::handle::Result<_>> = Box::pin(async {
+            let engine = $self.query_source();
+            let mut tries = crate::engine::postgres::Tries::default();
+            loop {
+                let mut reader = engine.$how(crate::engine::Extent::$extent).await?;
+                let bounds = reader.bounds();
+                let answer = bounds
+                    .keep(std::pin::pin!($($query)::+(&mut reader.tx_assuming($self.assumption.as_ref()), $($argument),*)))
+                    .await;
+                reader.finish(answer.is_ok());
+                match answer {
+                    Err(error) if engine.asks_again(&error, &mut tries).await => {}
+                    answer => break answer,
+                }
             }
-        }
+        });
+        query.await
     }};
 }
 

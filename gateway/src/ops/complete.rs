@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 
+use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CompleteUpload, Published};
 use holdfast_metadata::foreign::ForeignWrite;
@@ -207,7 +208,10 @@ impl Handler {
             origin: self.origin.clone(),
         };
         if let Some(foreign) = &self.foreign {
-            return Box::pin(self.insert_foreign(foreign, ForeignWrite::Complete(command))).await;
+            return self
+                .insert_foreign(foreign, ForeignWrite::Complete(command))
+                .boxed()
+                .await;
         }
         match self.group {
             Some(group) => self.metadata.stage_complete(group, command).await,

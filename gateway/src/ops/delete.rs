@@ -3,7 +3,7 @@
 //! Only the metadata changes: the bytes stay for their grace and are then the sweeper's. Many
 //! deletes of one request run side by side, so that they share the syncs of a few commits.
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::DeleteObject;
 use holdfast_metadata::foreign::ForeignWrite;
@@ -93,8 +93,10 @@ impl Handler {
             origin: self.origin.clone(),
         };
         if let Some(foreign) = &self.foreign {
-            let inserted =
-                Box::pin(self.insert_foreign(foreign, ForeignWrite::Marker(command))).await;
+            let inserted = self
+                .insert_foreign(foreign, ForeignWrite::Marker(command))
+                .boxed()
+                .await;
             let id = inserted.map_err(|error| target.error(error))?.version_id;
             return Ok(DeleteObjectOutput {
                 version_id: convert::maybe_version_id(id.as_ref())?,

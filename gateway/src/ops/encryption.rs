@@ -5,6 +5,7 @@
 //! So copies that change nothing share the blobs with their keys, and a new master key changes no
 //! version.
 
+use futures::FutureExt;
 use holdfast_metadata::model::{
     Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload,
 };
@@ -137,7 +138,7 @@ impl Handler {
         self.check_repeated_kms(kms_of(&upload.attributes))?;
         match (&upload.attributes.encryption, key) {
             (Some(StoredEncryption::Kms(stored)), None) => {
-                let key = Box::pin(self.stored_kms_key(stored, KeyUse::Encrypt)).await?;
+                let key = self.stored_kms_key(stored, KeyUse::Encrypt).boxed().await?;
                 Ok(Chosen::Kms(stored.clone(), key))
             }
             (None, None) => Ok(Chosen::Plain),
@@ -171,7 +172,9 @@ impl Handler {
             Some(StoredEncryption::ServerKey) => Ok(Chosen::Server),
             Some(StoredEncryption::Kms(stored)) => {
                 let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
-                Box::pin(self.new_kms_encryption(KmsRequest { key_id, context })).await
+                self.new_kms_encryption(KmsRequest { key_id, context })
+                    .boxed()
+                    .await
             }
             None | Some(StoredEncryption::CustomerKey { .. }) => Ok(Chosen::Plain),
         }
@@ -184,7 +187,9 @@ impl Handler {
         given: Option<&CustomerKey>,
     ) -> Result<Option<CustomerKey>, S3Error> {
         match kms_of(version) {
-            Some(stored) => Box::pin(self.stored_kms_key(stored, KeyUse::Decrypt))
+            Some(stored) => self
+                .stored_kms_key(stored, KeyUse::Decrypt)
+                .boxed()
                 .await
                 .map(Some),
             None => Ok(given.cloned()),

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::BucketContext;
 use tokio::sync::OwnedSemaphorePermit;
@@ -129,7 +129,7 @@ impl Handler {
             checksum_mode: ChecksumMode::Disabled,
             customer_key: None,
         };
-        Box::pin(self.get_object(&input)).await
+        self.get_object(&input).boxed().await
     }
 
     /// `None` if the object has been replaced by one of more than `max_len` bytes since it was looked up.
@@ -156,7 +156,7 @@ impl Batch {
             return Ok(None);
         }
         if self.rights_loaded.elapsed() >= RIGHTS_MAX_AGE {
-            Box::pin(self.reload_rights()).await?;
+            self.reload_rights().boxed().await?;
         }
         if self.plans.is_empty() {
             self.plan_window().await?;

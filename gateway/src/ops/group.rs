@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{Published, PutObject};
 use holdfast_metadata::destinations::Candidate;
@@ -83,7 +84,10 @@ impl Handler {
     /// Publishes an object, or stages it if the request names a group.
     pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
         if let Some(foreign) = &self.foreign {
-            return Box::pin(self.insert_foreign(foreign, ForeignWrite::Put(Box::new(put)))).await;
+            return self
+                .insert_foreign(foreign, ForeignWrite::Put(Box::new(put)))
+                .boxed()
+                .await;
         }
         match self.group {
             Some(group) => self.metadata.stage_put(group, put).await,

@@ -1,5 +1,6 @@
 //! GetObjectAttributes: a version's row, and a page of its parts if they are asked for.
 
+use futures::FutureExt;
 use holdfast_metadata::model::{ObjectPart, Version};
 
 use super::Handler;
@@ -68,7 +69,9 @@ impl Handler {
         let limit = input.max_parts as usize;
         let after = input.part_number_marker;
         let mut found = if is_at_source(version) {
-            Box::pin(self.parts_at_source(version, after, limit + 1)).await?
+            self.parts_at_source(version, after, limit + 1)
+                .boxed()
+                .await?
         } else {
             let found = self
                 .metadata

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use holdfast_erasure::{BlobStream, GetError, Reader};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{LocatedSlice, Version};
@@ -106,7 +106,10 @@ impl Handler {
         range: Range<u64>,
     ) -> Result<ByteStream, TransferError> {
         let key = self.key_of_read(&version.attributes, None).await?;
-        let opened = Box::pin(self.open(self.start_read(), version, range, key.as_ref())).await;
+        let opened = self
+            .open(self.start_read(), version, range, key.as_ref())
+            .boxed()
+            .await;
         opened
             .map_err(|failure| failure.of(&Target::bucket(bucket)))?
             .ok_or(TransferError::Changed)
@@ -131,7 +134,7 @@ impl Handler {
             return Ok(Some((stream::empty().boxed(), own.clone())));
         }
         if is_at_source(version) {
-            let body = Box::pin(self.read_at_source(version, range)).await;
+            let body = self.read_at_source(version, range).boxed().await;
             return Ok(body
                 .map_err(|error| Failure::Source(error.into()))?
                 .map(|body| (body, own.clone())));
@@ -143,7 +146,7 @@ impl Handler {
             None => {
                 let stretch = range.start.saturating_add(FIRST_STRETCH_BYTES);
                 let stretch = range.start..range.end.min(stretch);
-                Box::pin(self.metadata.slices(version.uid, stretch)).await?
+                self.metadata.slices(version.uid, stretch).boxed().await?
             }
         };
         let Some(mapped) = slices.last().map(|slice| slice.start + slice.len) else {
@@ -156,7 +159,10 @@ impl Handler {
             if mapped >= range.end {
                 return Ok(Vec::new());
             }
-            Box::pin(self.metadata.slices(version.uid, mapped..range.end)).await
+            self.metadata
+                .slices(version.uid, mapped..range.end)
+                .boxed()
+                .await
         };
         let (first, rest) = tokio::join!(reading.next(), rest);
         let rest = rest?;
@@ -205,7 +211,7 @@ impl Handler {
         }
         // Without an answer, the place that is known will do.
         let places = self.metadata.everywhere(slice.blob.blob);
-        let places = Box::pin(timeout(NEAREST_WAIT, places)).await;
+        let places = timeout(NEAREST_WAIT, places).boxed().await;
         let mut places = places.ok().and_then(Result::ok).unwrap_or_default();
         self.blobs.sort_nearest_first(&mut places);
         match places.into_iter().next() {
@@ -318,7 +324,7 @@ impl Reading {
                 let slice = self.gateway.nearest(slice).await;
                 match self.begin(slice, LookedAgain::No) {
                     Err(Failure::Key(Unopened::MasterKey(_))) => {
-                        Box::pin(self.begin_rewrapped()).await?
+                        self.begin_rewrapped().boxed().await?
                     }
                     begun => begun?,
                 }
@@ -331,7 +337,7 @@ impl Reading {
                     current.looked_again = LookedAgain::No;
                     return Ok(Some(bytes));
                 }
-                Some(Err(OpenError::Source(error))) => Box::pin(self.look_again(error)).await?,
+                Some(Err(OpenError::Source(error))) => self.look_again(error).boxed().await?,
                 Some(Err(OpenError::Tampered(tampered))) => return Err(tampered.into()),
                 None if self.at == current.end => self.current = None,
                 None => return Err(Failure::Hole { at: self.at }),

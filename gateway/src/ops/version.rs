@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use futures::FutureExt;
 use holdfast_metadata::model::{Bucket, Detail, LocatedSlice, ObjectPart, Version};
 use holdfast_metadata::regions::Replication;
 use holdfast_types::Region;
@@ -228,7 +229,7 @@ impl Handler {
                         head.checksum = checksum_of_part(&head, &part)?;
                         Some(part.start..part.start + part.size)
                     }
-                    None if Box::pin(self.is_gone(input, &found.version)).await? => {
+                    None if self.is_gone(input, &found.version).boxed().await? => {
                         return Ok(None);
                     }
                     None => return Err(no_such_part(number, count)),
@@ -277,7 +278,9 @@ impl Handler {
     ) -> Result<Option<ObjectPart>, S3Error> {
         let number = u32::from(number.get());
         if is_at_source(version) {
-            return Ok(Box::pin(self.parts_at_source(version, number - 1, 1))
+            return Ok(self
+                .parts_at_source(version, number - 1, 1)
+                .boxed()
                 .await?
                 .pop());
         }

@@ -18,10 +18,12 @@ pub(crate) mod sole_server;
 mod sqlite;
 mod writer;
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, pending, select};
 use holdfast_types::{Clock, DriveId, Region};
 use sqlx::pool::PoolConnection;
 use sqlx::{Postgres, Sqlite, Transaction};
@@ -319,13 +321,23 @@ impl Bounds {
     /// Awaits a query. A server whose machine has died says nothing more, not even that it is gone.
     pub(crate) async fn keep<T>(
         &self,
-        query: impl Future<Output = Result<T, MetadataError>>,
+        query: std::pin::Pin<&mut (dyn Future<Output = Result<T, MetadataError>> + Send)>,
     ) -> Result<T, MetadataError> {
+        match select(query, pin!(self.expire())).await {
+            Either::Left((result, _)) => result,
+            Either::Right((Err(error), _)) => Err(error),
+        }
+    }
+
+    /// Fails when a query has to be given up. It is not generic, so that its timers are compiled once.
+    async fn expire(&self) -> Result<Infallible, MetadataError> {
         match self {
-            Self::None => query.await,
-            Self::Replica(replica) => replica.during(query).await?,
+            Self::None => pending().await,
+            Self::Replica(replica) => replica.during(pending()).await,
             // The server itself gives up on a statement after one such time.
-            Self::Leader(leader) => leader.during(Instant::now() + 2 * DEADLINE, query).await?,
+            Self::Leader(leader) => Ok(leader
+                .during(Instant::now() + 2 * DEADLINE, pending())
+                .await?),
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{
     Bucket, Detail, Found, ListPage, ListQuery, LocatedSlice, Version, VersionSelector,
@@ -49,12 +50,14 @@ impl Handler {
         match Base::of(name, bucket) {
             None => {}
             Some(Base::Snapshot) => {
-                return Box::pin(self.find_in_history((name, bucket), key, &selector, at, detail))
+                return self
+                    .find_in_history((name, bucket), key, &selector, at, detail)
+                    .boxed()
                     .await
                     .map_err(failure);
             }
             Some(Base::Source) => {
-                if let Some(found) = Box::pin(self.find_at_source(bucket, key, version_id)).await? {
+                if let Some(found) = self.find_at_source(bucket, key, version_id).boxed().await? {
                     return Ok(found);
                 }
             }
@@ -79,7 +82,11 @@ impl Handler {
             }
             Some(Base::Snapshot) => {
                 let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
-                let found = Box::pin(self.metadata.objects_at(bucket, name.point(), &keys)).await;
+                let found = self
+                    .metadata
+                    .objects_at(bucket, name.point(), &keys)
+                    .boxed()
+                    .await;
                 found.map(|all| all.into_iter().map(|version| (version, None)).collect())
             }
         };
@@ -130,9 +137,12 @@ impl Handler {
         let page = match Base::of(name, bucket) {
             None => self.metadata.list_objects(query).await,
             Some(Base::Snapshot) => {
-                Box::pin(self.metadata.list_at(bucket, name.point(), query)).await
+                self.metadata
+                    .list_at(bucket, name.point(), query)
+                    .boxed()
+                    .await
             }
-            Some(Base::Source) => Ok(Box::pin(self.list_with_source(query, false)).await?),
+            Some(Base::Source) => Ok(self.list_with_source(query, false).boxed().await?),
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }
@@ -149,9 +159,12 @@ impl Handler {
             Some(Base::Snapshot) => {
                 // Each key has one version, so the page begins after the key marker.
                 query.after_version = None;
-                Box::pin(self.metadata.list_at(bucket, name.point(), &query)).await
+                self.metadata
+                    .list_at(bucket, name.point(), &query)
+                    .boxed()
+                    .await
             }
-            Some(Base::Source) => Ok(Box::pin(self.list_with_source(&query, true)).await?),
+            Some(Base::Source) => Ok(self.list_with_source(&query, true).boxed().await?),
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }
@@ -162,7 +175,11 @@ impl Handler {
         let Some(point) = name.point() else {
             return Ok(());
         };
-        let checked = Box::pin(self.metadata.check_point(&context.bucket, point)).await;
+        let checked = self
+            .metadata
+            .check_point(&context.bucket, point)
+            .boxed()
+            .await;
         checked.map_err(|e| Target::bucket(name).error(e))
     }
 }

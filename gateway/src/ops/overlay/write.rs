@@ -4,6 +4,7 @@
 //! miss it. `service.rs` calls [`Handler::inherit`] before every write, so a new write does not compile until its input
 //! implements [`Write`].
 
+use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Bucket;
 
@@ -64,8 +65,8 @@ impl Handler {
         let writes = || self.allowed_writes(name, &context, keys);
         match Base::of(name, bucket) {
             None => Ok(()),
-            Some(Base::Snapshot) => Box::pin(self.inherit_in_fork(name, bucket, &writes())).await,
-            Some(Base::Source) => Box::pin(self.import_before(name, bucket, &writes())).await,
+            Some(Base::Snapshot) => self.inherit_in_fork(name, bucket, &writes()).boxed().await,
+            Some(Base::Source) => self.import_before(name, bucket, &writes()).boxed().await,
         }
     }
 
