@@ -16,7 +16,7 @@ IS_ITS_TURN = int(os.environ.get("HOLDFAST_SEED_SHARE", "0")) % 4 == 0
 @pytest.mark.skipif(not IS_ITS_TURN, reason="it is run for one in four changes of the sources")
 @pytest.mark.skipif(shutil.which("cargo") is None, reason="cargo is not there")
 def test_the_sdk_for_rust(holdfast, bucket):
-    build = {**os.environ, "CARGO_TARGET_DIR": str(ROOT / "target/rust-sdk")}
+    build = {**os.environ, "CARGO_TARGET_DIR": str(ROOT / "target/rust-sdk"), "MALLOC_CONF": "thp:always"}
     subprocess.run(["cargo", "build", "-q", "--locked"], cwd=STORY, env=build, check=True)
     story = subprocess.run(
         [ROOT / "target/rust-sdk/debug/rust-sdk-story"], capture_output=True, text=True,
