@@ -5,6 +5,7 @@ import copy
 import pytest
 from lab import PORTS, wait
 from stores import (
+    TAGS,
     code,
     connect,
     contents,
@@ -12,6 +13,7 @@ from stores import (
     finish,
     new_bucket,
     paused,
+    refused,
     rules,
     settle,
     start,
@@ -74,6 +76,10 @@ def test_a_confined_bucket_gets_no_bytes_through_another_region(cluster, west, m
         new_bucket(side, bucket)
     minio.s3.put_object(Bucket=name, Key="a", Body=b"x")
     cluster.admin(f"bucket confine {name} --region us-east-1")
+    minio.s3.put_bucket_tagging(Bucket=name, Tagging=TAGS)
+    for options in ["--dry-run", ""]:
+        assert "confined" in refused(cluster, f"import start {name} --from {proxy.s3_url} KEY --mirror-back {options}")
+    assert code(cluster.s3.get_bucket_tagging, Bucket=name) == "NoSuchTagSet"
     with paused(cluster, "import"):
         start(cluster, proxy, name)
         assert code(west.s3.delete_object_tagging, Bucket=name, Key="a") == code(west.s3.get_object, Bucket=name, Key="a") == "AccessDenied"

@@ -56,6 +56,9 @@ pub struct PreviewRequest {
     /// Settings to leave out, such as `lifecycle`.
     #[serde(default)]
     pub skip_settings: Vec<String>,
+    /// Whether the import would have a mirror.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirror_back: bool,
     /// The `next` of the page before.
     pub after: Option<String>,
 }
@@ -232,10 +235,15 @@ fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
         .collect()
 }
 
-fn options(bucket: &str, skipped_settings: Vec<String>) -> Reply<ImportOptions> {
+fn options(
+    bucket: &str,
+    skipped_settings: Vec<String>,
+    mirrors_back: bool,
+) -> Reply<ImportOptions> {
     Ok(ImportOptions {
         bucket: buckets::parse_name(bucket)?,
         skipped_settings,
+        mirrors_back,
     })
 }
 
@@ -270,7 +278,7 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
         .map(serde_json::from_str)
         .transpose();
     let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
-    let options = options(&request.bucket, request.skip_settings)?;
+    let options = options(&request.bucket, request.skip_settings, request.mirror_back)?;
     let page = admin
         .gateway()
         .preview_import(request.source.open().await?, options, from)
@@ -291,7 +299,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
     let link = registry::require(admin, &new.link).await?.name;
     let notes = admin
         .gateway()
-        .start_import(link, options(name, new.skip_settings)?, new.mirror_back)
+        .start_import(link, options(name, new.skip_settings, new.mirror_back)?)
         .await?;
     // An import worker in another process finds the change at its next poll.
     let _runs_here = admin.upkeep.workers.wake(IMPORT);

@@ -11,6 +11,7 @@ use crate::imports::jobs::{self, BeginPhase, CleanUp, SaveProgress, StartImport}
 use crate::imports::overrides::{self, DetachKey};
 use crate::imports::place::{self, Retract};
 use crate::imports::{Import, ImportJob, KeyState};
+use crate::links::routes;
 use crate::model::{Bucket, BucketId, Version};
 
 /// Imports.
@@ -26,7 +27,10 @@ impl Metadata {
     }
 
     /// Fails with the reason why an import into this bucket can't start.
-    pub async fn check_importable(&self, bucket: &Bucket) -> Result<()> {
+    pub async fn check_importable(&self, bucket: &Bucket, mirrors_back: bool) -> Result<()> {
+        if mirrors_back {
+            routes::refuse_if_confined(bucket)?;
+        }
         query!(self.reader, jobs::check_importable(bucket))
     }
 

@@ -112,11 +112,7 @@ async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()>
     if let Some(link) = &plan.destination.link {
         registry::hold(tx, link).await?;
     }
-    if !bucket.regions.is_empty() {
-        return Err(MetadataError::conflict(
-            "a bucket that is confined to regions can't replicate to another bucket",
-        ));
-    }
+    refuse_if_confined(bucket)?;
     if plan.is_mirror() {
         return Ok(());
     }
@@ -126,6 +122,15 @@ async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()>
         ));
     }
     refuse_if_importing(bucket, "replicate to another bucket")
+}
+
+pub(crate) fn refuse_if_confined(bucket: &Bucket) -> Result<()> {
+    if !bucket.regions.is_empty() {
+        return Err(MetadataError::conflict(
+            "a bucket that is confined to regions can't replicate to another bucket",
+        ));
+    }
+    Ok(())
 }
 
 async fn store(

@@ -65,6 +65,7 @@ impl Admin {
                 source,
                 bucket: String::new(),
                 skip_settings: args.skip_setting,
+                mirror_back: args.mirror_back,
                 after: None,
             };
             return self.preview_imports(request, buckets).await;

@@ -25,6 +25,8 @@ pub struct ImportOptions {
     pub bucket: BucketName,
     /// Settings to leave out, by the name of their subresource.
     pub skipped_settings: Vec<String>,
+    /// Whether writes and deletes are also sent to the source.
+    pub mirrors_back: bool,
 }
 
 impl ImportOptions {
@@ -120,7 +122,7 @@ impl Gateway {
                 let settings = source.read_settings(&options.skipped_settings).await?;
                 (preview.notes, preview.obstacles) = (settings.notes, settings.obstacles);
                 preview.obstacles.extend(
-                    self.empty_bucket(&options.bucket)
+                    self.empty_bucket(&options)
                         .await
                         .err()
                         .map(|it| it.to_string()),
@@ -164,10 +166,9 @@ impl Gateway {
         &self,
         link: String,
         options: ImportOptions,
-        mirrors_back: bool,
     ) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
-            let existing = self.empty_bucket(&options.bucket).await?;
+            let existing = self.empty_bucket(&options).await?;
             let mut source = Source::connect(self, self.remote(&link).await?, &options).await?;
             let settings = source.read_settings(&options.skipped_settings).await?;
             if !settings.obstacles.is_empty() {
@@ -206,7 +207,7 @@ impl Gateway {
             let start = async {
                 let notes = self.store_settings(&source, settings).await?;
                 self.metadata
-                    .start_import(source.name.as_str(), &link, job, mirrors_back)
+                    .start_import(source.name.as_str(), &link, job, options.mirrors_back)
                     .await?;
                 Ok(notes)
             };
@@ -224,8 +225,9 @@ impl Gateway {
         Box::pin(async { self.source_of(import).await?.read_versioning().await })
     }
 
-    /// `None` if there is no bucket of this name.
-    async fn empty_bucket(&self, name: &BucketName) -> Result<Option<BucketId>> {
+    /// `None` if the bucket does not exist yet.
+    async fn empty_bucket(&self, options: &ImportOptions) -> Result<Option<BucketId>> {
+        let name = &options.bucket;
         let Some(found) = self.load_context(None, Some(name)).await?.bucket else {
             return Ok(None);
         };
@@ -233,7 +235,9 @@ impl Gateway {
             .await?
             .0
             .check_region(&found.bucket)?;
-        self.metadata.check_importable(&found.bucket).await?;
+        self.metadata
+            .check_importable(&found.bucket, options.mirrors_back)
+            .await?;
         Ok(Some(found.bucket.id))
     }
 }
