@@ -190,3 +190,6 @@ impl Transport for HttpTransport {
 fn now_seconds() -> i64 {
     DateTime::from(SystemTime::now()).secs()
 }
+
+#[cfg(test)]
+mod tests;

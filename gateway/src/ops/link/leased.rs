@@ -29,3 +29,56 @@ impl Transport for Leased {
         self.client.transport().send(request).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use futures::{TryStreamExt, stream};
+    use holdfast_metadata::MetadataConfig;
+    use holdfast_metadata::lease::Fence;
+    use holdfast_types::{Region, SystemClock};
+    use tokio::time::{Instant, advance, pause};
+
+    use super::*;
+
+    struct Echo;
+
+    #[async_trait]
+    impl Transport for Echo {
+        async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
+            Ok(Response::new(request.into_body()))
+        }
+    }
+
+    #[tokio::test]
+    async fn an_expired_lease_stops_an_upload_and_refuses_the_next() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = MetadataConfig::new(format!("sqlite:{}/m.db", folder.path().display()));
+        let region = Region::parse("us-east-1").unwrap();
+        let metadata = Metadata::open(&config, region, Arc::new(SystemClock))
+            .await
+            .unwrap();
+        pause();
+        let term = Duration::from_secs(15);
+        let leased = Leased {
+            client: Client::new(Echo),
+            lease: metadata.under(&Fence::held("links", 1, Instant::now() + term)),
+        };
+        let upload = || Request::new(stream::repeat(Bytes::from_static(b"x")).map(Ok).boxed());
+
+        let mut received = leased.send(upload()).await.unwrap().into_body();
+        assert_eq!(received.try_next().await.unwrap().unwrap(), "x");
+        advance(term).await;
+        assert!(matches!(
+            received.try_next().await,
+            Err(Error::Connection(_))
+        ));
+        assert!(matches!(
+            leased.send(upload()).await,
+            Err(Error::Connection(_))
+        ));
+    }
+}
