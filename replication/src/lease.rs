@@ -276,6 +276,18 @@ impl Leases {
         Ok(())
     }
 
+    /// Ends this process's term, so that another process can take the lease at once.
+    pub(crate) async fn release(&self, lease: &Lease) -> Result<(), MetadataError> {
+        if let Some(generation) = lease.generation() {
+            self.0
+                .metadata
+                .raise_lease(&lease.name, generation + 1)
+                .await?;
+            lease.lose();
+        }
+        Ok(())
+    }
+
     /// Gives up all of them, so that nobody waits for their end.
     pub(crate) async fn end(&self) {
         self.all().values().for_each(Lease::lose);

@@ -76,6 +76,14 @@ pub trait Worker: Send + 'static {
         false
     }
 
+    /// Whether another process should have the lease for now. Asked before each step.
+    ///
+    /// # Errors
+    /// The database could not be read.
+    async fn declines_lease(&mut self) -> Result<bool, MetadataError> {
+        Ok(false)
+    }
+
     /// Told between two steps that the lease was lost: lets go of what works beside its steps.
     /// Another may have worked since, when the next step comes.
     fn lease_lost(&mut self) {}

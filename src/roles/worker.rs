@@ -95,7 +95,11 @@ impl Worker {
         let (lifecycle, lifecycle_report) = Lifecycle::new(metadata.clone());
         workers.start(lifecycle);
         workers.start(ImportWorker::new(metadata.clone(), ground.gateway.clone()));
-        workers.start(LinkWorker::new(metadata.clone(), ground.gateway.clone()));
+        workers.start(LinkWorker::new(
+            metadata.clone(),
+            ground.gateway.clone(),
+            ground.cluster.first_region.clone(),
+        ));
         start_chores(&workers, &ground, config);
         let webhooks = start_webhooks(&workers, &ground, config);
         let drives = start_drive_set(&workers, &ground, config, &placing.drain, host);

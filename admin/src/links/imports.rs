@@ -2,7 +2,7 @@
 
 use holdfast_gateway::ops::ImportOptions;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::SeenProcess;
 use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem, Pass};
 use holdfast_types::Region;
 use schemars::JsonSchema;
@@ -208,12 +208,7 @@ impl ImportView {
         processes: &[SeenProcess],
         (own, first): (&Region, &Region),
     ) -> Option<String> {
-        let workers = processes
-            .iter()
-            .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker);
-        let mut regions = workers
-            .map(|it| it.process.region.as_ref().unwrap_or(first))
-            .chain([own]);
+        let mut regions = workers::regions_with_workers(processes, first).chain([own]);
         let step = match self.phase {
             ImportPhase::Verifying => "verify",
             ImportPhase::Finishing | ImportPhase::Locking => "finish",

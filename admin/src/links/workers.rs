@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
+use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::{Advance, Progress, WorkError, Worker};
+use holdfast_types::Region;
 use uuid::Uuid;
 
 use super::jobs::Jobs;
@@ -31,6 +33,17 @@ pub(super) async fn pause_notice(
         .iter()
         .any(|it| it.name == worker && it.paused)
         .then(|| format!("the worker is paused: run `holdfast admin worker resume {worker}`")))
+}
+
+/// The region of each running worker process.
+pub(super) fn regions_with_workers<'a>(
+    processes: &'a [SeenProcess],
+    first: &'a Region,
+) -> impl Iterator<Item = &'a Region> {
+    processes
+        .iter()
+        .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker)
+        .map(move |it| it.process.region.as_ref().unwrap_or(first))
 }
 
 async fn pause(is_in_use: bool) {
@@ -153,17 +166,19 @@ pub struct LinkWorker {
     gateway: Gateway,
     jobs: Jobs<Uuid, (RoutePlan, Option<Link>)>,
     routes: usize,
+    first_region: Region,
 }
 
 impl LinkWorker {
     /// The worker `links`.
     #[must_use]
-    pub fn new(metadata: Metadata, gateway: Gateway) -> Self {
+    pub fn new(metadata: Metadata, gateway: Gateway, first_region: Region) -> Self {
         Self {
             metadata,
             gateway,
             jobs: Jobs::new(),
             routes: 0,
+            first_region,
         }
     }
 }
@@ -172,6 +187,20 @@ impl LinkWorker {
 impl Worker for LinkWorker {
     fn name(&self) -> &'static str {
         LINKS
+    }
+
+    /// Mirrors and rules within this store write in the worker's region, so it should be one that is up.
+    async fn declines_lease(&mut self) -> Result<bool, MetadataError> {
+        if self.metadata.is_embedded() {
+            return Ok(false);
+        }
+        let down = self.metadata.regions_down().await?;
+        let is_up = |region: &Region| down.iter().all(|(name, _)| name != region);
+        if is_up(self.metadata.region()) {
+            return Ok(false);
+        }
+        let processes = self.metadata.processes().await?;
+        Ok(regions_with_workers(&processes, &self.first_region).any(is_up))
     }
 
     fn leased(&mut self) -> Option<&mut Metadata> {

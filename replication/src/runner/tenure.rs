@@ -50,6 +50,11 @@ impl Tenure {
 
     /// Asks whose turn it is, and readies the worker for it.
     pub(super) async fn turn(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) -> Turn {
+        match worker.declines_lease().await {
+            Ok(false) => {}
+            Ok(true) => return self.stand_by(worker, seat).await,
+            Err(error) => return Turn::Unknown(error),
+        }
         match self.leases.settle(&self.lease).await {
             Ok(Standing::Ours {
                 fence,
@@ -78,21 +83,25 @@ impl Tenure {
                 ask_again,
             }) => {
                 self.give_up_term(worker);
-                seat.table.change(seat.row, |status| {
-                    status.state = WorkerState::Standby;
-                    status.advance = None;
-                    status.eta = None;
-                    status.last_error = None;
-                    status.lease = Some(LeaseStatus {
-                        holder: holder_name,
-                        is_ours: false,
-                        since_ms,
-                    });
-                });
+                let lease = LeaseStatus {
+                    holder: holder_name,
+                    is_ours: false,
+                    since_ms,
+                };
+                show_standby(seat, Some(lease));
                 Turn::Theirs(ask_again)
             }
             Err(error) => Turn::Unknown(error),
         }
+    }
+
+    async fn stand_by(&mut self, worker: &mut dyn Worker, seat: &Seat<'_>) -> Turn {
+        self.give_up_term(worker);
+        if let Err(error) = self.leases.release(&self.lease).await {
+            return Turn::Unknown(error);
+        }
+        show_standby(seat, None);
+        Turn::Theirs(self.leases.renew_every())
     }
 
     /// Lets the worker know where its lease was lost meanwhile.
@@ -114,6 +123,16 @@ impl Tenure {
             worker.lease_lost();
         }
     }
+}
+
+fn show_standby(seat: &Seat<'_>, lease: Option<LeaseStatus>) {
+    seat.table.change(seat.row, |status| {
+        status.state = WorkerState::Standby;
+        status.advance = None;
+        status.eta = None;
+        status.last_error = None;
+        status.lease = lease;
+    });
 }
 
 /// Returns when the lease is lost; never where there is none.
