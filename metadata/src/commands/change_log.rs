@@ -8,6 +8,7 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::error::MetadataError;
+use crate::links::queue;
 use crate::model::ChangeCursor;
 use crate::notification::{ChangeConsumer, LogBounds, Trimmed};
 use crate::sql::{Row, Tx, oldest_running, values};
@@ -124,6 +125,7 @@ impl TrimChanges {
         let Some(last) = rows.iter().take_while(too_much).last() else {
             return Ok((0, Vec::new()));
         };
+        queue::feed_mirrors(tx, last.cursor, self.limit).await?;
         let late = pass_by_force(tx, last.cursor).await?;
         let removed = tx
             .execute(
@@ -171,7 +173,7 @@ async fn pass_by_force(
     // A change feed tells its own readers.
     late.retain(|it| !it.name.starts_with(crate::snapshots::feed::CONSUMER_PREFIX));
     // Links compare instead.
-    late.retain(|it| it.name != crate::links::queue::CONSUMER);
+    late.retain(|it| it.name != queue::CONSUMER);
     Ok(late)
 }
 

@@ -71,12 +71,7 @@ impl Apply for StartImport {
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
         check_importable(tx, &bucket).await?;
         registry::hold(tx, &self.link).await?;
-        if heads::floor(tx).await?.sequence < RESERVED_SEQUENCES {
-            heads::raise_floor(tx, RESERVED_SEQUENCES).await?;
-        }
-        let sql = "UPDATE heads SET last_sequence = $2 WHERE bucket_id = $1 AND last_sequence < $2";
-        tx.execute(sql, values![bucket.id.0, RESERVED_SEQUENCES])
-            .await?;
+        let after_sequence = Some(raise_sequences(tx, bucket.id).await?);
         // The revision is above that of any earlier import of the bucket.
         let (job, revision) = (json(&self.job)?, tx.now_ms());
         let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
@@ -95,9 +90,25 @@ impl Apply for StartImport {
                 bucket: bucket.name.clone(),
             },
             rules: Vec::new(),
+            after_sequence,
         });
         routes::replace(tx, &bucket, mirror.as_slice(), RoutePlan::is_mirror).await
     }
+}
+
+/// Returns a sequence that every later change of the bucket exceeds. No imported version does, nor any change in the
+/// log, which may still have the deletes that emptied the bucket. The caller holds the bucket's exclusive lock.
+async fn raise_sequences(tx: &mut Tx<'_>, bucket: BucketId) -> Result<u64> {
+    let sql = "SELECT COALESCE(MAX(sequence), 0) FROM changes WHERE bucket_id = $1";
+    let logged = tx.fetch_one(sql, values![bucket.0]).await?;
+    let sequence = RESERVED_SEQUENCES.max(logged.map_or(Ok(0), |row| row.number(0))?);
+    let floor = heads::floor(tx).await?.sequence;
+    if floor < sequence {
+        heads::raise_floor(tx, sequence - floor).await?;
+    }
+    let sql = "UPDATE heads SET last_sequence = $2 WHERE bucket_id = $1 AND last_sequence < $2";
+    tx.execute(sql, values![bucket.0, sequence]).await?;
+    Ok(sequence)
 }
 
 /// Saves the progress of a phase. `SourceChanged` if another phase has begun.

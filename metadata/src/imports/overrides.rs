@@ -115,7 +115,7 @@ pub(crate) async fn states(
         KEYS,
         concat!(
             "SELECT key, uid FROM versions WHERE bucket_id = $2 AND key {IN_LIST} AND sequence < $3 AND NOT ",
-            has_source!("versions.uid")
+            has_source!("versions.uid", "NOT IN (SELECT name FROM regions_down)")
         ),
     );
     require_attached(tx, bucket).await?;

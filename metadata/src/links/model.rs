@@ -95,6 +95,9 @@ pub struct RoutePlan {
     pub destination: Destination,
     /// The highest priority first. None for the mirror of an import.
     pub rules: Vec<LinkRule>,
+    /// For a mirror: changes up to this sequence are older than the import, and are not sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after_sequence: Option<u64>,
 }
 
 impl RoutePlan {
@@ -157,6 +160,8 @@ pub enum Comparison {
 pub struct MirroredKey {
     /// The ETag that the source should have; `None` if the key is deleted.
     pub etag: Option<String>,
+    /// The problem to report if the source has another object.
+    pub problem: &'static str,
     /// Changes with every write to the key.
     pub(crate) sequence: Option<u64>,
 }
@@ -164,6 +169,9 @@ pub struct MirroredKey {
 impl MirroredKey {
     /// The error of a key that needs an operator's decision. It is stored in `link_queue`.
     pub const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
+    /// The error of a key that `replication restore` has set back.
+    pub const RESTORED: &str = "an older version was restored here after the loss of a region, and the source may have the \
+                                only copy of a newer one: download both, then upload the right one here";
 }
 
 /// A row of `link_routes`.

@@ -10,11 +10,11 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::routes::{self, RouteChange};
-use super::{Comparison, QueuedKey, Receipt, Route};
+use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::commands::change_log::{PassChanges, read_consumer};
 use crate::commands::{Apply, json, notifications};
 use crate::error::MetadataError;
-use crate::model::{BucketId, Version};
+use crate::model::{Bucket, BucketId, Change, ChangeCursor, Version};
 use crate::notification::ChangeConsumer;
 use crate::queries::{housekeeping, versions};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
@@ -28,10 +28,9 @@ const ROWS_AT_ONCE: usize = 500;
 const ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
 
-/// `None` if changes may have been missed.
 async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
     let sql = "SELECT name, transaction_id, change_number, skipped, skipped_ms FROM change_consumers \
-               WHERE name = $1 AND skipped_ms IS NULL";
+               WHERE name = $1";
     tx.fetch_one(sql, values![CONSUMER])
         .await?
         .as_ref()
@@ -39,12 +38,17 @@ async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
         .transpose()
 }
 
+/// `None` if changes may have been missed.
+async fn consumer_without_gap(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
+    Ok(consumer(tx).await?.filter(|it| it.skipped_ms.is_none()))
+}
+
 pub(super) async fn has_missed_changes(tx: &mut Tx<'_>) -> Result<bool> {
-    Ok(consumer(tx).await?.is_none())
+    Ok(consumer_without_gap(tx).await?.is_none())
 }
 
 pub(crate) async fn has_changes(tx: &mut Tx<'_>) -> Result<bool> {
-    match consumer(tx).await? {
+    match consumer_without_gap(tx).await? {
         Some(consumer) => Ok(!housekeeping::changes(tx, consumer.cursor, 1)
             .await?
             .is_empty()),
@@ -61,22 +65,11 @@ impl Apply for Feed {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
-        let Some(consumer) = consumer(tx).await? else {
+        let Some(consumer) = consumer_without_gap(tx).await? else {
             return resynchronize(tx).await.map(|()| true);
         };
         let changes = housekeeping::changes(tx, consumer.cursor, ROWS_AT_ONCE).await?;
-        // Read after the changes, so that it has every route that is older than one of them.
-        for route in routes::list(tx, None).await? {
-            let own = changes
-                .iter()
-                .rev()
-                .filter(|it| it.bucket == route.bucket && route.plan.covers(&it.key));
-            let now_ms = tx.now_ms();
-            let keys = own
-                .map(|it| (it.key.clone(), Some(it.at_ms.min(now_ms))))
-                .collect();
-            enqueue(tx, &route.id, keys, 0).await?;
-        }
+        enqueue_changes(tx, &changes, |_| true).await?;
         if let Some(last) = changes.last() {
             PassChanges {
                 consumer: consumer.name,
@@ -87,6 +80,39 @@ impl Apply for Feed {
         }
         Ok(changes.len() == ROWS_AT_ONCE)
     }
+}
+
+/// Queues for the mirrors the unread changes up to `last`, at most `limit`, before they are cut from the log.
+///
+/// A comparison can't replace them: it does not know whether a key was deleted here or written directly to the source.
+pub(crate) async fn feed_mirrors(tx: &mut Tx<'_>, last: ChangeCursor, limit: usize) -> Result<()> {
+    let Some(consumer) = consumer(tx).await?.filter(|it| it.cursor < last) else {
+        return Ok(());
+    };
+    let mut changes = housekeeping::changes(tx, consumer.cursor, limit).await?;
+    changes.retain(|it| it.cursor <= last);
+    enqueue_changes(tx, &changes, RoutePlan::is_mirror).await
+}
+
+async fn enqueue_changes(
+    tx: &mut Tx<'_>,
+    changes: &[Change],
+    is_affected: fn(&RoutePlan) -> bool,
+) -> Result<()> {
+    // Read after the changes, so that it has every route that is older than one of them.
+    let routes = routes::list(tx, None).await?;
+    let now_ms = tx.now_ms();
+    for route in routes.iter().filter(|it| is_affected(&it.plan)) {
+        let keys = changes
+            .iter()
+            .rev()
+            .filter(|it| it.bucket == route.bucket && route.plan.covers(&it.key))
+            .filter(|it| Some(it.sequence) > route.plan.after_sequence)
+            .map(|it| (it.key.clone(), Some(it.at_ms.min(now_ms))))
+            .collect();
+        enqueue(tx, &route.id, keys, 0).await?;
+    }
+    Ok(())
 }
 
 /// The log was trimmed before its changes were read.
@@ -154,7 +180,7 @@ impl Apply for QueueCompared {
         let Some(route) = tx.fetch_one(sql, values![&self.0]).await? else {
             return Ok(false);
         };
-        let plan: super::RoutePlan = route.json(2)?;
+        let plan: RoutePlan = route.json(2)?;
         let sql = "SELECT key, last_modified_ms FROM heads WHERE bucket_id = $1 AND key > $2 ORDER BY key LIMIT $3";
         let rows = tx
             .fetch(
@@ -225,16 +251,15 @@ pub(crate) async fn key_state(
     bucket: BucketId,
     queued: &QueuedKey,
 ) -> Result<(Vec<Version>, HashMap<Uuid, Receipt>)> {
+    // Versions first: one can be committed together with its receipt.
+    let versions = versions::all_newer(tx, bucket, &queued.key, 0).await?;
     let sql = "SELECT uid, receipt FROM link_receipts WHERE route_id = $1 AND key = $2";
     let rows = tx.fetch(sql, values![&queued.route, &queued.key]).await?;
     let receipts = rows
         .iter()
         .map(|row| Ok((row.uuid(0)?, row.json(1)?)))
         .collect::<Result<_>>()?;
-    Ok((
-        versions::all_newer(tx, bucket, &queued.key, 0).await?,
-        receipts,
-    ))
+    Ok((versions, receipts))
 }
 
 /// The time of a key's last change, or of its first unsent one if the log has been trimmed.
@@ -249,6 +274,42 @@ pub(crate) async fn last_change_ms(
         .fetch_one(sql, values![bucket.0, &queued.key, &queued.route])
         .await?;
     row.map_or(Ok(0), |row| row.number(0))
+}
+
+/// Keeps the bucket's mirror from sending a version with old bytes over another object.
+pub(crate) async fn skip_in_mirror(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    uid: &Uuid,
+) -> Result<()> {
+    if !bucket.history.has_routes {
+        return Ok(());
+    }
+    let skipped = Receipt {
+        is_skipped: true,
+        ..Receipt::default()
+    };
+    for route in routes::list(tx, Some(bucket.id)).await? {
+        if route.plan.is_mirror() {
+            store_receipt(tx, &route.id, key, uid, &skipped).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn store_receipt(
+    tx: &mut Tx<'_>,
+    route: &Uuid,
+    key: &[u8],
+    uid: &Uuid,
+    receipt: &Receipt,
+) -> Result<()> {
+    let sql = "INSERT INTO link_receipts (route_id, key, uid, receipt) SELECT route_id, $2, $3, $4 FROM link_routes \
+               WHERE route_id = $1 AND bucket_id IS NOT NULL ON CONFLICT (route_id, key, uid) DO UPDATE SET receipt = $4";
+    tx.execute(sql, values![route, key, uid, &json(receipt)?])
+        .await
+        .map(drop)
 }
 
 /// Records a step of the visit to a key.
@@ -270,10 +331,7 @@ impl Apply for Visit {
         let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());
         match self {
             Self::Receipt(_, uid, Some(receipt)) => {
-                let sql = "INSERT INTO link_receipts (route_id, key, uid, receipt) SELECT route_id, $2, $3, $4 FROM link_routes \
-                           WHERE route_id = $1 AND bucket_id IS NOT NULL ON CONFLICT (route_id, key, uid) DO UPDATE SET receipt = $4";
-                tx.execute(sql, values![route, key, uid, &json(receipt)?])
-                    .await?;
+                store_receipt(tx, route, key, uid, receipt).await?;
             }
             Self::Receipt(_, uid, None) => {
                 let sql = "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";

@@ -108,7 +108,12 @@ pub(crate) async fn mirrored(
     else {
         return Ok(None);
     };
-    let etag = match (row.optional_json::<Receipt>(0)?, current) {
+    let receipt = row.optional_json::<Receipt>(0)?;
+    let problem = match &receipt {
+        Some(receipt) if receipt.is_skipped => MirroredKey::RESTORED,
+        _ => MirroredKey::CONFLICT,
+    };
+    let etag = match (receipt, current) {
         _ if row.optional_text(2)?.as_deref() == Some(MirroredKey::CONFLICT) => None,
         (Some(receipt), _) => Some(receipt.etag),
         (None, Some(current)) if current.is_imported() => Some(current.etag),
@@ -117,6 +122,7 @@ pub(crate) async fn mirrored(
     };
     Ok(Some(MirroredKey {
         etag,
+        problem,
         sequence: row.optional_number(1)?,
     }))
 }

@@ -56,12 +56,13 @@ macro_rules! protects {
     };
 }
 
-/// Whether the blob `$blob` can be read from some region, if only from a copy on demand.
+/// Whether the blob `$blob` can be read from some region, if only from a copy on demand. `$which` is as in [`is_held!`].
 macro_rules! is_readable {
-    ($blob:literal) => {
+    ($blob:literal $(, $which:literal)?) => {
         concat!(
             "EXISTS (SELECT 1 FROM placements AS holder WHERE holder.blob_id = ",
             $blob,
+            $(" AND holder.region ", $which,)?
             " AND ",
             $crate::tables::intact::is_intact!("holder"),
             ")"
@@ -97,14 +98,14 @@ macro_rules! is_complete {
     };
 }
 
-/// Whether each blob of the version or fallback `$owner` is in some region.
+/// Whether each blob of the version or fallback `$owner` is in some region. `$which` is as in [`is_held!`].
 macro_rules! has_source {
-    ($owner:literal) => {
+    ($owner:literal $(, $which:literal)?) => {
         concat!(
             "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
             $owner,
             " AND NOT ",
-            $crate::tables::intact::is_readable!("own.blob_id"),
+            $crate::tables::intact::is_readable!("own.blob_id" $(, $which)?),
             ")"
         )
     };

@@ -20,6 +20,8 @@ super::on_both! {
     replicas_have_one_order_however_they_arrive,
     a_key_that_changes_while_it_is_sent_stays_queued,
     a_route_that_fell_behind_the_log_compares_all_keys,
+    a_mirror_gets_no_change_from_before_its_import,
+    a_mirror_that_fell_behind_the_log_still_gets_the_deletes,
     lifecycle_keeps_a_version_until_it_is_sent,
     the_secret_of_a_link_follows_the_master_key,
 }
@@ -36,8 +38,10 @@ async fn add_link(world: &World) -> (Keyring, String) {
     (keyring, master)
 }
 
-async fn start_import(world: &World) {
-    add_link(world).await;
+async fn start_import(world: &World, mirrors_back: bool) {
+    if world.metadata.links(None).await.unwrap().is_empty() {
+        add_link(world).await;
+    }
     let job = ImportJob {
         phase: ImportPhase::Copying,
         region: region(),
@@ -55,7 +59,7 @@ async fn start_import(world: &World) {
     };
     world
         .metadata
-        .start_import("b", "old", job, false)
+        .start_import("b", "old", job, mirrors_back)
         .await
         .unwrap();
 }
@@ -106,7 +110,7 @@ async fn etags(world: &World, bucket: &Bucket, key: &str) -> Vec<String> {
 
 async fn imported_versions_go_beneath_a_new_write(world: World) {
     let bucket = world.versioned_bucket("b").await;
-    start_import(&world).await;
+    start_import(&world, false).await;
     world.put("b", "k", 1, "new").await;
     assert!(import(&world, "k", "v3", None).await);
     assert!(!import(&world, "k", "v3", None).await, "twice");
@@ -125,7 +129,7 @@ async fn imported_versions_go_beneath_a_new_write(world: World) {
 
 async fn a_delete_during_a_copy_wins(world: World) {
     let bucket = world.bucket("b").await;
-    start_import(&world).await;
+    start_import(&world, false).await;
     assert!(import(&world, "arrived", "null", None).await);
     world.put("b", "replaced", 1, "new").await;
     assert!(!import(&world, "replaced", "null", None).await);
@@ -185,6 +189,7 @@ async fn add_route(world: &World) -> Route {
             bucket: "copy".to_owned(),
         },
         rules: vec![LinkRule::default()],
+        after_sequence: None,
     };
     world
         .metadata
@@ -202,7 +207,7 @@ async fn change(world: &World, count: usize) {
     world.changes_after(Default::default(), count).await;
 }
 
-async fn due(world: &World, route: &Route) -> Vec<QueuedKey> {
+pub(crate) async fn due(world: &World, route: &Route) -> Vec<QueuedKey> {
     while world.metadata.feed_routes().await.unwrap() {}
     while world.metadata.queue_compared_keys(route.id).await.unwrap() {}
     world.metadata.due_keys(route, 10).await.unwrap()
@@ -243,6 +248,62 @@ async fn a_route_that_fell_behind_the_log_compares_all_keys(world: World) {
         .map(|it| (it.key, it.is_compared))
         .collect();
     assert_eq!(queued, [(b"k".to_vec(), true)]);
+}
+
+pub(crate) async fn start_mirror(world: &World) -> Route {
+    start_import(world, true).await;
+    world.metadata.routes(None).await.unwrap().remove(0)
+}
+
+async fn changed_keys(world: &World, route: &Route) -> Vec<String> {
+    let changed = due(world, route)
+        .await
+        .into_iter()
+        .filter(|it| it.is_changed);
+    let mut keys: Vec<_> = changed
+        .map(|it| String::from_utf8(it.key).unwrap())
+        .collect();
+    keys.sort();
+    keys
+}
+
+async fn a_mirror_gets_no_change_from_before_its_import(world: World) {
+    let metadata = &world.metadata;
+    world.bucket("b").await;
+    start_mirror(&world).await;
+    for key in ["before", "before", "both"] {
+        world.delete("b", key).await;
+    }
+    let mut first = metadata.imports(None).await.unwrap().remove(0);
+    first.job.phase = ImportPhase::Stopping;
+    metadata.begin_import_phase(&first).await.unwrap();
+    while let Some(stopping) = metadata.imports(None).await.unwrap().pop() {
+        metadata.clean_up_import(&stopping).await.unwrap();
+    }
+
+    let mirror = start_mirror(&world).await;
+    for key in ["after", "both"] {
+        world.delete("b", key).await;
+    }
+    world.changes_after(Default::default(), 5).await;
+    assert_eq!(changed_keys(&world, &mirror).await, ["after", "both"]);
+}
+
+async fn a_mirror_that_fell_behind_the_log_still_gets_the_deletes(world: World) {
+    world.bucket("b").await;
+    let mirror = start_mirror(&world).await;
+    for key in ["x", "y", "z"] {
+        world.delete("b", key).await;
+    }
+    world.changes_after(Default::default(), 3).await;
+    world.clock.advance_ms(1);
+    for forced in [2, 1] {
+        let trim = world
+            .metadata
+            .trim_changes(LogBounds { age_ms: 0, rows: 0 }, 2);
+        assert_eq!(trim.await.unwrap().forced, forced);
+    }
+    assert_eq!(changed_keys(&world, &mirror).await, ["x", "y", "z"]);
 }
 
 async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {

@@ -39,7 +39,8 @@ impl Mode {
     };
 }
 
-const UNREADABLE: &str = "its copy here can't be read";
+const UNREADABLE: &str =
+    "its copy here can't be read, or is only in a region that is declared down";
 
 /// The differences that remain.
 #[derive(Default)]
@@ -191,9 +192,9 @@ impl KeySync<'_> {
         };
         let at_source = self.source.versions_of(self.key).await?;
         let etag = current_object(&at_source).map(|it| &it.etag);
-        let differs = etag != mirrored.etag.as_ref() && read().await? == Some(mirrored);
+        let differs = etag != mirrored.etag.as_ref() && read().await?.as_ref() == Some(&mirrored);
         Ok(Outcome {
-            problem: (differs && etag.is_some()).then(|| MirroredKey::CONFLICT.to_owned()),
+            problem: (differs && etag.is_some()).then(|| mirrored.problem.to_owned()),
             deleted_at_source: (differs && etag.is_none()).into(),
             removed: 0,
         })
@@ -291,7 +292,7 @@ fn lost_and_changed(state: &KeyState) -> Option<String> {
         .iter()
         .find(|it| state.lost.contains(&it.uid) && state.is_overridden(&it.version_id.0))?;
     Some(format!(
-        "version {}: {UNREADABLE}, and the key was changed here: download it from the source, then replace or delete it here",
+        "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, download it from the source, then replace it here",
         lost.version_id.0
     ))
 }

@@ -24,7 +24,7 @@ struct SourceObject {
 }
 
 impl Visit<'_> {
-    /// Reads `versions` again if it imports some.
+    /// Reads `versions` and `receipts` again if it may have imported some.
     pub(super) async fn mirror(
         &self,
         versions: &mut Vec<Version>,
@@ -36,12 +36,18 @@ impl Visit<'_> {
         }
         if bucket.history.is_importing {
             self.handler.detach_key(bucket, self.key).boxed().await?;
-            *versions = self.read_state().await?.0;
+            (*versions, *receipts) = self.read_state().await?;
         }
         let there = match self.may_hit_another_key() {
             true => None,
             false => self.head(None).await?.map(|it| self.source_object(&it)),
         };
+        if let (Some(there), Some(current)) = (&there, versions.last())
+            && receipts.get(&current.uid).is_some_and(|it| it.is_skipped)
+            && there.receipt.etag != current.etag
+        {
+            return Err(TransferError::Refused(MirroredKey::RESTORED.to_owned()));
+        }
         if let Some(there) = &there
             && self
                 .is_later_direct_write(there, versions, receipts)

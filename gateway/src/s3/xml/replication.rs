@@ -112,6 +112,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
                     None => routes.push(RoutePlan {
                         destination,
                         rules: vec![rule],
+                        after_sequence: None,
                     }),
                 }
             }

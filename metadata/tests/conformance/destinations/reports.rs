@@ -11,6 +11,7 @@ use holdfast_metadata::repair::{SettleDebts, Settled};
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Region};
 
 use super::{West, copy_west, west};
+use crate::links::{due, start_mirror};
 use crate::world::{HOUR_MS, START_MS, World, complete_of, on_postgres, policy, region};
 
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -374,6 +375,25 @@ fn a_fallback_is_never_restored_over_a_newer_version() {
         let lost = copies.0.lost_versions(None, 10).await.unwrap();
         assert_eq!((lost.len(), lost[0].fallback_ms), (1, None));
         assert!(!copies.0.fall_back("b", b"k").await.unwrap());
+    });
+}
+
+#[test]
+fn a_restored_fallback_is_marked_as_not_to_be_mirrored() {
+    on_postgres(|world| async move {
+        let copies = copied_bucket(&world).await;
+        let mirror = start_mirror(&world).await;
+        world.put("b", "k", 1, "old").await;
+        copies.receive(&world, "k").await;
+        world.put("b", "k", 1, "new").await;
+        world.changes_after(Default::default(), 2).await;
+        let queued = due(&world, &mirror).await.remove(0);
+        copies.0.forget_region(region(), None).await.unwrap();
+        assert!(copies.0.fall_back("b", b"k").await.unwrap());
+        let state = copies.0.queued_key_state(mirror.bucket, &queued);
+        let (versions, receipts) = state.await.unwrap();
+        assert_eq!(versions[0].etag, "old");
+        assert!(receipts[&versions[0].uid].is_skipped);
     });
 }
 
