@@ -17,7 +17,7 @@ pub(super) struct EmptiedCheck<'a> {
     metadata: &'a Metadata,
     awaited_keys: Vec<String>,
     newest_listed_ms: Option<u64>,
-    /// Where the source last had an imported version. Looking there first saves a scan for each page.
+    /// Where the source last had a known version. Looking there first saves a scan for each page.
     found_at: PassCursor,
 }
 
@@ -52,10 +52,9 @@ impl<'a> EmptiedCheck<'a> {
                 .values()
                 .any(|(listed, state)| has_lost_version(listed, state));
         if !is_suspect
-            || self.has_imported_version(page)
-            || self.has_imported_version(
-                &Page::join(self.source, self.metadata, &self.found_at).await?,
-            )
+            || self.has_known_version(page)
+            || self
+                .has_known_version(&Page::join(self.source, self.metadata, &self.found_at).await?)
         {
             return Ok(());
         }
@@ -79,7 +78,7 @@ impl<'a> EmptiedCheck<'a> {
                 .values()
                 .flat_map(|(listed, _)| listed)
                 .any(|it| self.is_earlier(it));
-            if self.has_imported_version(&page) || is_first_copy && has_earlier_version {
+            if self.has_known_version(&page) || is_first_copy && has_earlier_version {
                 self.found_at = cursor;
                 return Ok(false);
             }
@@ -118,13 +117,15 @@ impl<'a> EmptiedCheck<'a> {
             .is_none_or(|ms| listed.last_modified_ms <= ms)
     }
 
-    fn has_imported_version(&self, page: &Page) -> bool {
+    /// Whether the page has a version that is imported, or that a client has replaced or deleted here.
+    fn has_known_version(&self, page: &Page) -> bool {
         page.keys.values().any(|(listed, state)| {
             listed.iter().filter(|it| self.is_earlier(it)).any(|it| {
                 state
                     .versions
                     .iter()
                     .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
+                    || self.newest_listed_ms.is_some() && is_replaced_here(it, state)
             })
         })
     }
@@ -135,4 +136,17 @@ fn has_lost_version(listed: &[Version], state: &KeyState) -> bool {
     state
         .unchanged_imports()
         .any(|own| listed.iter().all(|it| it.version_id != own.version_id))
+}
+
+/// False for a mirrored key, whose object at the source may have been sent after a wipe.
+fn is_replaced_here(listed: &Version, state: &KeyState) -> bool {
+    !state.is_detached()
+        && match state
+            .versions
+            .iter()
+            .find(|own| own.version_id == listed.version_id)
+        {
+            Some(own) => !own.is_imported(),
+            None => state.is_overridden(&listed.version_id.0),
+        }
 }

@@ -4,6 +4,7 @@
 //! resumes compares some keys again and copies none twice.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -12,6 +13,7 @@ use holdfast_metadata::imports::{
     Import, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally,
 };
 use holdfast_metadata::model::Version;
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::emptied::EmptiedCheck;
@@ -24,6 +26,9 @@ use crate::ops::remote::{Result, TransferError};
 /// How far the pass runs ahead of a key that takes long.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
 const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// The seconds between the attempts of a verification while this store answers 503. They are limited, because a copy whose
+/// loss is not recorded yet gets 503 too.
+const OUTAGE_PAUSES: [u64; 5] = [2, 4, 8, 16, 32];
 const MAX_LISTED_PROBLEMS: usize = 50;
 const MAX_AWAITED_KEYS: usize = 50;
 
@@ -46,6 +51,10 @@ struct Walk {
     source: Source,
     /// `None` only counts.
     mode: Option<Mode>,
+    /// Limits the keys that wait for the link's slots, so that a mirror's key does not queue behind [`KEYS_AHEAD`] others.
+    turns: Semaphore,
+    /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
+    has_stopped_waiting: AtomicBool,
 }
 
 impl Gateway {
@@ -123,6 +132,8 @@ impl Gateway {
         };
         let walk = &Arc::new(Walk {
             gateway: self.clone(),
+            turns: Semaphore::new(source.remote.parallel),
+            has_stopped_waiting: AtomicBool::new(false),
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
@@ -211,6 +222,10 @@ fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
     }
 }
 
+fn is_unavailable_here(result: &Result<Outcome>) -> bool {
+    matches!(result, Err(TransferError::Local(error)) if error.status() == 503)
+}
+
 impl Walk {
     fn work_for(self: &Arc<Self>, page: Page, cursor: &PassCursor) -> Vec<Work> {
         let mut work = Vec::<Work>::new();
@@ -257,6 +272,7 @@ impl Walk {
         listed: Option<(Vec<Version>, KeyState)>,
         mode: Mode,
     ) -> Result<Outcome> {
+        let _turn = self.turns.acquire().await;
         let _slot = self.source.remote.slots.acquire().await;
         let sync = KeySync {
             gateway: &self.gateway,
@@ -265,12 +281,23 @@ impl Walk {
             mode,
         };
         let mut result = sync.run(listed).boxed().await;
+        let mut pauses = OUTAGE_PAUSES.into_iter();
+        while !mode.repairs
+            && is_unavailable_here(&result)
+            && !self.has_stopped_waiting.load(Ordering::Relaxed)
+        {
+            match pauses.next() {
+                Some(seconds) => {
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    result = sync.run(None).boxed().await;
+                }
+                None => self.has_stopped_waiting.store(true, Ordering::Relaxed),
+            }
+        }
         // The second round is for an outage that ended just before the probe.
         for is_last in [false, true] {
             match &result {
-                Err(TransferError::Local(error))
-                    if error.status() == 503 && mode.repairs && !mode.is_deep =>
-                {
+                _ if is_unavailable_here(&result) && mode.repairs && !mode.is_deep => {
                     return result;
                 }
                 Err(TransferError::Remote(error)) => {
