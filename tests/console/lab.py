@@ -104,7 +104,7 @@ class Store:
     def run(self, name, *command, **options):
         with (self.folder / f"{name}.log").open("a") as log:
             options = {"stdout": log, "stderr": log, **options}
-            self.processes.append(subprocess.Popen(map(str, command), env=self.environment, cwd=self.folder, **options))
+            self.processes.append(subprocess.Popen([str(it) for it in command], env=self.environment, cwd=self.folder, **options))
         return self.processes[-1]
 
     def await_port(self, name, port):

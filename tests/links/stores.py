@@ -110,11 +110,15 @@ def refused(store, words):
     return with_key(store, f"{words} 2>&1; test $? = 1")
 
 
+def worker_status(store, worker):
+    return next(it for it in json.loads(store.admin("worker list --json"))["workers"] if it["name"] == worker)
+
+
 @contextlib.contextmanager
 def paused(store, worker):
     store.admin(f"worker pause {worker}")
     try:
-        wait("the pause", lambda: "paused" in store.admin("worker list"))
+        wait("the pause", lambda: worker_status(store, worker)["state"] == "paused")
         yield
     finally:
         store.admin(f"worker resume {worker}")

@@ -1,6 +1,8 @@
 """Imports and links in a cluster of two regions."""
 
+import contextlib
 import copy
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from lab import PORTS, wait
@@ -14,11 +16,13 @@ from stores import (
     new_bucket,
     paused,
     refused,
+    route,
     rules,
     settle,
     start,
     state,
     versions,
+    worker_status,
 )
 
 
@@ -31,10 +35,28 @@ def west(cluster):
     west.s3_url, west.admin_url = f"http://127.0.0.1:{s3}", f"http://127.0.0.1:{admin}"
     west.s3 = west.client("s3")
     cluster.admin("policy create both --erasure 2+1 --protect drive --region-copy us-east-1 --region-copy west")
+    cluster.admin("policy create where-written --erasure 2+1 --protect drive")
     yield west
     for process in [gateway, west.worker]:
         process.terminate()
         process.wait()
+
+
+@contextlib.contextmanager
+def declared_down(through, region):
+    through.admin(f"region down {region} --stop-all")
+    try:
+        yield
+    finally:
+        through.admin(f"region up {region}")
+
+
+def import_to_the_west(west, source, proxy, name):
+    new_bucket(source, name)
+    source.s3.put_object(Bucket=name, Key="a", Body=bytes(200_000))
+    west.admin(f"bucket create {name} --policy where-written")
+    start(west, proxy, name)
+    west.admin(f"import sync {name}")
 
 
 def is_in_both_regions(store, bucket):
@@ -86,6 +108,56 @@ def test_a_confined_bucket_gets_no_bytes_through_another_region(cluster, west, m
         assert {method for method, path in proxy.forwarded if path.startswith(f"/{name}/a")} == {"HEAD"}
     finish(west, name)
     assert code(cluster.s3.put_bucket_replication, Bucket=f"{name}-source", ReplicationConfiguration=rules(name)) == "InvalidRequest"
+
+
+def test_copies_in_a_region_that_is_down_are_imported_again(cluster, west, minio, proxy, name):
+    import_to_the_west(west, minio, proxy, name)
+    west.admin(f"import verify {name}")
+    with declared_down(cluster, "west"):
+        assert "declared down" in refused(cluster, f"import finish {name}")
+        cluster.admin(f"import sync {name}")
+        finish(cluster, name)
+    assert name not in cluster.admin("region plan west --list")
+
+
+def test_the_links_worker_leaves_a_region_that_is_down(cluster, west):
+    for survivor, region in [(west, "us-east-1"), (cluster, "west")]:
+        with declared_down(survivor, region):
+            wait("the takeover", lambda survivor=survivor: (worker_status(survivor, "links")["lease"] or {}).get("here"))
+
+
+def test_a_verification_outlasts_a_restart_of_the_only_node(cluster, west, minio, proxy, name):
+    import_to_the_west(west, minio, proxy, name)
+    [node] = [it for it in cluster.processes if "n4.toml" in it.args]
+    node.kill()
+    node.wait()
+    proxy.forwarded.clear()
+    with ThreadPoolExecutor() as pool:
+        verify = pool.submit(west.admin, f"import verify {name}")
+        wait("more than the quick retries", lambda: verify.done() or sum(path.startswith(f"/{name}/a") for _, path in proxy.forwarded) > 7)
+        cluster.run("n4", *node.args)
+        verify.result()
+    cluster.admin(f"import finish {name}")
+
+
+def test_a_restored_object_is_not_mirrored_over_a_newer_one(cluster, minio, name):
+    new_bucket(minio, name, versioned=False)
+    start(cluster, minio, name, "--mirror-back")
+    cluster.s3.put_object(Bucket=name, Key=name, Body=b"newer")
+    settle(cluster, name)
+    with paused(cluster, "links"):
+        # The rows that `replication restore` leaves, as the metadata's tests show. Forgetting a region would ruin the shared cluster.
+        cluster.s3.put_object(Bucket=name, Key=name, Body=b"restored")
+        cluster.database.run("psql", cluster.database.url, "-c", """INSERT INTO link_receipts SELECT route_id, key, uid, '{"is_skipped": true}' """
+                             f"FROM versions JOIN link_routes USING (bucket_id) WHERE key = '{name}'")
+    wait("the report", lambda: (it := route(cluster, name))["failed"] or not it["pending"])
+    assert minio.read(name, name) == b"newer"
+    for report in [cluster.admin(f"link status {name}"), refused(cluster, f"import sync {name}")]:
+        assert "older version was restored" in report
+    cluster.s3.put_object(Bucket=name, Key=name, Body=b"decided")
+    settle(cluster, name)
+    assert minio.read(name, name) == b"decided"
+    cluster.admin(f"import revert {name}")
 
 
 def test_an_import_continues_in_another_region(cluster, west, minio, name):

@@ -2,6 +2,7 @@
 
 import json
 import ssl
+import threading
 import time
 
 import pytest
@@ -248,3 +249,25 @@ def test_all_buckets_move_as_the_manual_says_and_a_new_one_is_noticed():
         for step in ["sync", "verify", "finish", "stop"]:
             assert "warning" not in store.admin(f"import {step} --all 2>&1")
         assert store.read("second", "a") == b"late"
+
+
+def test_a_mirrored_write_does_not_wait_for_the_copy(store, other, proxy, name):
+    new_bucket(other, name, versioned=False)
+    for number in range(60):
+        other.s3.put_object(Bucket=name, Key=f"old{number}", Body=b"x")
+    reads_before, is_mirrored = [], threading.Event()
+
+    def slow_until_mirrored(method, path):
+        if method == "PUT":
+            is_mirrored.set()
+        elif method == "GET" and path.startswith(f"/{name}/old") and not is_mirrored.wait(1):
+            reads_before.append(path)
+
+    with paused(store, "import"):
+        start(store, proxy, name, "--mirror-back --parallel 1")
+        proxy.fault = slow_until_mirrored
+    wait("the copy", lambda: reads_before)
+    store.s3.put_object(Bucket=name, Key="new")
+    settle(store, name)
+    assert len(reads_before) < 55
+    finish(store, name)

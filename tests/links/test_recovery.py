@@ -274,3 +274,33 @@ def test_old_versions_of_mirrored_keys_show_that_the_source_is_intact(store, oth
     store.shell(f"timeout 120 holdfast admin --endpoint {store.admin_url} import sync {name} --delete")
     assert listing(store, name) == ["a"]
     finish(store, name)
+
+
+@pytest.mark.parametrize("change", ["put_object", "delete_object"])
+def test_keys_that_were_changed_only_here_show_that_the_source_is_intact(store, other, name, change):
+    new_bucket(other, name, versioned=False)
+    for key in "ab":
+        other.s3.put_object(Bucket=name, Key=key, Body=b"x")
+    start(store, other, name)
+    store.admin(f"import sync {name}")
+    getattr(store.s3, change)(Bucket=name, Key="a")
+    other.s3.delete_object(Bucket=name, Key="b")
+    store.shell(f"timeout 120 holdfast admin --endpoint {store.admin_url} import sync {name} --delete")
+    assert "b" not in listing(store, name)
+    finish(store, name)
+
+
+def test_the_deletes_that_emptied_a_bucket_are_not_mirrored_by_its_next_import(store, other, name):
+    new_bucket(other, name, versioned=False)
+    other.s3.put_object(Bucket=name, Key="a", Body=b"x")
+    with paused(store, "links"):
+        start(store, other, name, "--mirror-back")
+        store.admin(f"import sync {name}")
+        store.admin(f"import stop {name} --yes")
+        store.s3.delete_object(Bucket=name, Key="a")
+        with paused(store, "import"):
+            start(store, other, name, "--mirror-back")
+            store.admin("worker resume links")
+            settle(store, name)
+    finish(store, name)
+    assert store.read(name, "a") == other.read(name, "a") == b"x"
