@@ -51,11 +51,11 @@ def declared_down(through, region):
         through.admin(f"region up {region}")
 
 
-def import_to_the_west(west, source, proxy, name):
+def import_to_the_west(west, source, proxy, name, options=""):
     new_bucket(source, name)
     source.s3.put_object(Bucket=name, Key="a", Body=bytes(200_000))
     west.admin(f"bucket create {name} --policy where-written")
-    start(west, proxy, name)
+    start(west, proxy, name, options)
     west.admin(f"import sync {name}")
 
 
@@ -115,9 +115,23 @@ def test_copies_in_a_region_that_is_down_are_imported_again(cluster, west, minio
     west.admin(f"import verify {name}")
     with declared_down(cluster, "west"):
         assert "declared down" in refused(cluster, f"import finish {name}")
+        assert "region up west" in refused(west, f"import sync {name}")
         cluster.admin(f"import sync {name}")
         finish(cluster, name)
     assert name not in cluster.admin("region plan west --list")
+
+
+def test_a_mirrored_write_that_only_the_source_can_serve_holds_up_the_end(cluster, west, minio, proxy, name):
+    import_to_the_west(west, minio, proxy, name, "--mirror-back")
+    version = west.s3.put_object(Bucket=name, Key="new", Body=b"x")["VersionId"]
+    settle(cluster, name)
+    with declared_down(cluster, "west"):
+        assert "download it from the source" in refused(cluster, f"import sync {name}")
+        cluster.s3.put_object(Bucket=name, Key="new", Body=minio.read(name, "new"))
+        cluster.s3.delete_object(Bucket=name, Key="new", VersionId=version)
+        for step in ["verify", "finish", "revert"]:
+            cluster.admin(f"import {step} {name}")
+    assert minio.read(name, "new") == b"x"
 
 
 def test_the_links_worker_leaves_a_region_that_is_down(cluster, west):
@@ -126,34 +140,43 @@ def test_the_links_worker_leaves_a_region_that_is_down(cluster, west):
             wait("the takeover", lambda survivor=survivor: (worker_status(survivor, "links")["lease"] or {}).get("here"))
 
 
-def test_a_verification_outlasts_a_restart_of_the_only_node(cluster, west, minio, proxy, name):
+def test_an_offline_region_stops_the_finish_and_delays_a_verification(cluster, west, minio, proxy, name):
     import_to_the_west(west, minio, proxy, name)
+    west.admin(f"import verify {name}")
     [node] = [it for it in cluster.processes if "n4.toml" in it.args]
     node.kill()
     node.wait()
+    wait("the outage", lambda: "offline" in cluster.admin("region list"))
+    assert "region west is offline" in refused(cluster, f"import finish {name}")
     proxy.forwarded.clear()
     with ThreadPoolExecutor() as pool:
         verify = pool.submit(west.admin, f"import verify {name}")
         wait("more than the quick retries", lambda: verify.done() or sum(path.startswith(f"/{name}/a") for _, path in proxy.forwarded) > 7)
         cluster.run("n4", *node.args)
         verify.result()
+    wait("the region", lambda: "offline" not in cluster.admin("region list"))
     cluster.admin(f"import finish {name}")
 
 
-def test_a_restored_object_is_not_mirrored_over_a_newer_one(cluster, minio, name):
+@pytest.mark.parametrize("command", ["sync", "stop"])
+def test_a_restored_object_is_not_mirrored_over_a_newer_one(cluster, minio, name, command):
     new_bucket(minio, name, versioned=False)
     start(cluster, minio, name, "--mirror-back")
     cluster.s3.put_object(Bucket=name, Key=name, Body=b"newer")
     settle(cluster, name)
+    if command == "stop":
+        finish(cluster, name)
     with paused(cluster, "links"):
         # The rows that `replication restore` leaves, as the metadata's tests show. Forgetting a region would ruin the shared cluster.
         cluster.s3.put_object(Bucket=name, Key=name, Body=b"restored")
         cluster.database.run("psql", cluster.database.url, "-c", """INSERT INTO link_receipts SELECT route_id, key, uid, '{"is_skipped": true}' """
                              f"FROM versions JOIN link_routes USING (bucket_id) WHERE key = '{name}'")
     wait("the report", lambda: (it := route(cluster, name))["failed"] or not it["pending"])
+    assert "older version was restored" in refused(cluster, f"import {command} {name}")
+    cluster.s3.rename_object(Bucket=name, Key="renamed", RenameSource=f"/{name}/{name}")
+    wait("the rename", lambda: "renamed" in minio.keys(name) and route(cluster, name)["pending"] <= 1)
+    assert "older version was restored" in refused(cluster, f"import {command} {name}")
     assert minio.read(name, name) == b"newer"
-    for report in [cluster.admin(f"link status {name}"), refused(cluster, f"import sync {name}")]:
-        assert "older version was restored" in report
     cluster.s3.put_object(Bucket=name, Key=name, Body=b"decided")
     settle(cluster, name)
     assert minio.read(name, name) == b"decided"

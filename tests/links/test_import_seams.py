@@ -1,12 +1,14 @@
 """Imports from a source that is still written to, hides keys, or reads policies in its own way."""
 
 import json
+import re
 import ssl
 import threading
 import time
 
+import boto3
 import pytest
-from lab import Serve, fetch, wait
+from lab import ROOT, ROOT_KEY, Serve, fetch, wait
 from minio_lab import key_of_user
 from stores import (
     TAGS,
@@ -211,7 +213,7 @@ def test_an_object_with_the_name_of_a_folder_loses_no_other(store, other, name):
     store.s3.put_object(Bucket=name, Key="folder")
     wait("the refusal after the import", lambda: route(store, name)["failed"] == 2)
     assert "has not taken all writes" in refused(store, f"import revert {name}")
-    store.admin(f"import stop {name}")
+    assert "hide the source's folder" in store.admin(f"import stop {name} 2>&1")
 
 
 def test_a_bucket_policy_keeps_the_meaning_that_it_has_in_minio(store, other, name):
@@ -271,3 +273,18 @@ def test_a_mirrored_write_does_not_wait_for_the_copy(store, other, proxy, name):
     settle(store, name)
     assert len(reads_before) < 55
     finish(store, name)
+
+
+def test_a_group_that_is_older_than_the_import_deletes_a_key_that_has_not_arrived(store, other, name):
+    manual = {}
+    exec(re.search(r"```python\n(.*?)```", (ROOT / "docs/groups.md").read_text(), re.DOTALL)[1], manual)  # noqa: S102
+    for side in [store, other]:
+        new_bucket(side, name, versioned=False)
+    for key in "ab":
+        other.s3.put_object(Bucket=name, Key=key)
+    with paused(store, "import"), manual["group"](boto3.Session(*ROOT_KEY, region_name="us-east-1"), store.s3_url, name) as group:
+        group.delete_object(Bucket=name, Key="a")
+        start(store, other, name, "--mirror-back")
+    finish(store, name)
+    settle(store, name)
+    assert listing(store, name) == listing(other, name) == ["b"]

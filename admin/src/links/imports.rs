@@ -3,7 +3,8 @@
 use holdfast_gateway::ops::ImportOptions;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::SeenProcess;
-use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem, Pass};
+use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
+use holdfast_metadata::model::Bucket;
 use holdfast_types::Region;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use super::routes::KeyProblem;
 use super::workers::{self, IMPORT};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
+use crate::findings::RegionState;
 use crate::route::{Call, Reply};
 use crate::snapshots::find_bucket;
 use crate::{Admin, api, buckets};
@@ -355,6 +357,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
         if bucket.admits(metadata.region()) {
             import.job.region = metadata.region().clone();
         }
+        check_regions(admin, &bucket, &import.job).await?;
         match metadata.begin_import_phase(&import).await {
             Err(MetadataError::SourceChanged) => {}
             begun => {
@@ -365,6 +368,36 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             }
         }
     }
+}
+
+/// Copies in a region that is declared down don't count, and those in an offline one may never be readable again.
+async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply<()> {
+    let down = admin.metadata.regions_down().await?;
+    let is_down = |region: &Region| down.iter().any(|(name, _)| name == region);
+    if job.phase == ImportPhase::Copying && is_down(&job.region) {
+        return Err(AdminError::exists(format!(
+            "region {0} is declared down, so copies there would not count: use an endpoint in another region, or run \
+             `holdfast admin region up {0}`",
+            job.region
+        )));
+    }
+    if job.phase != ImportPhase::Finishing {
+        return Ok(());
+    }
+    let drives = admin.drives_of_all_regions();
+    for region in admin.regions().await? {
+        if bucket.admits(&region)
+            && !is_down(&region)
+            && RegionState::of(&region, &drives) == RegionState::Offline
+        {
+            return Err(AdminError::exists(format!(
+                "region {region} is offline, and may have the only copies of objects in bucket {0}: wait until it is back, \
+                 or run `holdfast admin region down {region}` and then `import sync {0}` in another region",
+                bucket.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// `None` if there is nothing to do.

@@ -9,13 +9,12 @@ use crate::commands::condition;
 use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
-use crate::commands::write::{self, Changed, NewVersion, Removal};
+use crate::commands::write::{self, NewVersion, Removal};
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
 use crate::imports::overrides;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
-use crate::tables::heads;
 
 #[async_trait]
 impl Apply for DeleteObject {
@@ -135,33 +134,14 @@ impl DeleteObject {
                     && bucket.versioning == Versioning::Unversioned
                     && names_null
                 {
-                    self.hide_at_source(tx, opened).await?;
+                    let writing = opened.writing(&self.key)?;
+                    let hidden =
+                        overrides::hide_at_source(&writing, self.removal().logged, tx.now_ms());
+                    tx.execute_all(&hidden).await?;
                 }
                 tx.execute_batch(&writes).await
             }
         }
-    }
-
-    /// Deletes an object that an import may still bring.
-    async fn hide_at_source(&self, tx: &mut Tx<'_>, opened: &Opened) -> Result<(), MetadataError> {
-        let (writing, bucket, null) = (
-            opened.writing(&self.key)?,
-            opened.bucket.id,
-            VersionId::null(),
-        );
-        let changed = Changed {
-            version_id: &null,
-            size: 0,
-            etag: "",
-            removed_lock: None,
-            storage_class: None,
-        };
-        let writes = [
-            overrides::insert(bucket, &self.key, &null.0, writing.head.last_modified_ms),
-            heads::queue(bucket, &self.key, tx.now_ms()),
-            changed.write(&writing, self.removal().logged),
-        ];
-        tx.execute_all(&writes).await
     }
 
     /// Puts a marker on the key; where versioning is suspended it takes the null version's place.

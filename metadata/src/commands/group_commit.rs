@@ -21,6 +21,7 @@ use crate::commands::{Apply, condition, object_lock};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::groups::{CommitGroup, GroupState, GroupWrite};
+use crate::imports::overrides;
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
@@ -137,6 +138,14 @@ impl<'c> Commit<'c> {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
+                    None if self.bucket.history.is_importing => {
+                        let logged = self.origin.logs(ChangeEvent::Delete);
+                        statements.extend(overrides::hide_at_source(
+                            &key.writing,
+                            logged,
+                            tx.now_ms(),
+                        ));
+                    }
                     // Locking the unknown key gave it a head.
                     None => {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))

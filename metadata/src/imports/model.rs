@@ -167,7 +167,7 @@ pub struct KeyState {
     pub versions: Vec<Version>,
     /// When each version id was overridden.
     pub overrides: BTreeMap<String, u64>,
-    /// The uids of imported versions whose bytes are recorded as lost, or are only in regions that are declared down.
+    /// The uids of versions whose bytes are recorded as lost, or are only in regions that are declared down.
     pub lost: BTreeSet<Uuid>,
 }
 

@@ -1,15 +1,17 @@
 //! Which keys and versions of an importing bucket no longer come from the source.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
-use crate::commands::{Apply, buckets, write};
+use crate::commands::write::{self, Changed, Writing};
+use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId};
+use crate::model::{Bucket, BucketId, Logged, VersionId};
 use crate::queries::versions::{self, version_columns};
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
@@ -40,6 +42,28 @@ pub(crate) fn of_update<'w>(bucket: &Bucket, uid: &'w Uuid, at_ms: u64) -> Optio
         .history
         .is_importing
         .then(|| Statement::new(sql, values![uid, at_ms, RESERVED_SEQUENCES]))
+}
+
+/// Deletes an object without versioning that the import may still bring.
+pub(crate) fn hide_at_source<'w>(
+    writing: &Writing<'w>,
+    logged: Logged<'w>,
+    now_ms: u64,
+) -> [Statement<'w>; 3] {
+    static NULL: LazyLock<VersionId> = LazyLock::new(VersionId::null);
+    static UNKNOWN: LazyLock<Changed<'static>> = LazyLock::new(|| Changed {
+        version_id: &NULL,
+        size: 0,
+        etag: "",
+        removed_lock: None,
+        storage_class: None,
+    });
+    let Writing { bucket, key, head } = *writing;
+    [
+        insert(bucket.id, key, &NULL.0, head.last_modified_ms),
+        heads::queue(bucket.id, key, now_ms),
+        UNKNOWN.write(writing, logged),
+    ]
 }
 
 pub(crate) async fn exists(
@@ -114,7 +138,7 @@ pub(crate) async fn states(
     static LOST: ListSql = ListSql::new(
         KEYS,
         concat!(
-            "SELECT key, uid FROM versions WHERE bucket_id = $2 AND key {IN_LIST} AND sequence < $3 AND NOT ",
+            "SELECT key, uid FROM versions WHERE bucket_id = $2 AND key {IN_LIST} AND NOT ",
             has_source!("versions.uid", "NOT IN (SELECT name FROM regions_down)")
         ),
     );
@@ -147,10 +171,7 @@ pub(crate) async fn states(
     }
     if !states.is_empty() {
         for row in tx
-            .fetch(
-                LOST.text(dialect),
-                values![&keys, bucket.0, RESERVED_SEQUENCES],
-            )
+            .fetch(LOST.text(dialect), values![&keys, bucket.0])
             .await?
         {
             states

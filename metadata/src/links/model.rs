@@ -171,7 +171,7 @@ impl MirroredKey {
     pub const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
     /// The error of a key that `replication restore` has set back.
     pub const RESTORED: &str = "an older version was restored here after the loss of a region, and the source may have the \
-                                only copy of a newer one: download both, then upload the right one here";
+                                only copy of a newer one: compare them, then upload the right one to this key here";
 }
 
 /// A row of `link_routes`.

@@ -245,7 +245,7 @@ pub(crate) async fn due(tx: &mut Tx<'_>, route: &Route, limit: usize) -> Result<
     rows.iter().map(read).collect()
 }
 
-/// A key's versions, the oldest first, and the route's receipts by uid.
+/// A key's versions, the oldest first, and the route's receipts by uid. `SourceChanged` if the route was removed.
 pub(crate) async fn key_state(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -253,6 +253,11 @@ pub(crate) async fn key_state(
 ) -> Result<(Vec<Version>, HashMap<Uuid, Receipt>)> {
     // Versions first: one can be committed together with its receipt.
     let versions = versions::all_newer(tx, bucket, &queued.key, 0).await?;
+    // Checked after they are read, so that they include no change from after the route's end.
+    let sql = "SELECT 1 FROM link_routes WHERE route_id = $1 AND bucket_id IS NOT NULL";
+    tx.fetch_one(sql, values![&queued.route])
+        .await?
+        .ok_or(MetadataError::SourceChanged)?;
     let sql = "SELECT uid, receipt FROM link_receipts WHERE route_id = $1 AND key = $2";
     let rows = tx.fetch(sql, values![&queued.route, &queued.key]).await?;
     let receipts = rows

@@ -108,16 +108,17 @@ pub(crate) async fn mirrored(
     else {
         return Ok(None);
     };
-    let receipt = row.optional_json::<Receipt>(0)?;
+    let (receipt, error) = (row.optional_json::<Receipt>(0)?, row.optional_text(2)?);
     let problem = match &receipt {
         Some(receipt) if receipt.is_skipped => MirroredKey::RESTORED,
+        None if error.as_deref() == Some(MirroredKey::RESTORED) => MirroredKey::RESTORED,
         _ => MirroredKey::CONFLICT,
     };
     let etag = match (receipt, current) {
-        _ if row.optional_text(2)?.as_deref() == Some(MirroredKey::CONFLICT) => None,
+        _ if error.as_deref() == Some(problem) => None,
         (Some(receipt), _) => Some(receipt.etag),
         (None, Some(current)) if current.is_imported() => Some(current.etag),
-        (None, None) if row.optional_text(2)?.is_none() => None,
+        (None, None) if error.is_none() => None,
         (None, _) => return Ok(None),
     };
     Ok(Some(MirroredKey {

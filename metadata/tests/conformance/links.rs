@@ -22,6 +22,7 @@ super::on_both! {
     a_route_that_fell_behind_the_log_compares_all_keys,
     a_mirror_gets_no_change_from_before_its_import,
     a_mirror_that_fell_behind_the_log_still_gets_the_deletes,
+    a_key_in_flight_is_not_read_after_the_end_of_its_route,
     lifecycle_keeps_a_version_until_it_is_sent,
     the_secret_of_a_link_follows_the_master_key,
 }
@@ -255,6 +256,16 @@ pub(crate) async fn start_mirror(world: &World) -> Route {
     world.metadata.routes(None).await.unwrap().remove(0)
 }
 
+async fn stop_import(world: &World) {
+    let metadata = &world.metadata;
+    let mut import = metadata.imports(None).await.unwrap().remove(0);
+    import.job.phase = ImportPhase::Stopping;
+    metadata.begin_import_phase(&import).await.unwrap();
+    while let Some(stopping) = metadata.imports(None).await.unwrap().pop() {
+        metadata.clean_up_import(&stopping).await.unwrap();
+    }
+}
+
 async fn changed_keys(world: &World, route: &Route) -> Vec<String> {
     let changed = due(world, route)
         .await
@@ -268,18 +279,12 @@ async fn changed_keys(world: &World, route: &Route) -> Vec<String> {
 }
 
 async fn a_mirror_gets_no_change_from_before_its_import(world: World) {
-    let metadata = &world.metadata;
     world.bucket("b").await;
     start_mirror(&world).await;
     for key in ["before", "before", "both"] {
         world.delete("b", key).await;
     }
-    let mut first = metadata.imports(None).await.unwrap().remove(0);
-    first.job.phase = ImportPhase::Stopping;
-    metadata.begin_import_phase(&first).await.unwrap();
-    while let Some(stopping) = metadata.imports(None).await.unwrap().pop() {
-        metadata.clean_up_import(&stopping).await.unwrap();
-    }
+    stop_import(&world).await;
 
     let mirror = start_mirror(&world).await;
     for key in ["after", "both"] {
@@ -304,6 +309,16 @@ async fn a_mirror_that_fell_behind_the_log_still_gets_the_deletes(world: World) 
         assert_eq!(trim.await.unwrap().forced, forced);
     }
     assert_eq!(changed_keys(&world, &mirror).await, ["x", "y", "z"]);
+}
+
+async fn a_key_in_flight_is_not_read_after_the_end_of_its_route(world: World) {
+    world.bucket("b").await;
+    let mirror = start_mirror(&world).await;
+    change(&world, 1).await;
+    let queued = due(&world, &mirror).await.remove(0);
+    stop_import(&world).await;
+    let state = world.metadata.queued_key_state(mirror.bucket, &queued);
+    assert!(matches!(state.await, Err(MetadataError::SourceChanged)));
 }
 
 async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {

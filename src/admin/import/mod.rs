@@ -57,7 +57,7 @@ pub(crate) enum ImportCommand {
     Stop {
         #[command(flatten)]
         buckets: Buckets,
-        /// Also if the import is not finished.
+        /// Also if the import is not finished, or the source may have the only copy of an object.
         #[arg(long)]
         yes: bool,
     },

@@ -10,6 +10,7 @@ use holdfast_admin::links::imports::{ImportOrder, ImportView, ImportsView};
 use holdfast_admin::route::DoneView;
 use holdfast_admin::units::{bytes, count, duration};
 use holdfast_metadata::imports::ImportPhase;
+use holdfast_metadata::links::MirroredKey;
 
 use super::Buckets;
 use crate::admin::link::problem_lines;
@@ -136,6 +137,7 @@ impl Admin {
                 open.bucket
             );
         }
+        self.report_failed_keys(&buckets, yes).await?;
         self.order_imports(&buckets, ImportOrder::Stop).await?;
         self.print_value(
             &DoneView {
@@ -143,6 +145,30 @@ impl Admin {
             },
             done,
         )
+    }
+
+    /// A mirror's list of failed keys ends with the mirror.
+    async fn report_failed_keys(&self, buckets: &[String], yes: bool) -> anyhow::Result<()> {
+        for route in self
+            .fetch(api::GetLinkStatus::new().request())
+            .await?
+            .routes
+        {
+            if route.is_mirror && route.failed > 0 && buckets.contains(&route.bucket) {
+                let keys = problem_lines(&route.bucket, &route.failures, route.failed);
+                eprint!("warning: these keys differ at the source:\n{keys}");
+                ensure!(
+                    yes || route
+                        .failures
+                        .iter()
+                        .all(|it| it.reason != MirroredKey::RESTORED),
+                    "nothing was changed: the source may have the only copy of an object in bucket {}. Save it first, \
+                     then upload it here or add --yes",
+                    route.bucket
+                );
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn revert_imports(&self, buckets: Buckets) -> anyhow::Result<()> {

@@ -273,14 +273,22 @@ impl Walk {
         mode: Mode,
     ) -> Result<Outcome> {
         let _turn = self.turns.acquire().await;
-        let _slot = self.source.remote.slots.acquire().await;
         let sync = KeySync {
             gateway: &self.gateway,
             source: &self.source,
             key: &key,
             mode,
         };
-        let mut result = sync.run(listed).boxed().await;
+        // The link's slot is free for others during a pause.
+        let attempt = |listed| {
+            let (slots, sync) = (&self.source.remote.slots, &sync);
+            async move {
+                let _slot = slots.acquire().await;
+                sync.run(listed).await
+            }
+            .boxed()
+        };
+        let mut result = attempt(listed).await;
         let mut pauses = OUTAGE_PAUSES.into_iter();
         while !mode.repairs
             && is_unavailable_here(&result)
@@ -289,7 +297,7 @@ impl Walk {
             match pauses.next() {
                 Some(seconds) => {
                     tokio::time::sleep(Duration::from_secs(seconds)).await;
-                    result = sync.run(None).boxed().await;
+                    result = attempt(None).await;
                 }
                 None => self.has_stopped_waiting.store(true, Ordering::Relaxed),
             }
@@ -303,7 +311,7 @@ impl Walk {
                 Err(TransferError::Remote(error)) => {
                     self.source.probe().await?;
                     if error.is_transient() && !is_last {
-                        result = sync.run(None).boxed().await;
+                        result = attempt(None).await;
                     }
                 }
                 _ => break,

@@ -285,14 +285,16 @@ impl KeySync<'_> {
     }
 }
 
-/// The problem of a lost version that can't be imported again, because that would undo a client's change.
+/// The problem of a lost version that the source may have, but whose import could undo a client's change.
 fn lost_and_changed(state: &KeyState) -> Option<String> {
     let lost = state
         .versions
         .iter()
+        .filter(|it| it.is_imported() || state.is_detached())
         .find(|it| state.lost.contains(&it.uid) && state.is_overridden(&it.version_id.0))?;
     Some(format!(
-        "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, download it from the source, then replace it here",
+        "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, \
+         download it from the source and upload it here. With versioning, then delete the unreadable version",
         lost.version_id.0
     ))
 }

@@ -23,6 +23,20 @@ struct SourceObject {
     written_ms: u64,
 }
 
+impl SourceObject {
+    /// Whether `replication restore` has set the key back to another object, and no client has written it since.
+    fn may_be_only_copy(&self, current: Option<&Version>, receipts: &Receipts) -> bool {
+        match current {
+            Some(current) => {
+                current.etag != self.receipt.etag
+                    && receipts.get(&current.uid).is_some_and(|it| it.is_skipped)
+            }
+            // The restored object may have been renamed, or have expired.
+            None => receipts.values().any(|it| it.is_skipped),
+        }
+    }
+}
+
 impl Visit<'_> {
     /// Reads `versions` and `receipts` again if it may have imported some.
     pub(super) async fn mirror(
@@ -42,9 +56,9 @@ impl Visit<'_> {
             true => None,
             false => self.head(None).await?.map(|it| self.source_object(&it)),
         };
-        if let (Some(there), Some(current)) = (&there, versions.last())
-            && receipts.get(&current.uid).is_some_and(|it| it.is_skipped)
-            && there.receipt.etag != current.etag
+        if there
+            .as_ref()
+            .is_some_and(|it| it.may_be_only_copy(versions.last(), receipts))
         {
             return Err(TransferError::Refused(MirroredKey::RESTORED.to_owned()));
         }
