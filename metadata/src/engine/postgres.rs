@@ -366,7 +366,7 @@ impl Shared {
     ) -> Result<(Arc<Leader>, sqlx::Transaction<'static, Postgres>), MetadataError> {
         let deadline = Instant::now() + DEADLINE;
         let leader = self.seen.leader(Need::Reads, deadline).await?;
-        let begun = leader.pool().begin_with(BEGIN_SNAPSHOT);
+        let begun = leader.pool().snapshot();
         let transaction = leader.during(deadline, begun).await??;
         Ok((leader, transaction))
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use holdfast_metadata::command::Resolved;
@@ -13,7 +14,7 @@ use sqlx::{AssertSqlSafe, Connection as _};
 use super::hooks::{Gate, Loss, LostCommit, Panic};
 use super::invariants;
 use super::postgres_server;
-use super::world::{Place, World, delete_of, if_none_match, query, region};
+use super::world::{Place, World, delete_of, if_none_match, on_postgres, query, region};
 
 super::on_both! {
     a_commit_that_never_arrived_did_not_happen,
@@ -389,5 +390,34 @@ fn postgres_tries_another_connection_after_the_server_dropped_them() {
             .await
             .unwrap();
         invariants::check(&world).await;
+    });
+}
+
+#[test]
+fn a_cancelled_query_leaves_no_snapshot_for_later_reads() {
+    on_postgres(|world| async move {
+        for round in 0..12 {
+            // A query in a snapshot, dropped at its first, second, third or fourth wait.
+            let mut report = Box::pin(world.metadata.route_statuses(None));
+            let mut waits = 0..round % 4;
+            std::future::poll_fn(|context| match report.as_mut().poll(context) {
+                Poll::Pending if waits.next().is_some() => Poll::Pending,
+                _ => Poll::Ready(()),
+            })
+            .await;
+            drop(report);
+
+            // Enough reads at once to use every connection.
+            let reads = || {
+                futures::future::try_join_all(
+                    (0..16).map(|_| world.metadata.buckets("", None, 100)),
+                )
+            };
+            reads().await.unwrap();
+            world.bucket(&format!("new-{round}")).await;
+            for buckets in reads().await.unwrap() {
+                assert_eq!(buckets.len(), round + 1, "a stale read");
+            }
+        }
     });
 }

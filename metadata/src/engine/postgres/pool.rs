@@ -8,8 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use sqlx::pool::PoolConnection;
-use sqlx::{PgPool, Postgres, Transaction};
+use sqlx::{PgPool, Postgres, SqlSafeStr, Transaction};
 use tokio::time::timeout;
+
+use super::BEGIN_SNAPSHOT;
 
 /// How long a connection stays on the stack at most. Then the pool checks it, and ends it if it is old.
 pub(super) const MAX_KEPT: Duration = Duration::from_millis(500);
@@ -55,13 +57,9 @@ impl Pool {
         Box::pin(self.pool.acquire()).await
     }
 
-    /// A transaction that begins with `sql`.
-    pub(super) async fn begin_with(
-        &self,
-        sql: &'static str,
-    ) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-        let _waiter = Waiter::new(&self.stack);
-        Box::pin(self.pool.begin_with(sql)).await
+    /// See [`begin_snapshot`].
+    pub(super) async fn snapshot(&self) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
+        begin_snapshot(self.acquire_checked().await?).await
     }
 
     /// Takes back a connection that has received all its responses and is in no transaction.
@@ -109,6 +107,17 @@ impl Drop for Timer {
         stack.has_timer = false;
         stack.connections.clear();
     }
+}
+
+/// Begins a transaction that reads one snapshot. Can be cancelled.
+///
+/// sqlx does not roll back a BEGIN that is cancelled before its response. The connection would return to the pool inside
+/// the transaction, and answer later queries from that snapshot. So BEGIN runs in a task of its own.
+pub(super) async fn begin_snapshot(
+    connection: PoolConnection<Postgres>,
+) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
+    let begin = Transaction::begin(connection, Some(BEGIN_SNAPSHOT.into_sql_str()));
+    tokio::spawn(begin).await.map_err(std::io::Error::from)?
 }
 
 fn lock(stack: &Mutex<Stack>) -> MutexGuard<'_, Stack> {

@@ -11,9 +11,9 @@ use sqlx::{PgConnection, PgPool};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::BEGIN_SNAPSHOT;
 use super::hosts::PATIENCE;
 use super::leader::SHARE;
+use super::pool::begin_snapshot;
 use super::progress::Progress;
 use super::watch::new_marker;
 use crate::drive_numbers::DriveNumbers;
@@ -123,7 +123,7 @@ impl Replica {
     /// See [`crate::engine::Engine::snapshot`].
     pub(crate) fn snapshot(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader, MetadataError>> {
         Box::pin(async move {
-            let begun = self.pool.begin_with(BEGIN_SNAPSHOT);
+            let begun = async { begin_snapshot(self.pool.acquire().await?).await };
             Ok(self.lend(self.during(begun).await??))
         })
     }
