@@ -294,7 +294,8 @@ fn lost_and_changed(state: &KeyState) -> Option<String> {
         .find(|it| state.lost.contains(&it.uid) && state.is_overridden(&it.version_id.0))?;
     Some(format!(
         "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, \
-         download it from the source and upload it here. With versioning, then delete the unreadable version",
+         download it from the source and upload it here. If it is an old version, use another key, or it \
+         becomes current. With versioning, then delete the unreadable version",
         lost.version_id.0
     ))
 }
