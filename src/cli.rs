@@ -199,6 +199,18 @@ pub(crate) struct S3Args {
         value_parser = BoolishValueParser::new()
     )]
     pub(crate) signature_v2: Option<bool>,
+    /// Accept S3 requests that are signed for any region, as a MinIO without a region does.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        env = "HOLDFAST_ANY_REGION",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub(crate) any_region: Option<bool>,
     /// Create buckets with ACLs enabled (ObjectWriter) and no public access block, for
     /// applications that upload with `public-read`.
     #[arg(

@@ -116,6 +116,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) public_url: String,
     /// Whether Signature Version 2 is accepted.
     pub(crate) signature_v2: bool,
+    /// Accept S3 requests that are signed for any region.
+    pub(crate) any_region: bool,
     /// Whether new buckets are `ObjectWriter` and have no public access block.
     pub(crate) new_bucket_acls: bool,
     /// The folder with the secret files that OpenID Connect providers name.
@@ -141,6 +143,7 @@ impl Default for GatewayConfig {
             website_domains: Vec::new(),
             public_url: String::new(),
             signature_v2: false,
+            any_region: false,
             new_bucket_acls: false,
             oidc_secrets: PathBuf::new(),
             client_address: ClientAddress::Peer,

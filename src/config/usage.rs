@@ -195,10 +195,10 @@ const USAGE: &[Group] = &[
         reason: "only the gateways and workers of a cluster use this",
     },
     Group {
-        names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 \
+        names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 gateway.any_region \
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
-                HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_NEW_BUCKET_ACLS \
+                HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_ANY_REGION HOLDFAST_NEW_BUCKET_ACLS \
                 gateway.public_url HOLDFAST_PUBLIC_URL admin.console gateway.oidc_secrets",
         roles: &[Serve, Gateway, Cluster],
         reason: "it does not serve S3",

@@ -105,6 +105,9 @@ impl Gateway {
         if settings.signature_v2 {
             verifier = verifier.with_version_2();
         }
+        if settings.any_region {
+            verifier = verifier.with_any_region();
+        }
         let iam = IamApi::new(
             self.iam.clone(),
             Arc::clone(&self.credentials) as _,

@@ -19,6 +19,7 @@ pub(crate) struct S3Settings {
     /// Where users reach S3.
     pub(crate) public_url: Option<HttpUrl>,
     pub(crate) signature_v2: bool,
+    pub(crate) any_region: bool,
     /// The folder with the secret files of OpenID Connect providers.
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
@@ -37,6 +38,7 @@ impl S3Settings {
             domains: domains(&args.domain, &file.domains)?,
             website_domains: domains(&args.website_domain, &file.website_domains)?,
             signature_v2: args.signature_v2.unwrap_or(file.signature_v2),
+            any_region: args.any_region.unwrap_or(file.any_region),
             oidc_secrets: given(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter
@@ -78,12 +80,14 @@ mod tests {
         S3Settings::new(args.s3, &Config::parse(file)?.0.gateway)
     }
 
-    const FILE: &str = "[gateway]\nwebsite_domains = [\"WEB.example\"]\nsignature_v2 = true\nnew_bucket_acls = true";
+    const FILE: &str = "[gateway]\nwebsite_domains = [\"WEB.example\"]\nsignature_v2 = true\nany_region = true\nnew_bucket_acls = true";
 
     #[test]
     fn the_defaults_are_the_safe_ones() {
         let settings = settings("", "").unwrap();
-        assert!(settings.website_domains.is_empty() && !settings.signature_v2);
+        assert!(
+            settings.website_domains.is_empty() && !settings.signature_v2 && !settings.any_region
+        );
         assert_eq!(
             settings.new_bucket_ownership,
             ObjectOwnership::BucketOwnerEnforced
@@ -94,9 +98,9 @@ mod tests {
     fn flags_win_over_the_file_in_both_directions() {
         let by_file = settings("", FILE).unwrap();
         assert_eq!(by_file.website_domains, ["web.example"]);
-        assert!(by_file.signature_v2);
+        assert!(by_file.signature_v2 && by_file.any_region);
         assert_eq!(by_file.new_bucket_ownership, ObjectOwnership::ObjectWriter);
-        let flags = "--signature-v2 --new-bucket-acls --website-domain web.example";
+        let flags = "--signature-v2 --any-region --new-bucket-acls --website-domain web.example";
         assert_eq!(settings(flags, "").unwrap(), by_file);
 
         let off = settings("--signature-v2=false --new-bucket-acls=false", FILE).unwrap();

@@ -8,9 +8,12 @@ import random
 import time
 import urllib.parse
 
+import boto3
 import pytest
 import urllib3
-from lab import ROOT, fetch, wait
+from botocore.config import Config
+from lab import ROOT, Serve, fetch, wait
+from minio_lab import key_of_user
 from stores import (
     CUSTOMER_KEY,
     ODD_KEYS,
@@ -337,3 +340,26 @@ def test_nothing_is_lost_under_writes_faults_and_kills(store, other, proxy, name
     finish(store, name)
     assert listing(store, name) == sorted(model)
     assert all(each(lambda key: anonymous(store, "GET", key) == body(key)))
+
+
+def test_an_application_keeps_its_key_and_its_presigning_code(other, name):
+    def application(store):
+        found = []
+        for region, options in [("us-east-1", {}), ("minio", {"signature_version": "s3v4"})]:
+            s3 = boto3.client("s3", region, endpoint_url=store.s3_url, aws_access_key_id=key[0], aws_secret_access_key=key[1],
+                              config=Config(**options))
+            form = s3.generate_presigned_post(name, "form")
+            found += [fetch(s3.generate_presigned_url("get_object", {"Bucket": name, "Key": "a b+ü"}))[::2],
+                      urllib3.request("PUT", s3.generate_presigned_url("put_object", {"Bucket": name, "Key": "put"}), body=b"x").status,
+                      urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("f", b"x")}).status]
+        return found
+
+    key = key_of_user(name)
+    other.add_user(name, json.dumps({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": [f"arn:aws:s3:::{name}/*"]}]}))
+    new_bucket(other, name, versioned=False)
+    other.s3.put_object(Bucket=name, Key="a b+ü", Body=b"old")
+    with Serve("signature_v2 = true\nany_region = true") as store:
+        store.admin(f"import iam {other.export()}")
+        start(store, other, name)
+        assert application(store) == application(other) == [(200, b"old"), 200, 204] * 2

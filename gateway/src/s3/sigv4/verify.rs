@@ -57,6 +57,7 @@ pub struct Verifier {
     service: String,
     region: String,
     also_for: Option<String>,
+    any_region: bool,
     version_2: bool,
     credentials: Arc<dyn CredentialStore>,
     clock: Arc<dyn Clock>,
@@ -76,6 +77,7 @@ impl Verifier {
             service: service.into(),
             region: region.into(),
             also_for: None,
+            any_region: false,
             version_2: false,
             credentials,
             clock,
@@ -86,6 +88,13 @@ impl Verifier {
     #[must_use]
     pub fn also_for(mut self, region: impl Into<String>) -> Self {
         self.also_for = Some(region.into());
+        self
+    }
+
+    /// Accepts signatures for every region, as a MinIO without a region does.
+    #[must_use]
+    pub const fn with_any_region(mut self) -> Self {
+        self.any_region = true;
         self
     }
 
@@ -230,7 +239,7 @@ impl Verifier {
                 expected_region: None,
             });
         }
-        let is_ours = regions.contains(&scope.region.as_str());
+        let is_ours = self.any_region || regions.contains(&scope.region.as_str());
         if !is_ours && self.also_for.as_ref() != Some(&scope.region) {
             return Err(ScopeMismatch {
                 reason: format!(
