@@ -3,7 +3,7 @@
 //! Starting one needs all rights: it overwrites objects whatever the bucket's policy says, and makes deleted ones
 //! readable again.
 
-use holdfast_metadata::model::Origin;
+use holdfast_metadata::model::{Bucket, Origin};
 use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest, RestoreState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -112,7 +112,9 @@ fn view(bucket: String, restore: Restore) -> RestoreView {
 
 async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<RestoreView> {
     call.note_body();
-    let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
+    let bucket = find_bucket(catalog, &call.params.bucket).await?;
+    check_mirror(catalog, &bucket).await?;
+    let bucket = bucket.name;
     let (new, caller) = (call.body()?, call.caller()?);
     if new.prefix.len() > MAX_PREFIX_LEN {
         return Err(AdminError::invalid("a prefix is at most 1,024 bytes"));
@@ -131,6 +133,22 @@ async fn start(catalog: &Catalog, call: &Call<api::StartRestore>) -> Reply<Resto
     let (point, prefix, undo) = (&restore.point, &restore.prefix, &restore.undo_snapshot);
     tracing::info!(bucket, point, prefix, %undo, "started a restore");
     Ok(view(bucket, restore))
+}
+
+/// An import's mirror would send the restored state over objects that only the source still has.
+async fn check_mirror(catalog: &Catalog, bucket: &Bucket) -> Reply<()> {
+    let metadata = &catalog.metadata;
+    let routes = metadata.routes(Some(bucket.id)).await?;
+    if routes.iter().any(|it| it.plan.is_mirror())
+        && (!metadata.regions_down().await?.is_empty() || metadata.count_lost_versions().await? > 0)
+    {
+        return Err(AdminError::exists(format!(
+            "a region is declared down or objects were lost with one, and the mirror of bucket {0} would replace their \
+             copies at the source: run `holdfast admin import stop {0}` first, and keep the source",
+            bucket.name
+        )));
+    }
+    Ok(())
 }
 
 async fn show(catalog: &Catalog, call: &Call<api::GetRestore>) -> Reply<RestoreView> {
