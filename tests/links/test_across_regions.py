@@ -51,8 +51,8 @@ def declared_down(through, region):
         through.admin(f"region up {region}")
 
 
-def import_to_the_west(west, source, proxy, name, options=""):
-    new_bucket(source, name)
+def import_to_the_west(west, source, proxy, name, options="", versioned=True):
+    new_bucket(source, name, versioned)
     source.s3.put_object(Bucket=name, Key="a", Body=bytes(200_000))
     west.admin(f"bucket create {name} --policy where-written")
     start(west, proxy, name, options)
@@ -134,20 +134,48 @@ def test_a_mirrored_write_that_only_the_source_can_serve_holds_up_the_end(cluste
     assert minio.read(name, "new") == b"x"
 
 
+def test_a_copy_that_only_the_source_can_serve_holds_up_the_end(cluster, west, minio, proxy, name):
+    import_to_the_west(west, minio, proxy, name)
+    version = west.s3.copy_object(Bucket=name, Key="copy", CopySource=f"{name}/a")["VersionId"]
+    with declared_down(cluster, "west"):
+        assert "copied from" in refused(cluster, f"import sync {name}")
+        cluster.s3.delete_object(Bucket=name, Key="copy", VersionId=version)
+        for step in ["verify", "finish"]:
+            cluster.admin(f"import {step} {name}")
+
+
+def test_a_snapshot_is_not_restored_over_the_source_while_a_region_is_down(cluster, west, minio, name):
+    new_bucket(minio, name, versioned=False)
+    start(cluster, minio, name, "--mirror-back")
+    finish(cluster, name)
+    cluster.admin(f"snapshot create {name} empty")
+    with declared_down(cluster, "west"):
+        assert "import stop" in refused(cluster, f"snapshot restore {name} empty --yes")
+        cluster.admin(f"import stop {name}")
+        cluster.admin(f"snapshot restore {name} empty --yes")
+
+
 def test_the_links_worker_leaves_a_region_that_is_down(cluster, west):
     for survivor, region in [(west, "us-east-1"), (cluster, "west")]:
         with declared_down(survivor, region):
             wait("the takeover", lambda survivor=survivor: (worker_status(survivor, "links")["lease"] or {}).get("here"))
 
 
-def test_an_offline_region_stops_the_finish_and_delays_a_verification(cluster, west, minio, proxy, name):
+def test_an_offline_region_stops_the_finish_and_moves_and_delays_a_verification(cluster, west, minio, proxy, name):
     import_to_the_west(west, minio, proxy, name)
     west.admin(f"import verify {name}")
+    mirrored = f"{name}-mirrored"
+    import_to_the_west(west, minio, minio, mirrored, "--mirror-back", versioned=False)
+    finish(west, mirrored)
     [node] = [it for it in cluster.processes if "n4.toml" in it.args]
     node.kill()
     node.wait()
     wait("the outage", lambda: "offline" in cluster.admin("region list"))
     assert "region west is offline" in refused(cluster, f"import finish {name}")
+    once = cluster.client("s3", retries={"total_max_attempts": 1})
+    for bucket in [name, mirrored]:
+        assert code(once.copy_object, Bucket=bucket, Key="b", CopySource=f"{bucket}/a") == "ServiceUnavailable"
+    assert code(once.rename_object, Bucket=mirrored, Key="b", RenameSource=f"/{mirrored}/a") == "ServiceUnavailable"
     proxy.forwarded.clear()
     with ThreadPoolExecutor() as pool:
         verify = pool.submit(west.admin, f"import verify {name}")

@@ -23,8 +23,11 @@ from stores import (
     settle,
     start,
     state,
+    versions,
     with_key,
 )
+
+EXPIRE_ALL = {"Rules": [{"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}]}
 
 
 def copied(store, other, name, keys, options=""):
@@ -213,7 +216,7 @@ def test_an_object_with_the_name_of_a_folder_loses_no_other(store, other, name):
     store.s3.put_object(Bucket=name, Key="folder")
     wait("the refusal after the import", lambda: route(store, name)["failed"] == 2)
     assert "has not taken all writes" in refused(store, f"import revert {name}")
-    assert "hide the source's folder" in store.admin(f"import stop {name} 2>&1")
+    assert "hide the other store's folder" in store.admin(f"import stop {name} 2>&1")
 
 
 def test_a_bucket_policy_keeps_the_meaning_that_it_has_in_minio(store, other, name):
@@ -288,3 +291,81 @@ def test_a_group_that_is_older_than_the_import_deletes_a_key_that_has_not_arrive
     finish(store, name)
     settle(store, name)
     assert listing(store, name) == listing(other, name) == ["b"]
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_listings_are_complete_where_minio_cuts_its_pages_short(store, other, name, versioned):
+    new_bucket(other, name, versioned)
+    folders = {"a/images-old": 30, "a/images/raw": 50, "a/videos": 5}
+    keys = [f"{folder}/{number:02}" for folder, count in folders.items() for number in range(count)]
+    for key in keys:
+        other.s3.put_object(Bucket=name, Key=key)
+    assert not other.s3.list_objects_v2(Bucket=name, StartAfter=keys[35], MaxKeys=10)["IsTruncated"], "MinIO no longer has this fault"
+    with paused(store, "import"):
+        start(store, other, name)
+        assert listing(store, name, 20) == listing(store, name, 20, Prefix="a/") == keys
+        assert versions(store, name, 20) == versions(other, name)
+
+
+def test_settings_of_an_earlier_import_stop_the_start(store, other, name):
+    for side in [store, other]:
+        new_bucket(side, name, versioned=False)
+    store.s3.put_bucket_lifecycle_configuration(Bucket=name, LifecycleConfiguration=EXPIRE_ALL)
+    store.s3.delete_public_access_block(Bucket=name)
+    store.s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{name}/*"}]}))
+    for options in ["--dry-run", ""]:
+        output = refused(store, f"import start {name} --from {other.s3_url} KEY {options}")
+        assert "has the setting lifecycle" in output and "has the setting policy" in output
+    store.s3.delete_bucket_lifecycle(Bucket=name)
+    assert "CORS rule" in start(store, other, name, "--skip-setting policy")
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_an_expiry_is_mirrored_unless_the_source_has_another_object(store, other, name, versioned):
+    new_bucket(other, name, versioned)
+    copied(store, other, name, ["overwritten", "untouched"], "--mirror-back")
+    finish(store, name)
+    other.s3.put_object(Bucket=name, Key="overwritten", Body=b"newer")
+    store.s3.put_bucket_lifecycle_configuration(Bucket=name, LifecycleConfiguration=EXPIRE_ALL)
+    wait("the expiry", lambda: not listing(store, name))
+    wait("the mirror", lambda: (it := route(store, name))["pending"] == it["failed"])
+    assert listing(other, name) == ["overwritten"] and route(store, name)["failed"] == 1
+    store.s3.delete_bucket_lifecycle(Bucket=name)
+    store.s3.put_object(Bucket=name, Key="overwritten", Body=b"decided")
+    settle(store, name)
+    assert other.read(name, "overwritten") == b"decided"
+
+
+def test_a_move_takes_the_last_write_to_the_source(store, other, name):
+    new_bucket(other, name, versioned=False)
+    copied(store, other, name, ["a", "b", "c"])
+    for key in "abc":
+        other.s3.put_object(Bucket=name, Key=key, Body=b"newer")
+    for source in ["a", "b?versionId=null"]:
+        store.s3.copy_object(Bucket=name, Key="copy", CopySource=f"{name}/{source}")
+        assert store.read(name, "copy") == b"newer"
+    part = {"Bucket": name, "Key": "parts", "PartNumber": 1, "CopySource": f"{name}/c", "CopySourceRange": "bytes=0-2"}
+    part["UploadId"] = store.s3.create_multipart_upload(Bucket=name, Key="parts")["UploadId"]
+    assert [code(store.s3.upload_part_copy, **part) for _ in "ab"] == ["InvalidRequest"] * 2, "its range is that of the old object"
+    store.admin(f"import sync {name}")
+    assert code(store.s3.upload_part_copy, **part) is None
+
+
+def test_a_header_in_latin_1_is_imported(store, other, name):
+    new_bucket(other, name, versioned=False)
+    url = other.client("s3", signature_version="s3v4").generate_presigned_url("put_object", {"Bucket": name, "Key": "a"})
+    disposition = 'attachment; filename="Müller.pdf"'
+    assert fetch(url, "PUT", b"x", {"Content-Disposition": disposition.encode("latin-1")})[0] == 200
+    start(store, other, name)
+    finish(store, name)
+    assert store.s3.head_object(Bucket=name, Key="a")["ContentDisposition"].encode("latin-1").decode() == disposition
+
+
+def test_progress_is_shown_during_a_large_object(store, other, name):
+    new_bucket(other, name, versioned=False)
+    other.s3.put_object(Bucket=name, Key="large", Body=bytes(16 << 20))
+    start(store, other, name, f"--link {name} --limit 256KiB")
+    shown = wait("an estimate", lambda: (it := state(store, name))["left_seconds"] and it)
+    assert shown["versions_done"] == 0 < shown["bytes_done"] < shown["bytes_total"]
+    store.admin(f"import stop {name} --yes")

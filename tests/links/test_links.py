@@ -218,6 +218,15 @@ def test_a_failing_key_is_set_aside_and_blocks_no_other(store, other, proxy, buc
     assert listing(other, bucket) == ["poison", "well"]
 
 
+def test_an_object_that_would_hide_a_folder_in_minio_is_set_aside(store, other, bucket):
+    connect(store, other, bucket)
+    store.s3.put_object(Bucket=bucket, Key="d/1")
+    settle(store, bucket)
+    store.s3.put_object(Bucket=bucket, Key="d")
+    wait("the key", lambda: status(store, bucket, "d") != "PENDING")
+    assert status(store, bucket, "d") == "FAILED" and listing(other, bucket) == ["d/1"]
+
+
 @pytest.mark.parametrize("other", ["minio", "cluster"], indirect=True)
 def test_a_comparison_sends_what_the_destination_has_lost(store, other, bucket):
     connect(store, other, bucket)

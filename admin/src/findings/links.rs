@@ -25,9 +25,7 @@ impl LinkFacts {
         let imports = imports.into_iter().filter(|it| it.link.is_some());
         Ok(Self {
             routes: routes.into_iter().map(RouteView::from).collect(),
-            imports: imports
-                .map(|it| ImportView::new(it, metadata.now_ms()))
-                .collect(),
+            imports: imports.map(ImportView::new).collect(),
         })
     }
 }

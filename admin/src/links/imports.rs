@@ -155,11 +155,11 @@ pub struct ImportView {
     pub versions_done: u64,
     /// All of the source; 0 while they are counted.
     pub versions_total: u64,
-    /// The size of `versions_done`.
+    /// The size of `versions_done`, and the bytes received of the next versions.
     pub bytes_done: u64,
     /// The size of `versions_total`.
     pub bytes_total: u64,
-    /// An estimate, from the pass's average speed.
+    /// An estimate, from the pass's speed in the last minute.
     pub left_seconds: Option<u64>,
     /// Imported versions that the source has deleted since, and that are still here.
     pub deleted_at_source: u64,
@@ -175,24 +175,24 @@ pub struct ImportView {
 }
 
 impl ImportView {
-    pub(crate) fn new(import: Import, now_ms: u64) -> Self {
+    pub(crate) fn new(import: Import) -> Self {
         let (job, tally) = (&import.job, import.job.pass.tally.clone());
-        // An object costs about as much as so many bytes.
-        let work = |versions: u64, bytes: u64| bytes as f64 + versions as f64 * 1e5;
-        let (done, total) = (
-            work(tally.versions, tally.bytes),
-            work(job.total_versions, job.total_bytes),
-        );
-        let seconds = now_ms.saturating_sub(job.pass.began_ms) as f64 / 1000.0;
-        let is_known =
-            job.phase.is_running() && job.pass.error.is_none() && 0.0 < done && done < total;
+        let is_moving = job.phase.is_running() && job.pass.error.is_none();
+        // The totals are those of the pass before, and the source may have grown since.
+        let total = |known: u64, done| {
+            if job.phase == ImportPhase::Counting {
+                known
+            } else {
+                known.max(done)
+            }
+        };
         Self {
             phase: job.phase,
             versions_done: tally.versions,
-            versions_total: job.total_versions,
+            versions_total: total(job.total_versions, tally.versions),
             bytes_done: tally.bytes,
-            bytes_total: job.total_bytes,
-            left_seconds: is_known.then(|| (seconds * (total - done) / done).ceil() as u64),
+            bytes_total: total(job.total_bytes, tally.bytes),
+            left_seconds: job.pass.left_seconds.filter(|_| is_moving),
             deleted_at_source: tally.deleted_at_source,
             removed: tally.removed,
             region: job.region.to_string(),
@@ -318,7 +318,7 @@ async fn list(admin: &Admin, _: &Call<api::ListImports>) -> Reply<ImportsView> {
         .into_iter()
         .filter(|it| !it.name.is_empty())
         .map(|import| {
-            let mut view = ImportView::new(import, metadata.now_ms());
+            let mut view = ImportView::new(import);
             let paused = paused.clone().filter(|_| view.phase.is_running());
             if let Some(reason) = view.missing_worker(&processes, regions).or(paused) {
                 (view.error, view.left_seconds) = (Some(reason), None);
@@ -339,7 +339,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
         let mut import =
             import.ok_or_else(|| AdminError::not_found(format!("bucket {name} has no import")))?;
         let Some((phase, pass)) = next_phase(name, import.job.phase, order)? else {
-            return Ok(ImportView::new(import, metadata.now_ms()));
+            return Ok(ImportView::new(import));
         };
         if !phase.is_detached() {
             import.job.is_versioned |=
@@ -364,7 +364,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
                 begun?;
                 // An import worker in another process finds the change at its next poll.
                 let _runs_here = admin.upkeep.workers.wake(IMPORT);
-                return Ok(ImportView::new(import, metadata.now_ms()));
+                return Ok(ImportView::new(import));
             }
         }
     }

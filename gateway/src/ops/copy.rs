@@ -133,18 +133,27 @@ impl Handler {
         }
     }
 
+    /// The version that a copy or a part is made of.
+    pub(super) async fn find_copied(&self, source: &CopySource) -> Result<Found, S3Error> {
+        let found = self.find(&source.bucket, &source.key, source.version_id.as_ref());
+        let found = found.await.map_err(of_source)?;
+        self.check_region(&found.bucket)?;
+        Ok(found)
+    }
+
     async fn copy_source(&self, input: &CopyObjectInput) -> Result<Found, S3Error> {
         let source = &input.source;
-        let found = self
-            .find(&source.bucket, &source.key, source.version_id.as_ref())
-            .await;
-        let found = found.map_err(of_source)?;
+        let mut found = self.find_copied(source).await?;
+        if self.refresh_copied(source, &found.bucket).await? {
+            found = self.find_copied(source).await?;
+        }
+        self.check_movable(&source.bucket, &found.bucket, &found.version)
+            .await?;
         if input.tagging == TaggingDirective::Copy && !found.version.attributes.tags.is_empty() {
             let from = self.bucket_context(&source.bucket).await?;
             let to = self.bucket_context(&input.bucket).await?;
             access::authorize_copied_tags(&self.request, input, (&from, &found.version), &to)?;
         }
-        self.check_region(&found.bucket)?;
         check_key(&found.version.attributes, input.source_key.as_ref())?;
         let (etag, last_modified) = found.validators();
         input
@@ -327,7 +336,7 @@ impl Handler {
 }
 
 /// A delete marker that was named is no source, in other words than those of a read.
-pub(super) fn of_source(error: S3Error) -> S3Error {
+fn of_source(error: S3Error) -> S3Error {
     match error.code() {
         ErrorCode::MethodNotAllowed => S3Error::invalid_request(
             "The source of a copy request may not specifically refer to a delete marker by \

@@ -14,7 +14,6 @@ use std::ops::Range;
 
 use super::Handler;
 use super::convert;
-use super::copy::of_source;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
 use super::import::is_at_source;
@@ -97,11 +96,11 @@ impl Handler {
         input: &UploadPartCopyInput,
     ) -> Result<(Found, Range<u64>), S3Error> {
         let source = &input.source;
-        let found = self
-            .find(&source.bucket, &source.key, source.version_id.as_ref())
-            .await
-            .map_err(of_source)?;
-        self.check_region(&found.bucket)?;
+        let found = self.find_copied(source).await?;
+        self.check_part_source(source, &found.bucket, &found.version)
+            .await?;
+        self.check_movable(&source.bucket, &found.bucket, &found.version)
+            .await?;
         check_key(&found.version.attributes, input.source_key.as_ref())?;
         let (etag, last_modified) = found.validators();
         input

@@ -56,6 +56,7 @@ impl Handler {
         let Found {
             bucket, version, ..
         } = &found;
+        self.check_movable(&input.bucket, bucket, version).await?;
         let class = convert::storage_class(version.attributes.storage_class.as_deref())?;
         let policies = self.stored_policies(&input.bucket, bucket, &class).await?;
         let object = Candidate::new(input.key.as_bytes(), &version.attributes, version.size);

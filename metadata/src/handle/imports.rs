@@ -90,7 +90,8 @@ impl Metadata {
         query!(self.reader, overrides::touched(bucket, keys, prefixes))
     }
 
-    /// The first `limit` keys in `(after, until]` that have an imported version.
+    /// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost with a region or is
+    /// only in a region that is declared down.
     pub async fn imported_keys(
         &self,
         bucket: BucketId,

@@ -106,14 +106,16 @@ pub struct Pass {
     pub is_deep: bool,
     /// Removes imported versions that the source no longer has.
     pub deletes: bool,
-    /// When it was ordered.
+    /// When it was ordered. Releases up to 0.11.3 require it.
     pub began_ms: u64,
     /// Where it resumes.
     pub cursor: PassCursor,
     /// The results up to the cursor.
     pub saved: Tally,
-    /// The results so far.
+    /// The results so far. While it runs, the bytes include those received of keys that are not counted yet.
     pub tally: Tally,
+    /// An estimate, from its recent speed.
+    pub left_seconds: Option<u64>,
     /// Why it is waiting.
     pub error: Option<String>,
 }

@@ -211,7 +211,8 @@ pub(crate) async fn touched(
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 
-/// The first keys in `(after, until]` that have an imported version.
+/// The first keys in `(after, until]` that have an imported version, or any version that only a lost region or one that
+/// is declared down has.
 pub(crate) async fn imported_keys(
     tx: &mut Tx<'_>,
     bucket: BucketId,
@@ -219,8 +220,12 @@ pub(crate) async fn imported_keys(
     until: &[u8],
     limit: usize,
 ) -> Result<Vec<Vec<u8>>> {
-    let sql = "SELECT DISTINCT key FROM versions WHERE bucket_id = $1 AND key > $2 AND key <= $3 AND sequence < $4 \
-               ORDER BY key LIMIT $5";
+    let sql = concat!(
+        "SELECT DISTINCT key FROM versions WHERE bucket_id = $1 AND key > $2 AND key <= $3 AND (sequence < $4 \
+         OR (EXISTS (SELECT 1 FROM regions_down) OR EXISTS (SELECT 1 FROM lost_blobs)) AND NOT ",
+        has_source!("versions.uid", "NOT IN (SELECT name FROM regions_down)"),
+        ") ORDER BY key LIMIT $5"
+    );
     let rows = tx
         .fetch(
             sql,

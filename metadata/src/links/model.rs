@@ -251,6 +251,10 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// The uid of a mirror's receipt that records an expiry or a transition, with the ETag of the affected version.
+    /// The change log can't serve for that, because it is trimmed before a failed key is retried.
+    pub const LIFECYCLE: Uuid = Uuid::from_u128(u128::MAX - 1);
+
     /// Whether the version's tags and lock are as they were sent.
     #[must_use]
     pub fn is_up_to_date(&self, version: &Version) -> bool {

@@ -288,16 +288,42 @@ pub(crate) async fn skip_in_mirror(
     key: &[u8],
     uid: &Uuid,
 ) -> Result<()> {
-    if !bucket.history.has_routes {
-        return Ok(());
-    }
     let skipped = Receipt {
         is_skipped: true,
         ..Receipt::default()
     };
+    store_mirror_receipt(tx, bucket, key, uid, &skipped).await
+}
+
+/// Records for the bucket's mirror that a lifecycle rule has changed the key's version with this ETag.
+pub(crate) async fn note_lifecycle(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    etag: &str,
+) -> Result<()> {
+    let affected = Receipt {
+        // No version at the source has this id, also without versioning.
+        id: Some(String::new()),
+        etag: etag.to_owned(),
+        ..Receipt::default()
+    };
+    store_mirror_receipt(tx, bucket, key, &Receipt::LIFECYCLE, &affected).await
+}
+
+async fn store_mirror_receipt(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    uid: &Uuid,
+    receipt: &Receipt,
+) -> Result<()> {
+    if !bucket.history.has_routes {
+        return Ok(());
+    }
     for route in routes::list(tx, Some(bucket.id)).await? {
         if route.plan.is_mirror() {
-            store_receipt(tx, &route.id, key, uid, &skipped).await?;
+            store_receipt(tx, &route.id, key, uid, receipt).await?;
         }
     }
     Ok(())

@@ -4,7 +4,9 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
 use holdfast_metadata::lifecycle::LifecycleTurn;
-use holdfast_metadata::links::{Destination, LinkRule, LinkSettings, QueuedKey, Route, RoutePlan};
+use holdfast_metadata::links::{
+    Destination, LinkRule, LinkSettings, QueuedKey, Receipt, Route, RoutePlan,
+};
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
 use holdfast_metadata::notification::LogBounds;
 use holdfast_sealing::Keyring;
@@ -24,6 +26,7 @@ super::on_both! {
     a_mirror_that_fell_behind_the_log_still_gets_the_deletes,
     a_key_in_flight_is_not_read_after_the_end_of_its_route,
     lifecycle_keeps_a_version_until_it_is_sent,
+    an_expiry_leaves_a_receipt_for_the_mirror,
     the_secret_of_a_link_follows_the_master_key,
 }
 
@@ -342,6 +345,26 @@ async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {
         .unwrap();
     world.clock.advance_ms(DAY_MS);
     assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+}
+
+async fn an_expiry_leaves_a_receipt_for_the_mirror(world: World) {
+    world.versioned_bucket("b").await;
+    start_import(&world, true).await;
+    let mut import = world.metadata.imports(None).await.unwrap().remove(0);
+    import.job.phase = ImportPhase::Finished;
+    world.metadata.begin_import_phase(&import).await.unwrap();
+    let route = world.metadata.routes(None).await.unwrap().remove(0);
+    set_rules(&world.metadata, "b", vec![drops(1, 0)]).await;
+    change(&world, 1).await;
+    change(&world, 2).await;
+    let queued = due(&world, &route).await.remove(0);
+    let state = || world.metadata.queued_key_state(route.bucket, &queued);
+    let (versions, receipts) = state().await.unwrap();
+    assert!(receipts.is_empty());
+    world.clock.advance_ms(2 * DAY_MS);
+    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
+    let (_, receipts) = state().await.unwrap();
+    assert_eq!(receipts[&Receipt::LIFECYCLE].etag, versions[0].etag);
 }
 
 async fn the_secret_of_a_link_follows_the_master_key(world: World) {

@@ -6,8 +6,11 @@
 mod copy;
 mod emptied;
 mod listing;
+mod minio_listing;
+mod moves;
 mod page;
 mod pass;
+mod progress;
 mod read_through;
 mod settings;
 mod source;

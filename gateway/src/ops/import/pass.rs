@@ -3,8 +3,8 @@
 //! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
 //! resumes compares some keys again and copies none twice.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::emptied::EmptiedCheck;
 use super::page::Page;
+use super::progress::{Forecast, KeysAhead, cost};
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{KeySync, Mode, Outcome};
 use crate::ops::Gateway;
@@ -55,6 +56,7 @@ struct Walk {
     turns: Semaphore,
     /// A key was still unreadable after [`OUTAGE_PAUSES`], so later ones don't wait.
     has_stopped_waiting: AtomicBool,
+    ahead: Mutex<KeysAhead>,
 }
 
 impl Gateway {
@@ -134,6 +136,7 @@ impl Gateway {
             gateway: self.clone(),
             turns: Semaphore::new(source.remote.parallel),
             has_stopped_waiting: AtomicBool::new(false),
+            ahead: Mutex::default(),
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
@@ -143,6 +146,10 @@ impl Gateway {
             check.before_pass().await?;
         }
         let mut tally = pass.saved.clone();
+        let (mut forecast, total) = (
+            Forecast::default(),
+            cost(import.job.total_versions, import.job.total_bytes),
+        );
         let pages = stream::try_unfold(
             (Some(pass.cursor.clone()), check),
             move |(cursor, mut check)| async move {
@@ -172,7 +179,10 @@ impl Gateway {
             let step = tokio::select! {
                 step = steps.try_next() => step?,
                 _ = timer.tick() => {
-                    import.job.pass.tally = tally.clone();
+                    let bytes = tally.bytes + walk.ahead().received_bytes();
+                    let pass = &mut import.job.pass;
+                    pass.tally = Tally { bytes, ..tally.clone() };
+                    pass.left_seconds = forecast.update(self.metadata.now_ms(), cost(tally.versions, bytes), total);
                     self.metadata.save_import(import).await?;
                     continue;
                 }
@@ -187,6 +197,7 @@ impl Gateway {
                     outcome,
                 }) => {
                     pass.error = None;
+                    walk.ahead().pop();
                     tally.versions += versions;
                     tally.bytes += bytes;
                     tally.newest_ms = tally.newest_ms.max(newest_ms);
@@ -197,7 +208,7 @@ impl Gateway {
                 }
                 Some(Step::PageEnd(cursor)) => (pass.cursor, pass.saved) = (cursor, tally.clone()),
                 None => {
-                    pass.tally = tally;
+                    (pass.tally, pass.left_seconds) = (tally, None);
                     return Ok(());
                 }
             }
@@ -227,6 +238,10 @@ fn is_unavailable_here(result: &Result<Outcome>) -> bool {
 }
 
 impl Walk {
+    fn ahead(&self) -> MutexGuard<'_, KeysAhead> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn work_for(self: &Arc<Self>, page: Page, cursor: &PassCursor) -> Vec<Work> {
         let mut work = Vec::<Work>::new();
         for (key, (listed, state)) in page.keys {
@@ -241,11 +256,12 @@ impl Walk {
             let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_current);
             let listed = is_complete.then_some((listed, state));
             let (walk, mode) = (Arc::clone(self), self.mode.filter(|_| key != cursor.after));
+            let received = self.ahead().push(bytes);
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {
-                        AbortOnDropHandle::new(tokio::spawn(walk.key(key.clone(), listed, mode)))
-                            .await??
+                        let sync = walk.key(key.clone(), listed, mode, received);
+                        AbortOnDropHandle::new(tokio::spawn(sync)).await??
                     }
                     None => Outcome::default(),
                 };
@@ -271,11 +287,16 @@ impl Walk {
         key: String,
         listed: Option<(Vec<Version>, KeyState)>,
         mode: Mode,
+        received: Arc<AtomicU64>,
     ) -> Result<Outcome> {
         let _turn = self.turns.acquire().await;
+        let source = Source {
+            received: Some(received),
+            ..self.source.clone()
+        };
         let sync = KeySync {
             gateway: &self.gateway,
-            source: &self.source,
+            source: &source,
             key: &key,
             mode,
         };

@@ -128,7 +128,7 @@ impl Gateway {
     }
 
     /// Imports the key again if its current version is an imported one that the source has replaced.
-    async fn refresh_key(&self, bucket: BucketId, key: &str) -> Result<()> {
+    pub(super) async fn refresh_key(&self, bucket: BucketId, key: &str) -> Result<()> {
         let state = unless_ended(self.key_state(bucket, key).await)?.unwrap_or_default();
         match state.versions.first() {
             Some(current) if current.is_imported() => {

@@ -7,13 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt;
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_policy};
+use holdfast_metadata::identity::BucketContext;
 use holdfast_s3_client::xml;
 use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
 
 use super::source::Source;
 use crate::ops::Gateway;
-use crate::ops::remote::{Result, TransferError};
+use crate::ops::remote::{ABSENT_KEY, Result, TransferError};
 use crate::s3::address::Target;
 use crate::s3::dispatch::{Asked, dispatch};
 use crate::s3::error::{ErrorCode, S3Error};
@@ -71,9 +72,6 @@ const LEFT_BEHIND: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// For requests of which only the error matters.
-const ABSENT_KEY: &str = "holdfast-import-probe";
-
 #[derive(Default)]
 pub(super) struct Settings {
     operations: Vec<(&'static str, Operation)>,
@@ -87,6 +85,15 @@ fn obstacle(name: &str, error: &TransferError) -> String {
     format!(
         "the setting {name} can't be imported ({error}): to go without it, add --skip-setting {name}"
     )
+}
+
+/// Whether the bucket has this setting, and it could delete or publish imported objects. An earlier import may have left it.
+fn has_risky_setting(bucket: &BucketContext, name: &str) -> bool {
+    match name {
+        "lifecycle" => bucket.bucket.lifecycle_generation != 0,
+        "policy" => bucket.policy_text.is_some(),
+        _ => false,
+    }
 }
 
 impl Source {
@@ -114,18 +121,6 @@ impl Source {
         Ok(status
             .iter()
             .any(|it| ["Enabled", "Suspended"].contains(&it.as_str())))
-    }
-
-    /// A proxy may replace `Server`, so MinIO's own header for errors counts too.
-    async fn is_minio(&self) -> Result<bool> {
-        match self.request(Method::HEAD, ABSENT_KEY).send().await {
-            Err(error) if error.is_transient() => Err(error.into()),
-            Err(error) => Ok(error.header("x-minio-error-code").is_some()
-                || error
-                    .header("server")
-                    .is_some_and(|it| it.starts_with("MinIO"))),
-            Ok(_) => Ok(false),
-        }
     }
 
     /// Without the right to a subresource of objects, stores leave its headers out of a response and report no error.
@@ -204,7 +199,12 @@ impl Source {
         )?))
     }
 
-    pub(super) async fn read_settings(&self, skipped: &[String]) -> Result<Settings> {
+    /// `existing` is the bucket here, if there is one.
+    pub(super) async fn read_settings(
+        &self,
+        skipped: &[String],
+        existing: Option<&BucketContext>,
+    ) -> Result<Settings> {
         let names: Vec<&str> = SETTINGS.iter().map(|it| it.0).collect();
         if let Some(unknown) = skipped.iter().find(|it| !names.contains(&it.as_str())) {
             return Err(TransferError::Refused(format!(
@@ -218,7 +218,14 @@ impl Source {
                 continue;
             }
             match self.operation(name, kind, sign).await {
-                Ok(operation) => settings.operations.extend(operation.map(|it| (name, it))),
+                Ok(Some(operation)) => settings.operations.push((name, operation)),
+                Ok(None) if existing.is_some_and(|it| has_risky_setting(it, name)) => settings.obstacles.push(format!(
+                    "the bucket here has the setting {name}, and the source does not: delete it here, or keep it with --skip-setting {name}"
+                )),
+                Ok(None) if name == "cors" && self.is_minio().await? => settings.notes.push(
+                    "MinIO lets web pages of every origin send requests: if browsers use this bucket, give it a CORS rule".to_owned(),
+                ),
+                Ok(None) => {}
                 Err(TransferError::Remote(error)) if error.is_transient() => {
                     return Err(error.into());
                 }

@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::Import;
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
 use holdfast_s3_client::{
@@ -38,6 +39,8 @@ pub(in crate::ops) struct Source {
     pub(super) began_ms: u64,
     /// False for clients' requests.
     pub(super) is_throttled: bool,
+    /// Counts the bytes of objects as they arrive.
+    pub(super) received: Option<Arc<AtomicU64>>,
 }
 
 impl Gateway {
@@ -61,6 +64,7 @@ impl Gateway {
             was_copied: import.job.was_copied,
             began_ms: import.job.source_began_ms,
             is_throttled: false,
+            received: None,
         })
     }
 }
@@ -68,6 +72,10 @@ impl Gateway {
 impl Source {
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
         self.client.request(method, self.name.as_str(), key)
+    }
+
+    pub(super) async fn is_minio(&self) -> Result<bool> {
+        self.remote.is_minio(&self.client, self.name.as_str()).await
     }
 
     /// A listing of all versions.
@@ -92,7 +100,7 @@ impl Source {
             Err(error) if !list.prefix.is_empty() && is_invalid_name(&error) => Ok(Page::default()),
             page => {
                 // A store may read the prefix as a path, and list keys that the client has no right to see.
-                let mut page = page?;
+                let mut page = self.complete_page(list, from, page?).boxed().await?;
                 page.keys.retain(|key, _| key.starts_with(list.prefix));
                 page.prefixes.retain(|it| it.starts_with(list.prefix));
                 Ok(page)
@@ -310,6 +318,12 @@ impl Source {
         } else {
             body
         };
+        let received = self.received.clone();
+        let body = body.inspect_ok(move |piece| {
+            if let Some(received) = &received {
+                received.fetch_add(piece.len() as u64, Ordering::Relaxed);
+            }
+        });
         stream::try_unfold((body, len), move |(mut body, left)| async move {
             match body.try_next().await.map_err(|error| broken(&error))? {
                 Some(piece) if piece.len() as u64 <= left => {

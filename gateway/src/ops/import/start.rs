@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
 use holdfast_metadata::model::{BucketId, Version};
 use holdfast_s3_client::{ListRequest, Marker};
@@ -68,6 +69,7 @@ impl Source {
             was_copied: false,
             began_ms: 0,
             is_throttled: false,
+            received: None,
         };
         source.is_versioned = !options.is_current_only() && source.read_versioning().await?;
         source.probe().await?;
@@ -119,14 +121,15 @@ impl Gateway {
             let source = Source::connect(self, remote, &options).await?;
             let mut preview = ImportPreview::default();
             if from.is_none() {
-                let settings = source.read_settings(&options.skipped_settings).await?;
+                let existing = self.empty_bucket(&options).await;
+                let usable = existing.as_ref().ok().and_then(Option::as_deref);
+                let settings = source
+                    .read_settings(&options.skipped_settings, usable)
+                    .await?;
                 (preview.notes, preview.obstacles) = (settings.notes, settings.obstacles);
-                preview.obstacles.extend(
-                    self.empty_bucket(&options)
-                        .await
-                        .err()
-                        .map(|it| it.to_string()),
-                );
+                preview
+                    .obstacles
+                    .extend(existing.err().map(|it| it.to_string()));
             }
             let (key, token) = from.unwrap_or_default();
             let page = source
@@ -170,12 +173,14 @@ impl Gateway {
         Box::pin(async move {
             let existing = self.empty_bucket(&options).await?;
             let mut source = Source::connect(self, self.remote(&link).await?, &options).await?;
-            let settings = source.read_settings(&options.skipped_settings).await?;
+            let settings = source
+                .read_settings(&options.skipped_settings, existing.as_deref())
+                .await?;
             if !settings.obstacles.is_empty() {
                 return Err(TransferError::Refused(settings.obstacles.join("; ")));
             }
-            source.bucket = match existing {
-                Some(id) => id,
+            source.bucket = match &existing {
+                Some(found) => found.bucket.id,
                 None => {
                     self.own_bucket(
                         &Request::internal("import", "import", self.now()),
@@ -226,7 +231,7 @@ impl Gateway {
     }
 
     /// `None` if the bucket does not exist yet.
-    async fn empty_bucket(&self, options: &ImportOptions) -> Result<Option<BucketId>> {
+    async fn empty_bucket(&self, options: &ImportOptions) -> Result<Option<Arc<BucketContext>>> {
         let name = &options.bucket;
         let Some(found) = self.load_context(None, Some(name)).await?.bucket else {
             return Ok(None);
@@ -238,6 +243,6 @@ impl Gateway {
         self.metadata
             .check_importable(&found.bucket, options.mirrors_back)
             .await?;
-        Ok(Some(found.bucket.id))
+        Ok(Some(found))
     }
 }

@@ -285,17 +285,19 @@ impl KeySync<'_> {
     }
 }
 
-/// The problem of a lost version that the source may have, but whose import could undo a client's change.
+/// The problem of a lost version that a client wrote or changed, so that it can't be imported again. The source may have
+/// its bytes all the same: by the mirror, or under another key if the version is a copy.
 fn lost_and_changed(state: &KeyState) -> Option<String> {
     let lost = state
         .versions
         .iter()
-        .filter(|it| it.is_imported() || state.is_detached())
-        .find(|it| state.lost.contains(&it.uid) && state.is_overridden(&it.version_id.0))?;
+        .filter(|it| !it.is_imported() || state.is_overridden(&it.version_id.0))
+        .find(|it| state.lost.contains(&it.uid))?;
     Some(format!(
         "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, \
-         download it from the source and upload it here. If it is an old version, use another key, or it \
-         becomes current. With versioning, then delete the unreadable version",
+         download it from the source and upload it here. The source may have it under the key that it was \
+         copied from. If it is an old version, use another key, or it becomes current. Then delete the \
+         unreadable version, if it is still there",
         lost.version_id.0
     ))
 }

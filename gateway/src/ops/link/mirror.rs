@@ -4,9 +4,10 @@
 //! change here, is left alone and reported.
 
 use futures::FutureExt;
+use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::links::{MirroredKey, Receipt};
 use holdfast_metadata::model::{Version, Versioning};
-use holdfast_s3_client::{ListRequest, Marker, Response};
+use holdfast_s3_client::Response;
 use uuid::Uuid;
 
 use super::visit::{Receipts, Visit};
@@ -122,7 +123,14 @@ impl Visit<'_> {
             {
                 return Ok(true);
             }
-            Some(current) if !current.is_imported() => current.last_modified_ms,
+            Some(current)
+                if !current.is_imported()
+                    && current.attributes.provenance != Some(Provenance::Lifecycle) =>
+            {
+                current.last_modified_ms
+            }
+            // A lifecycle rule here decides nothing about an object that only the source has.
+            _ if receipts.contains_key(&Receipt::LIFECYCLE) => return Ok(true),
             _ => metadata.last_change_ms(bucket.id, self.queued).await?,
         };
         Ok(there.written_ms > changed_ms)
@@ -140,29 +148,5 @@ impl Visit<'_> {
             receipt: Self::receipt_of(response),
             written_ms: ms_of("last-modified").saturating_sub(ahead_ms),
         }
-    }
-
-    /// MinIO no longer lists `a/b` once it has an object `a`.
-    async fn check_hides_no_folder(&self) -> Result<()> {
-        if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
-            return Ok(());
-        }
-        let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
-        let below = ListRequest {
-            bucket: &self.to.route.plan.destination.bucket,
-            // The import also needs the versions of deleted keys.
-            versions: bucket.history.is_importing && bucket.versioning != Versioning::Unversioned,
-            prefix,
-            delimiter: None,
-            limit: 2,
-        };
-        let page = self.to.client.list(below, &Marker::default()).await?;
-        if page.keys.keys().any(|key| key.starts_with(prefix)) {
-            return Err(TransferError::Refused(
-                "it would hide the source's folder of the same name: rename the object here"
-                    .to_owned(),
-            ));
-        }
-        Ok(())
     }
 }

@@ -35,6 +35,7 @@ pub(super) struct OpenRoute {
     /// Whether the destination is known not to read keys as paths.
     pub(super) has_literal_keys: bool,
     has_default_kms: OnceCell<bool>,
+    is_minio: OnceCell<bool>,
 }
 
 impl Gateway {
@@ -83,6 +84,7 @@ impl OpenRoute {
             origin: None,
             has_literal_keys: false,
             has_default_kms: OnceCell::new(),
+            is_minio: OnceCell::new(),
         };
         let response = open.probe().await?;
         open.has_literal_keys =
@@ -134,6 +136,14 @@ impl OpenRoute {
             }
         };
         self.has_default_kms.get_or_try_init(read).await.copied()
+    }
+
+    pub(super) async fn is_minio(&self) -> Result<bool> {
+        let probe = || {
+            self.remote
+                .is_minio(&self.client, &self.route.plan.destination.bucket)
+        };
+        Ok(!self.has_literal_keys && *self.is_minio.get_or_try_init(probe).await?)
     }
 
     fn takes_replicas(&self, probed: &Response) -> bool {

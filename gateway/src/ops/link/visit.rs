@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{LinkRule, QueuedKey, Receipt};
-use holdfast_metadata::model::{Encryption, Version};
-use holdfast_s3_client::{Request, Response};
+use holdfast_metadata::model::{Encryption, Version, Versioning};
+use holdfast_s3_client::{ListRequest, Marker, Request, Response};
 use http::Method;
 use uuid::Uuid;
 
@@ -122,6 +122,9 @@ impl Visit<'_> {
         rule: &LinkRule,
         receipts: &Receipts,
     ) -> Result<Receipt> {
+        if receipts.is_empty() && !version.is_delete_marker && self.to.is_minio().await? {
+            self.check_hides_no_folder().await?;
+        }
         let receipt = self
             .deliver(version, rule.class.as_deref(), receipts)
             .await?;
@@ -312,6 +315,30 @@ impl Visit<'_> {
 
     pub(super) fn may_hit_another_key(&self) -> bool {
         !self.to.has_literal_keys && is_ambiguous(self.key)
+    }
+
+    /// MinIO no longer lists `a/b` once it has an object `a`.
+    pub(super) async fn check_hides_no_folder(&self) -> Result<()> {
+        if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
+            return Ok(());
+        }
+        let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
+        let below = ListRequest {
+            bucket: &self.to.route.plan.destination.bucket,
+            // The import also needs the versions of deleted keys.
+            versions: bucket.history.is_importing && bucket.versioning != Versioning::Unversioned,
+            prefix,
+            delimiter: None,
+            limit: 2,
+        };
+        let page = self.to.client.list(below, &Marker::default()).await?;
+        if page.keys.keys().any(|key| key.starts_with(prefix)) {
+            return Err(TransferError::Refused(
+                "it would hide the other store's folder of the same name: rename the object here"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     /// Adds no second delete marker.

@@ -3,7 +3,7 @@
 use holdfast_metadata::model::{Attributes, LockState};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 use holdfast_s3_client::{Request, xml};
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 
 use super::Result;
 use crate::ops::convert;
@@ -27,7 +27,8 @@ impl Description {
     /// `get` is a GET of the same version. It is sent for the tags, if there are any.
     pub(in crate::ops) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
         let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
-        let (mut attributes, lock) = parse::described_object(&Headers::unchecked(headers.clone()))?;
+        let (mut attributes, lock) =
+            parse::described_object(&Headers::unchecked(in_utf8(headers)))?;
         if text("x-amz-tagging-count").is_some_and(|count| count != "0") {
             let document = get.query("tagging", "").send().await?.text().await?;
             let mut tags = xml::tags(&document)?;
@@ -78,4 +79,17 @@ impl Description {
         });
         content.into_iter().chain(user).collect()
     }
+}
+
+/// MinIO stores headers as they were sent. HTTP clients read those that are not UTF-8 as Latin-1.
+fn in_utf8(headers: &HeaderMap) -> HeaderMap {
+    let mut headers = headers.clone();
+    for value in headers.values_mut() {
+        if str::from_utf8(value.as_bytes()).is_err() {
+            let text: String = value.as_bytes().iter().copied().map(char::from).collect();
+            *value = HeaderValue::try_from(text)
+                .expect("only bytes above 127 have changed, into such bytes");
+        }
+    }
+    headers
 }

@@ -17,6 +17,7 @@ use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_metadata::model::{BucketId, ChangeCause};
 use holdfast_net::Allowance;
 use holdfast_s3_client::{Client, Endpoint, HttpTransport};
+use http::Method;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ use crate::s3::name::BucketName;
 
 pub(super) type Result<T> = std::result::Result<T, TransferError>;
 
+/// For requests of which only the error matters.
+pub(super) const ABSENT_KEY: &str = "holdfast-import-probe";
 /// Parts of one object that are transferred at once.
 pub(super) const PARTS_AT_ONCE: usize = 4;
 /// Under a limit, transfers take turns in such small pieces that none looks stalled.
@@ -46,6 +49,8 @@ pub struct Remote {
     pub(super) parallel: usize,
     bytes_per_second: Option<u64>,
     spent_until: Mutex<Instant>,
+    /// Set once the store has been recognised as MinIO.
+    seen_as_minio: OnceCell<()>,
 }
 
 #[derive(Default)]
@@ -88,6 +93,7 @@ impl Remote {
             parallel,
             bytes_per_second,
             spent_until: Mutex::new(Instant::now()),
+            seen_as_minio: OnceCell::new(),
         })
     }
 
@@ -97,6 +103,34 @@ impl Remote {
             Err(error) if error.code() == "AccessDenied" => Ok(None),
             listed => Ok(Some(listed?)),
         }
+    }
+
+    /// A proxy may replace `Server`, so MinIO's own header for errors counts too. Only `true` is remembered, because
+    /// a proxy's own error page says nothing.
+    pub(super) async fn is_minio(&self, client: &Client, bucket: &str) -> Result<bool> {
+        if self.seen_as_minio.initialized() {
+            return Ok(true);
+        }
+        let is_minio = match client
+            .request(Method::HEAD, bucket, ABSENT_KEY)
+            .send()
+            .await
+        {
+            Err(error) if error.is_transient() => return Err(error.into()),
+            Err(error) => {
+                error.header("x-minio-error-code").is_some()
+                    || error
+                        .header("server")
+                        .is_some_and(|it| it.starts_with("MinIO"))
+            }
+            Ok(_) => false,
+        };
+        if is_minio {
+            self.seen_as_minio
+                .get_or_init(|| std::future::ready(()))
+                .await;
+        }
+        Ok(is_minio)
     }
 
     /// Slows `body` down to its share of the bandwidth limit.

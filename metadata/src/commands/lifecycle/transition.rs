@@ -6,6 +6,7 @@
 use crate::commands::write::{Changed, Existing, Writing};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
+use crate::links::queue::note_lifecycle;
 use crate::model::{Attributes, ChangeEvent, Logged};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
@@ -53,5 +54,5 @@ pub(super) async fn transition(
     // As a backfill: a day's transitions come at once, and must not delay the copies of new writes.
     writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
     tx.execute_all(&writes).await?;
-    Ok(())
+    note_lifecycle(tx, writing.bucket, writing.key, &existing.etag).await
 }
