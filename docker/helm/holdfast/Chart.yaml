@@ -2,6 +2,6 @@ apiVersion: v2
 name: holdfast
 description: S3-compatible object store, as one pod or as a cluster
 type: application
-version: 0.11.3
-appVersion: 0.11.3
+version: 0.11.4
+appVersion: 0.11.4
 kubeVersion: ">=1.25.0-0"
