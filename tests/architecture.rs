@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 16] = [
+const MAY_IMPORT: [(&str, &[&str]); 17] = [
+    ("holdfast-test-support", &[]),
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
     ("holdfast-digest", &["holdfast-types"]),

@@ -27,8 +27,7 @@ use holdfast_replication::{Chore, EventFacts, Leases, Lifecycle, Notifier, Terms
 use holdfast_types::{FailureDomain, Region, SizeRule, SystemClock};
 use sqlx::Connection as _;
 
-#[path = "../../metadata/tests/conformance/postgres_server.rs"]
-mod postgres_server;
+use holdfast_test_support::postgres_server;
 
 /// Longer than any test: no event is put aside.
 const PATIENCE: Duration = Duration::from_secs(24 * 3600);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 
 /// Runs `holdfast admin WORDS...` against an admin listener.
-pub(crate) fn run(endpoint: SocketAddr, words: &[&str]) -> Output {
+pub fn run(endpoint: SocketAddr, words: &[&str]) -> Output {
     Command::new(binary())
         .arg("admin")
         .args(words)
@@ -21,7 +21,7 @@ pub(crate) fn run(endpoint: SocketAddr, words: &[&str]) -> Output {
 
 impl Server {
     /// Runs `holdfast admin metadata WORDS...` on its data folder while it is stopped; what it said.
-    pub(crate) fn metadata_offline(&self, words: &[&str]) -> String {
+    pub fn metadata_offline(&self, words: &[&str]) -> String {
         let output = Command::new(binary())
             .args(["admin", "metadata"])
             .args(words)
@@ -35,12 +35,12 @@ impl Server {
     }
 
     /// Runs `holdfast admin WORDS...`.
-    pub(crate) fn admin(&self, words: &[&str]) -> Output {
+    pub fn admin(&self, words: &[&str]) -> Output {
         run(self.admin, words)
     }
 
     /// The same where it must be done; what it said.
-    pub(crate) fn admin_does(&self, words: &[&str]) -> String {
+    pub fn admin_does(&self, words: &[&str]) -> String {
         let output = self.admin(words);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{words:?}: {said}");
@@ -48,7 +48,7 @@ impl Server {
     }
 
     /// The same where it must be refused; why.
-    pub(crate) fn admin_refuses(&self, words: &[&str]) -> String {
+    pub fn admin_refuses(&self, words: &[&str]) -> String {
         let output = self.admin(words);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(!output.status.success(), "{words:?} was done: {said}");
@@ -56,7 +56,7 @@ impl Server {
     }
 
     /// The same as JSON.
-    pub(crate) fn admin_json(&self, words: &[&str]) -> Value {
+    pub fn admin_json(&self, words: &[&str]) -> Value {
         let mut all = words.to_vec();
         all.push("--json");
         serde_json::from_str(&self.admin_does(&all)).expect("it says JSON")

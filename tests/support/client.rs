@@ -20,28 +20,28 @@ use super::http::{self, Response};
 
 /// Who signs, as whom, for where and when.
 #[derive(Debug, Clone)]
-pub(crate) struct Signer {
+pub struct Signer {
     /// The access key.
-    pub(crate) access_key: String,
+    pub access_key: String,
     /// Its secret.
-    pub(crate) secret_key: String,
+    pub secret_key: String,
     /// The session token of a temporary key.
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
     /// The region of the scope.
-    pub(crate) region: String,
+    pub region: String,
     /// The service of the scope.
-    pub(crate) service: String,
+    pub service: String,
     /// Added to the time of day.
-    pub(crate) skew_s: i64,
+    pub skew_s: i64,
 }
 
 /// Where a server is and who asks.
 #[derive(Debug, Clone)]
-pub(crate) struct Client {
+pub struct Client {
     /// The server.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     /// Who signs.
-    pub(crate) signer: Signer,
+    pub signer: Signer,
     /// Whether writes that took too long are sent again.
     persists: bool,
     /// How often a request is signed by the server's clock where it was refused for its time.
@@ -56,7 +56,7 @@ const PERSISTENCE: u32 = 20;
 
 impl Client {
     /// A client with this key.
-    pub(crate) fn new(address: SocketAddr, access_key: &str, secret_key: &str) -> Self {
+    pub fn new(address: SocketAddr, access_key: &str, secret_key: &str) -> Self {
         Self {
             address,
             signer: Signer {
@@ -75,7 +75,7 @@ impl Client {
     }
 
     /// The same for several servers, of which each gets a request in turn.
-    pub(crate) fn through(&self, gateways: Vec<SocketAddr>) -> Self {
+    pub fn through(&self, gateways: Vec<SocketAddr>) -> Self {
         Self {
             gateways,
             ..self.clone()
@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// The same with another signer.
-    pub(crate) fn signing(&self, change: impl FnOnce(&mut Signer)) -> Self {
+    pub fn signing(&self, change: impl FnOnce(&mut Signer)) -> Self {
         let mut changed = self.clone();
         change(&mut changed.signer);
         changed
@@ -101,7 +101,7 @@ impl Client {
 
     /// The same for a server that takes what is left over away after a second: a write that takes longer
     /// is given up, and this sends it again, as SDKs do.
-    pub(crate) fn persisting(&self) -> Self {
+    pub fn persisting(&self) -> Self {
         Self {
             persists: true,
             ..self.clone()
@@ -110,7 +110,7 @@ impl Client {
 
     /// The same for servers whose clocks are wrong, and may jump at any moment: what is refused for its time
     /// is signed again by the `Date` of the answer, as SDKs do.
-    pub(crate) fn correcting_its_clock(&self) -> Self {
+    pub fn correcting_its_clock(&self) -> Self {
         Self {
             corrections: 3,
             ..self.clone()
@@ -118,7 +118,7 @@ impl Client {
     }
 
     /// The same with the clock of the server that gave this answer.
-    pub(crate) fn by_the_date_of(&self, answer: &Response) -> Self {
+    pub fn by_the_date_of(&self, answer: &Response) -> Self {
         let date = answer.header("date").expect("each answer has a date");
         let date = httpdate::parse_http_date(date).expect("it is one");
         let skew_s = match date.duration_since(SystemTime::now()) {
@@ -129,7 +129,7 @@ impl Client {
     }
 
     /// Sends `call`, signed in its headers.
-    pub(crate) fn try_send(&self, call: &Call) -> io::Result<Response> {
+    pub fn try_send(&self, call: &Call) -> io::Result<Response> {
         let mut answer = Err(io::ErrorKind::ConnectionRefused.into());
         for address in self.in_turn() {
             let client = Self {
@@ -159,7 +159,7 @@ impl Client {
     }
 
     /// Sends `call`, and fails the test if there is no answer.
-    pub(crate) fn send(&self, call: &Call) -> Response {
+    pub fn send(&self, call: &Call) -> Response {
         for _ in 0..PERSISTENCE {
             let answer = self
                 .try_send(call)
@@ -172,7 +172,7 @@ impl Client {
     }
 
     /// Sends `call` and fails the test unless it is answered with `status`.
-    pub(crate) fn expect(&self, status: u16, call: &Call) -> Response {
+    pub fn expect(&self, status: u16, call: &Call) -> Response {
         let response = self.send(call);
         assert_eq!(
             response.status,
@@ -185,22 +185,22 @@ impl Client {
     }
 
     /// Makes a bucket.
-    pub(crate) fn create_bucket(&self, bucket: &str) {
+    pub fn create_bucket(&self, bucket: &str) {
         self.expect(200, &Call::new("PUT", &format!("/{bucket}")));
     }
 
     /// Puts an object.
-    pub(crate) fn put(&self, bucket: &str, key: &str, body: &[u8]) -> Response {
+    pub fn put(&self, bucket: &str, key: &str, body: &[u8]) -> Response {
         self.expect(200, &Call::object("PUT", bucket, key).body(body))
     }
 
     /// Gets an object.
-    pub(crate) fn get(&self, bucket: &str, key: &str) -> Response {
+    pub fn get(&self, bucket: &str, key: &str) -> Response {
         self.send(&Call::object("GET", bucket, key))
     }
 
     /// The bytes of `call` on the wire, signed in its headers.
-    pub(crate) fn signed(&self, call: &Call) -> Vec<u8> {
+    pub fn signed(&self, call: &Call) -> Vec<u8> {
         if self.is_anonymous() {
             return call.wire(self.address, &call.target(), &call.headers, &call.body);
         }
@@ -217,13 +217,13 @@ impl Client {
     }
 
     /// The bytes of `call` on the wire, signed in its query and good for `expires`.
-    pub(crate) fn presigned(&self, call: &Call, expires: Duration) -> Vec<u8> {
+    pub fn presigned(&self, call: &Call, expires: Duration) -> Vec<u8> {
         let target = self.presigned_target(call, expires);
         call.wire(self.address, &target, &call.headers, &call.body)
     }
 
     /// Path and query of `call`, signed and good for `expires`.
-    pub(crate) fn presigned_target(&self, call: &Call, expires: Duration) -> String {
+    pub fn presigned_target(&self, call: &Call, expires: Duration) -> String {
         let settings = settings(SignatureLocation::QueryParams, Some(expires));
         let target = call.target();
         let hash = "UNSIGNED-PAYLOAD";
@@ -238,7 +238,7 @@ impl Client {
     }
 
     /// Whether it has no key.
-    pub(crate) const fn is_anonymous(&self) -> bool {
+    pub const fn is_anonymous(&self) -> bool {
         self.signer.access_key.is_empty()
     }
 
@@ -306,7 +306,7 @@ impl Client {
 
 /// How a body is signed and framed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Payload {
+pub enum Payload {
     /// Its SHA-256 is signed.
     Signed,
     /// It is not signed.
@@ -424,26 +424,26 @@ fn signed_chunks(
 
 /// One request, not yet signed.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
+pub struct Call {
     /// The method.
-    pub(crate) method: String,
+    pub method: String,
     /// The path, encoded.
-    pub(crate) path: String,
+    pub path: String,
     /// The query: names and values as they are meant, not yet encoded.
-    pub(crate) query: Vec<(String, Option<String>)>,
+    pub query: Vec<(String, Option<String>)>,
     /// Headers that are signed.
-    pub(crate) headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
     /// Headers that are added after signing.
-    pub(crate) unsigned_headers: Vec<(String, String)>,
+    pub unsigned_headers: Vec<(String, String)>,
     /// The body, as it is meant.
-    pub(crate) body: Vec<u8>,
+    pub body: Vec<u8>,
     /// How the body is signed.
-    pub(crate) payload: Payload,
+    pub payload: Payload,
 }
 
 impl Call {
     /// A request without a body.
-    pub(crate) fn new(method: &str, path: &str) -> Self {
+    pub fn new(method: &str, path: &str) -> Self {
         Self {
             method: method.to_owned(),
             path: path.to_owned(),
@@ -456,49 +456,49 @@ impl Call {
     }
 
     /// A request about an object.
-    pub(crate) fn object(method: &str, bucket: &str, key: &str) -> Self {
+    pub fn object(method: &str, bucket: &str, key: &str) -> Self {
         Self::new(method, &format!("/{bucket}/{}", encode(key, true)))
     }
 
     /// With `?name=value`.
-    pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
+    pub fn query(mut self, name: &str, value: &str) -> Self {
         self.query.push((name.to_owned(), Some(value.to_owned())));
         self
     }
 
     /// With `?name`.
-    pub(crate) fn flag(mut self, name: &str) -> Self {
+    pub fn flag(mut self, name: &str) -> Self {
         self.query.push((name.to_owned(), None));
         self
     }
 
     /// With a signed header.
-    pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
+    pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// With a header that is added after signing.
-    pub(crate) fn unsigned_header(mut self, name: &str, value: &str) -> Self {
+    pub fn unsigned_header(mut self, name: &str, value: &str) -> Self {
         self.unsigned_headers
             .push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// With a body.
-    pub(crate) fn body(mut self, body: &[u8]) -> Self {
+    pub fn body(mut self, body: &[u8]) -> Self {
         self.body = body.to_vec();
         self
     }
 
     /// With a body signed so.
-    pub(crate) fn payload(mut self, payload: Payload) -> Self {
+    pub fn payload(mut self, payload: Payload) -> Self {
         self.payload = payload;
         self
     }
 
     /// For people.
-    pub(crate) fn shown(&self) -> String {
+    pub fn shown(&self) -> String {
         format!(
             "{} {} {:?} ({} bytes, {:?})",
             self.method,
@@ -510,7 +510,7 @@ impl Call {
     }
 
     /// Path and query, encoded.
-    pub(crate) fn target(&self) -> String {
+    pub fn target(&self) -> String {
         let mut target = self.path.clone();
         for (number, (name, value)) in self.query.iter().enumerate() {
             target.push(if number == 0 { '?' } else { '&' });
@@ -524,7 +524,7 @@ impl Call {
     }
 
     /// The bytes on the wire.
-    pub(crate) fn wire(
+    pub fn wire(
         &self,
         address: SocketAddr,
         target: &str,
@@ -550,7 +550,7 @@ impl Call {
 }
 
 /// Percent-encodes as AWS does: all but letters, digits, `-._~` and, in a path, `/`.
-pub(crate) fn encode(text: &str, path: bool) -> String {
+pub fn encode(text: &str, path: bool) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || (path && byte == b'/') {

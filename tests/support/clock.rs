@@ -7,15 +7,15 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/clock.c");
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
 
 /// The compiled library. It must outlive the processes that have it.
 #[derive(Debug)]
-pub(crate) struct ClockLibrary(TempDir);
+pub struct ClockLibrary(TempDir);
 
 impl ClockLibrary {
     /// Compiles it into a folder that PostgreSQL's user can read too.
-    pub(crate) fn build() -> Self {
+    pub fn build() -> Self {
         let library = Self(TempDir::new().expect("a folder can be made"));
         let compiled = Command::new("cc")
             .args(["-shared", "-fPIC", "-O2", SOURCE, "-o"])
@@ -35,7 +35,7 @@ impl ClockLibrary {
 
 /// See the module. What is started with its [`environment`](Self::environment) has it.
 #[derive(Debug, Clone)]
-pub(crate) struct FakeClock {
+pub struct FakeClock {
     library: PathBuf,
     /// Its target says by how many seconds the clock is off.
     link: PathBuf,
@@ -43,7 +43,7 @@ pub(crate) struct FakeClock {
 
 impl FakeClock {
     /// A clock that is right until it is shifted. It keeps its shift at the new path `link`.
-    pub(crate) fn new(library: &ClockLibrary, link: PathBuf) -> Self {
+    pub fn new(library: &ClockLibrary, link: PathBuf) -> Self {
         let library = library.path();
         let clock = Self { library, link };
         clock.shift_minutes(0);
@@ -51,14 +51,14 @@ impl FakeClock {
     }
 
     /// Sets it to the right time plus `minutes`.
-    pub(crate) fn shift_minutes(&self, minutes: i64) {
+    pub fn shift_minutes(&self, minutes: i64) {
         let new = self.link.with_extension("new");
         symlink((60 * minutes).to_string(), &new).expect("a link can be made");
         fs::rename(new, &self.link).expect("a link can be replaced");
     }
 
     /// The variables that give a process this clock.
-    pub(crate) fn environment(&self) -> [(&'static str, String); 2] {
+    pub fn environment(&self) -> [(&'static str, String); 2] {
         let text = |path: &Path| path.display().to_string();
         [
             ("LD_PRELOAD", text(&self.library)),

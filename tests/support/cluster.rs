@@ -18,19 +18,19 @@ use super::links::{Cut, End, Link};
 use super::server::{ACCESS_KEY, METADATA_URL, SECRET_KEY, binary, free_address};
 
 /// The zones, with two nodes each.
-pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
+pub const ZONES: [&str; 3] = ["a", "b", "c"];
 const NODES_IN_ZONE: usize = 2;
 const DRIVES: usize = 2;
 
 /// The region that every second process is in, if there are two.
-pub(crate) const WEST: &str = "west";
+pub const WEST: &str = "west";
 
 /// A process that is not up by now is broken.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// What a process of the cluster does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Role {
+pub enum Role {
     /// Has drives.
     Node,
     /// Works in the background and has the admin API.
@@ -41,13 +41,13 @@ pub(crate) enum Role {
 
 /// One of them.
 #[derive(Debug)]
-pub(crate) struct Process {
-    pub(crate) role: Role,
-    pub(crate) name: String,
+pub struct Process {
+    pub role: Role,
+    pub name: String,
     /// Where a gateway serves S3, and a node its drives.
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Where it says how it is: a node on its only listener.
-    pub(crate) admin: SocketAddr,
+    pub admin: SocketAddr,
     /// The zone of a node.
     zone: &'static str,
     /// Whether it is in the second region.
@@ -74,9 +74,9 @@ pub(crate) struct Process {
 
 /// All of them.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// The nodes first, then the workers, then the gateways: the order in which they start.
-    pub(crate) processes: Vec<Process>,
+    pub processes: Vec<Process>,
     /// Whether the nodes have joined.
     is_whole: bool,
     /// Whether the second region was added.
@@ -90,7 +90,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Chooses ports and folders below `folder`. Nothing is started.
-    pub(crate) fn prepare(folder: &Path) -> Self {
+    pub fn prepare(folder: &Path) -> Self {
         let nodes = (0..ZONES.len() * NODES_IN_ZONE).map(|at| {
             (
                 Role::Node,
@@ -162,7 +162,7 @@ impl Cluster {
 
     /// Two nodes, a worker and a gateway. The first node has drives that a store has had alone, whose metadata
     /// says so when they are started; `keys` are its master keys. The second can join later.
-    pub(crate) fn around(folder: &Path, drives: Vec<PathBuf>, keys: &Path) -> Self {
+    pub fn around(folder: &Path, drives: Vec<PathBuf>, keys: &Path) -> Self {
         let mut cluster = Self::prepare(folder);
         let is_kept = |it: &Process| ["n1", "n3", "w1", "g1"].contains(&&*it.name);
         cluster.processes.retain(is_kept);
@@ -175,7 +175,7 @@ impl Cluster {
 
     /// Puts every second node, worker and gateway into a region of its own. To be said of a cluster that was
     /// never started; [`Cluster::add_region`] starts them.
-    pub(crate) fn in_two_regions(&mut self) {
+    pub fn in_two_regions(&mut self) {
         for process in &mut self.processes {
             process.is_west = ["n2", "n4", "n6", "w2", "g2"].contains(&&*process.name);
             process.is_member = !process.is_west;
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// Adds the second region, whose processes start now.
-    pub(crate) fn add_region(&mut self) {
+    pub fn add_region(&mut self) {
         let front = self.process("g1").admin;
         let said = admin::run(front, &["region", "add", WEST]);
         assert!(said.status.success(), "{said:?}");
@@ -198,7 +198,7 @@ impl Cluster {
     }
 
     /// Starts the processes of the second region, which must have been added.
-    pub(crate) fn start_west(&mut self) {
+    pub fn start_west(&mut self) {
         self.has_west = true;
         let keys = self.process("w1").folder.join("data/master-keys");
         for process in self.west() {
@@ -210,23 +210,23 @@ impl Cluster {
     }
 
     /// For a cluster of two regions whose database and drives come from a fixture: nothing has to join.
-    pub(crate) fn assume_joined(&mut self) {
+    pub fn assume_joined(&mut self) {
         (self.is_whole, self.has_west) = (true, true);
         self.west().for_each(|process| process.is_member = true);
     }
 
     /// Starts none of the second region's processes from now on, and expects none of its drives.
-    pub(crate) fn leave_west_stopped(&mut self) {
+    pub fn leave_west_stopped(&mut self) {
         self.has_west = false;
     }
 
     /// The processes of the second region.
-    pub(crate) fn west(&mut self) -> impl Iterator<Item = &mut Process> {
+    pub fn west(&mut self) -> impl Iterator<Item = &mut Process> {
         self.processes.iter_mut().filter(|it| it.is_west)
     }
 
     /// Lets a node join that runs.
-    pub(crate) fn add_node(&mut self, name: &str) {
+    pub fn add_node(&mut self, name: &str) {
         let front = self.process("g1").admin;
         let node = self.process(name);
         node.is_member = true;
@@ -237,7 +237,7 @@ impl Cluster {
 
     /// Lets the nodes and the database be reached through links alone, the database at `socket`. Where it
     /// is then.
-    pub(crate) fn link(&mut self, socket: PathBuf) -> SocketAddr {
+    pub fn link(&mut self, socket: PathBuf) -> SocketAddr {
         for node in &mut self.processes {
             if node.role == Role::Node {
                 node.link = Some(Link::to(End::Tcp(node.listen)));
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Gives each process a clock of its own. To be said of a cluster that was never started.
-    pub(crate) fn give_clocks(&mut self, library: &ClockLibrary) {
+    pub fn give_clocks(&mut self, library: &ClockLibrary) {
         for process in &mut self.processes {
             fs::create_dir_all(&process.folder).expect("a folder can be made");
             let link = process.folder.join("clock");
@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     /// Has the processes prove themselves with a secret. To be said of a cluster that was never started.
-    pub(crate) fn share_a_secret(&mut self) {
+    pub fn share_a_secret(&mut self) {
         let folder = self.processes[0].folder.with_file_name("certs");
         let make = |words: &[&str]| {
             let mut command = Command::new(binary());
@@ -279,7 +279,7 @@ impl Cluster {
     }
 
     /// Cuts a process off from the nodes of a zone.
-    pub(crate) fn cut_from_zone(&self, name: &str, zone: &str, cut: Cut) {
+    pub fn cut_from_zone(&self, name: &str, zone: &str, cut: Cut) {
         let pid = self.pid(name);
         let nodes = self.processes.iter().filter(|it| it.zone == zone);
         for link in nodes.filter_map(|node| node.link.as_ref()) {
@@ -288,43 +288,43 @@ impl Cluster {
     }
 
     /// Cuts a process off from the database.
-    pub(crate) fn cut_from_database(&self, name: &str, cut: Cut) {
+    pub fn cut_from_database(&self, name: &str, cut: Cut) {
         let link = self.database.as_ref().expect("it is reached by a link");
         link.cut(self.pid(name), cut);
     }
 
     /// Makes all links whole.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         let links = self.processes.iter().filter_map(|it| it.link.as_ref());
         links.chain(&self.database).for_each(Link::heal);
     }
 
     /// The id of the process called so, which runs.
-    pub(crate) fn pid(&self, name: &str) -> u32 {
+    pub fn pid(&self, name: &str) -> u32 {
         let process = self.processes.iter().find(|it| it.name == name);
         let child = process.and_then(|it| it.child.as_ref());
         child.expect("it runs").id()
     }
 
     /// Those that have a role.
-    pub(crate) fn all(&self, role: Role) -> impl Iterator<Item = &Process> {
+    pub fn all(&self, role: Role) -> impl Iterator<Item = &Process> {
         self.processes.iter().filter(move |it| it.role == role)
     }
 
     /// The nodes of a zone.
-    pub(crate) fn zone(&mut self, zone: &str) -> impl Iterator<Item = &mut Process> {
+    pub fn zone(&mut self, zone: &str) -> impl Iterator<Item = &mut Process> {
         self.processes.iter_mut().filter(move |it| it.zone == zone)
     }
 
     /// The process called so.
-    pub(crate) fn process(&mut self, name: &str) -> &mut Process {
+    pub fn process(&mut self, name: &str) -> &mut Process {
         let mut all = self.processes.iter_mut();
         all.find(|it| it.name == name).expect("there is one")
     }
 
     /// Starts all that do not run, with this configuration and environment, and waits until each is up.
     /// The first time the nodes join.
-    pub(crate) fn start(&mut self, config: &str, environment: &[(String, String)]) {
+    pub fn start(&mut self, config: &str, environment: &[(String, String)]) {
         let keys = self.process("w1").folder.join("data/master-keys");
         let lost = self.lost;
         let has_west = self.has_west;
@@ -358,7 +358,7 @@ impl Cluster {
     }
 
     /// Writes a file for `admin apply`, with all nodes and `rest`.
-    pub(crate) fn describe(&self, rest: &str) -> PathBuf {
+    pub fn describe(&self, rest: &str) -> PathBuf {
         let entry = |node: &Process| {
             let (Process { name, zone, .. }, address) = (node, node.address());
             format!("[[node]]\nname = \"{name}\"\naddress = \"{address}\"\nzone = \"{zone}\"\n")
@@ -371,14 +371,14 @@ impl Cluster {
     }
 
     /// Kills the nodes of a zone, which stay dead whatever is started later.
-    pub(crate) fn lose(&mut self, zone: &'static str) {
+    pub fn lose(&mut self, zone: &'static str) {
         self.lost = Some(zone);
         self.zone(zone).for_each(Process::kill);
     }
 
     /// Whether each gateway serves reads and writes, and sees all drives: what is written before that lies
     /// on those of fewer zones.
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         let members = self.all(Role::Node).filter(|node| node.is_member);
         let there = members.filter(|node| self.lost != Some(node.zone));
         let there: Vec<&Process> = there.collect();
@@ -400,7 +400,7 @@ impl Cluster {
     }
 
     /// What the workers and the gateways count.
-    pub(crate) fn metrics(&self) -> io::Result<Response> {
+    pub fn metrics(&self) -> io::Result<Response> {
         let mut all = Response::default();
         for process in self.processes.iter().filter(|it| it.role != Role::Node) {
             let page = http::get(process.admin, "/metrics")?;
@@ -411,7 +411,7 @@ impl Cluster {
     }
 
     /// `kill -9` of all that run.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         // First all, then the waiting: no gateway shall see a node die.
         for process in &mut self.processes {
             if let Some(child) = &mut process.child {
@@ -424,26 +424,26 @@ impl Cluster {
     }
 
     /// Asks all to stop, those first that need the others; whether all of them say that it went well.
-    pub(crate) fn stop(&mut self) -> bool {
+    pub fn stop(&mut self) -> bool {
         let stopped = self.processes.iter_mut().rev().map(Process::stop);
         stopped.filter(|went_well| !went_well).count() == 0
     }
 
     /// The first that ended by itself, and how.
-    pub(crate) fn ended(&mut self) -> Option<(String, ExitStatus)> {
+    pub fn ended(&mut self) -> Option<(String, ExitStatus)> {
         let mut all = self.processes.iter_mut();
         all.find_map(|it| Some((it.name.clone(), it.ended()?)))
     }
 
     /// What all of them said, one after the other.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         let logs = self.processes.iter().map(|it| (&it.name, it.log()));
         logs.map(|(name, log)| format!("--- {name}\n{log}"))
             .collect()
     }
 
     /// The last lines of each, without the requests that it answered.
-    pub(crate) fn log_ends(&self) -> String {
+    pub fn log_ends(&self) -> String {
         let ends = self.processes.iter().map(|it| (&it.name, it.log()));
         ends.map(|(name, log)| {
             let lines = log.lines().filter(|line| !line.ends_with(": answered"));
@@ -464,7 +464,7 @@ impl Drop for Cluster {
 }
 
 impl Process {
-    pub(crate) fn is_west(&self) -> bool {
+    pub fn is_west(&self) -> bool {
         self.is_west
     }
 
@@ -474,17 +474,17 @@ impl Process {
     }
 
     /// Its own time of day.
-    pub(crate) fn clock(&self) -> &FakeClock {
+    pub fn clock(&self) -> &FakeClock {
         self.clock.as_ref().expect("it was given one")
     }
 
     /// The folder of drive `number` of a node, counted from 1.
-    pub(crate) fn drive(&self, number: usize) -> PathBuf {
+    pub fn drive(&self, number: usize) -> PathBuf {
         self.drives[number - 1].clone()
     }
 
     /// Whether `bytes` are in any of its files, those on its drives included.
-    pub(crate) fn has_bytes(&self, bytes: &[u8]) -> bool {
+    pub fn has_bytes(&self, bytes: &[u8]) -> bool {
         let mut folders = self.drives.clone();
         folders.push(self.folder.clone());
         while let Some(folder) = folders.pop() {
@@ -513,7 +513,7 @@ impl Process {
     }
 
     /// Its configuration.
-    pub(crate) fn config(&self) -> PathBuf {
+    pub fn config(&self) -> PathBuf {
         self.folder.join("holdfast.toml")
     }
 
@@ -586,7 +586,7 @@ impl Process {
     }
 
     /// Starts it, unless it runs.
-    pub(crate) fn start(&mut self) {
+    pub fn start(&mut self) {
         if self.child.is_some() {
             return;
         }
@@ -629,13 +629,13 @@ impl Process {
     }
 
     /// Gives it a variable of its own from its next start on.
-    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
+    pub fn set_variable(&mut self, name: &str, value: &str) {
         self.environment.retain(|(known, _)| known != name);
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
     /// Starts it again and waits until it answers.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.start();
         self.wait_until_up();
     }
@@ -669,7 +669,7 @@ impl Process {
     }
 
     /// `kill -9`.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a child can be killed");
             child.wait().expect("a killed child ends");
@@ -677,7 +677,7 @@ impl Process {
     }
 
     /// Asks it to stop, and waits for it to do so; whether it says that all went well.
-    pub(crate) fn stop(&mut self) -> bool {
+    pub fn stop(&mut self) -> bool {
         if self.child.is_some() {
             self.signal("TERM");
         }
@@ -686,7 +686,7 @@ impl Process {
     }
 
     /// Sends it a signal: `STOP` freezes it, `CONT` lets it go on.
-    pub(crate) fn signal(&self, signal: &str) {
+    pub fn signal(&self, signal: &str) {
         let pid = self.child.as_ref().expect("it runs").id().to_string();
         let told = Command::new("kill")
             .args([&format!("-{signal}"), &pid])
@@ -699,7 +699,7 @@ impl Process {
     }
 
     /// All that it ever said.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 

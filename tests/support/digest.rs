@@ -13,25 +13,25 @@ use sha2::{Digest as _, Sha256};
 use super::client::Signer;
 
 /// The checksums that S3 knows, as in `x-amz-checksum-...`.
-pub(crate) const ALGORITHMS: [&str; 5] = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"];
+pub const ALGORITHMS: [&str; 5] = ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"];
 
 /// SHA-256 in hexadecimal.
-pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+pub fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
 /// MD5 in hexadecimal: the ETag of a plain object.
-pub(crate) fn md5_hex(bytes: &[u8]) -> String {
+pub fn md5_hex(bytes: &[u8]) -> String {
     hex::encode(Md5::digest(bytes))
 }
 
 /// `Content-MD5`.
-pub(crate) fn md5_base64(bytes: &[u8]) -> String {
+pub fn md5_base64(bytes: &[u8]) -> String {
     STANDARD.encode(Md5::digest(bytes))
 }
 
 /// The ETag of an object made of these parts.
-pub(crate) fn multipart_etag(part_etags: &[String]) -> String {
+pub fn multipart_etag(part_etags: &[String]) -> String {
     let mut all = Vec::new();
     for etag in part_etags {
         all.extend(hex::decode(etag).expect("a part's ETag is hexadecimal"));
@@ -40,12 +40,12 @@ pub(crate) fn multipart_etag(part_etags: &[String]) -> String {
 }
 
 /// The checksum `algorithm` of `bytes`, as S3 writes it.
-pub(crate) fn checksum(algorithm: &str, bytes: &[u8]) -> String {
+pub fn checksum(algorithm: &str, bytes: &[u8]) -> String {
     STANDARD.encode(raw_checksum(algorithm, bytes))
 }
 
 /// The composite checksum of parts with these checksums.
-pub(crate) fn composite_checksum(algorithm: &str, parts: &[String]) -> String {
+pub fn composite_checksum(algorithm: &str, parts: &[String]) -> String {
     let mut all = Vec::new();
     for part in parts {
         all.extend(STANDARD.decode(part).expect("a part's checksum is base64"));
@@ -54,7 +54,7 @@ pub(crate) fn composite_checksum(algorithm: &str, parts: &[String]) -> String {
 }
 
 /// The header that carries `algorithm`.
-pub(crate) fn checksum_header(algorithm: &str) -> String {
+pub fn checksum_header(algorithm: &str) -> String {
     format!("x-amz-checksum-{}", algorithm.to_ascii_lowercase())
 }
 
@@ -77,7 +77,7 @@ fn raw_checksum(algorithm: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The signature of a chunk (`PAYLOAD`) or of the trailers (`TRAILER`).
-pub(crate) fn hmac_chunk_signature(
+pub fn hmac_chunk_signature(
     kind: &str,
     signer: &Signer,
     time: SystemTime,
@@ -97,7 +97,7 @@ pub(crate) fn hmac_chunk_signature(
 }
 
 /// `20261120T070809Z`.
-pub(crate) fn aws_time(time: SystemTime) -> String {
+pub fn aws_time(time: SystemTime) -> String {
     let since = time
         .duration_since(SystemTime::UNIX_EPOCH)
         .expect("it is after 1970")
@@ -113,7 +113,7 @@ pub(crate) fn aws_time(time: SystemTime) -> String {
 }
 
 /// `2026-11-20T07:08:09.123Z`, of milliseconds since 1970.
-pub(crate) fn iso8601(ms: u64) -> String {
+pub fn iso8601(ms: u64) -> String {
     let stamp = aws_time(SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
     let (date, time) = (&stamp[..8], &stamp[9..]);
     format!(
@@ -129,7 +129,7 @@ pub(crate) fn iso8601(ms: u64) -> String {
 }
 
 /// The signature of a form's policy, which is in base64.
-pub(crate) fn policy_signature(signer: &Signer, time: SystemTime, policy: &str) -> String {
+pub fn policy_signature(signer: &Signer, time: SystemTime, policy: &str) -> String {
     let key = generate_signing_key(&signer.secret_key, time, &signer.region, &signer.service);
     calculate_signature(key, policy.as_bytes())
 }

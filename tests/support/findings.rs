@@ -9,7 +9,7 @@ use super::lab::eventually;
 
 /// Waits until `status --check` has exactly the findings with these codes, in this order, and returns the status.
 /// Low space is left out, because it depends on the machine that runs the test.
-pub(crate) fn await_findings(endpoint: SocketAddr, codes: &[&str]) -> Value {
+pub fn await_findings(endpoint: SocketAddr, codes: &[&str]) -> Value {
     eventually(&format!("the findings are {codes:?}"), || {
         let output = admin::run(endpoint, &["status", "--check", "--json"]);
         let mut status: Value = serde_json::from_slice(&output.stdout)

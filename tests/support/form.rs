@@ -18,12 +18,7 @@ const BOUNDARY: &str = "holdfast-form-boundary-5f1c7d3a";
 
 impl Client {
     /// Sends `file` to `bucket` with these fields and a policy that allows just them.
-    pub(crate) fn post_form(
-        &self,
-        bucket: &str,
-        fields: &[(String, String)],
-        file: &[u8],
-    ) -> Response {
+    pub fn post_form(&self, bucket: &str, fields: &[(String, String)], file: &[u8]) -> Response {
         let mut all = fields.to_vec();
         if !self.is_anonymous() {
             all.extend(self.signature_fields(bucket, fields));

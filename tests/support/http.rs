@@ -6,22 +6,22 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// No answer of the server may take longer.
-pub(crate) const ANSWER_DEADLINE: Duration = Duration::from_secs(90);
+pub const ANSWER_DEADLINE: Duration = Duration::from_secs(90);
 
 /// What came back.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Response {
+pub struct Response {
     /// The status code.
-    pub(crate) status: u16,
+    pub status: u16,
     /// The headers, names in lower case.
-    pub(crate) headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
     /// The whole body.
-    pub(crate) body: Vec<u8>,
+    pub body: Vec<u8>,
 }
 
 impl Response {
     /// The header `name` (in lower case).
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
             .find(|(found, _)| found == name)
@@ -29,27 +29,27 @@ impl Response {
     }
 
     /// The ETag without its quotes.
-    pub(crate) fn etag(&self) -> String {
+    pub fn etag(&self) -> String {
         let etag = self.header("etag").unwrap_or_default();
         etag.trim_matches('"').to_owned()
     }
 
     /// S3's error code, or nothing if the body is none.
-    pub(crate) fn code(&self) -> &str {
+    pub fn code(&self) -> &str {
         let text = std::str::from_utf8(&self.body).unwrap_or_default();
         let after = text.split_once("<Code>").map_or("", |(_, after)| after);
         after.split_once("</Code>").map_or("", |(code, _)| code)
     }
 
     /// The body as far as it can be shown.
-    pub(crate) fn shown(&self) -> String {
+    pub fn shown(&self) -> String {
         let text = String::from_utf8_lossy(&self.body[..self.body.len().min(600)]);
         format!("{} {text} {:?}", self.status, self.headers)
     }
 }
 
 /// Connects.
-pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(ANSWER_DEADLINE))?;
@@ -59,7 +59,7 @@ pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 
 /// Sends `request`, head and body, and reads the answer. A server may answer and close before it
 /// has taken the whole body: then its answer counts.
-pub(crate) fn exchange(address: SocketAddr, method: &str, request: &[u8]) -> io::Result<Response> {
+pub fn exchange(address: SocketAddr, method: &str, request: &[u8]) -> io::Result<Response> {
     let mut stream = connect(address)?;
     let sent = stream.write_all(request);
     match read_response(&mut BufReader::new(&stream), method) {
@@ -69,17 +69,13 @@ pub(crate) fn exchange(address: SocketAddr, method: &str, request: &[u8]) -> io:
 }
 
 /// A plain GET, without credentials.
-pub(crate) fn get(address: SocketAddr, path: &str) -> io::Result<Response> {
+pub fn get(address: SocketAddr, path: &str) -> io::Result<Response> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     exchange(address, "GET", request.as_bytes())
 }
 
 /// The same of a server that may stand still.
-pub(crate) fn get_within(
-    deadline: Duration,
-    address: SocketAddr,
-    path: &str,
-) -> io::Result<Response> {
+pub fn get_within(deadline: Duration, address: SocketAddr, path: &str) -> io::Result<Response> {
     let mut stream = connect(address)?;
     stream.set_read_timeout(Some(deadline))?;
     write!(
@@ -90,7 +86,7 @@ pub(crate) fn get_within(
 }
 
 /// Reads one answer to a request with `method`.
-pub(crate) fn read_response(reader: &mut impl BufRead, method: &str) -> io::Result<Response> {
+pub fn read_response(reader: &mut impl BufRead, method: &str) -> io::Result<Response> {
     loop {
         let response = read_head(reader)?;
         if response.status >= 200 {

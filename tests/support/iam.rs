@@ -8,14 +8,14 @@ use super::xml::Element;
 
 /// An IAM user and a client with its key.
 #[derive(Debug, Clone)]
-pub(crate) struct User {
-    pub(crate) arn: String,
-    pub(crate) client: Client,
+pub struct User {
+    pub arn: String,
+    pub client: Client,
 }
 
 impl User {
     /// The ARN that names the user's whole account in a policy.
-    pub(crate) fn account_arn(&self) -> String {
+    pub fn account_arn(&self) -> String {
         let (account, _) = self.arn.rsplit_once(':').expect("it is an ARN");
         format!("{account}:root")
     }
@@ -23,7 +23,7 @@ impl User {
 
 impl Server {
     /// Creates an account and returns a client with its root key.
-    pub(crate) fn create_account(&self, name: &str) -> Client {
+    pub fn create_account(&self, name: &str) -> Client {
         let key = self.admin_json(&["iam", "account", "create", name]);
         let half = |name: &str| key[name].as_str().expect("a new account has a key");
         self.client()
@@ -33,7 +33,7 @@ impl Server {
 
 impl Client {
     /// The same client with another key.
-    pub(crate) fn with_key(&self, access_key: &str, secret_key: &str) -> Self {
+    pub fn with_key(&self, access_key: &str, secret_key: &str) -> Self {
         self.signing(|signer| {
             access_key.clone_into(&mut signer.access_key);
             secret_key.clone_into(&mut signer.secret_key);
@@ -41,17 +41,17 @@ impl Client {
     }
 
     /// The same client without a key. It signs neither requests nor forms.
-    pub(crate) fn anonymous(&self) -> Self {
+    pub fn anonymous(&self) -> Self {
         self.with_key("", "")
     }
 
     /// Calls an IAM action that must succeed, and returns the response's root element.
-    pub(crate) fn iam(&self, action: &str, parameters: &[(&str, &str)]) -> Element {
+    pub fn iam(&self, action: &str, parameters: &[(&str, &str)]) -> Element {
         self.query_api(("iam", "2010-05-08"), action, parameters)
     }
 
     /// Calls an STS action that must succeed, and returns a client with its temporary key.
-    pub(crate) fn session(&self, action: &str, parameters: &[(&str, &str)]) -> Self {
+    pub fn session(&self, action: &str, parameters: &[(&str, &str)]) -> Self {
         let response = self.query_api(("sts", "2011-06-15"), action, parameters);
         let result = response.child(&format!("{action}Result"));
         let key = result
@@ -62,7 +62,7 @@ impl Client {
     }
 
     /// Creates a role that trusts its account, the first one, and returns its ARN.
-    pub(crate) fn create_role(&self, name: &str, statements: &[Value]) -> String {
+    pub fn create_role(&self, name: &str, statements: &[Value]) -> String {
         let trust = json!({"Effect": "Allow", "Principal": {"AWS": "100000000001"}, "Action": "sts:AssumeRole"});
         self.iam(
             "CreateRole",
@@ -86,7 +86,7 @@ impl Client {
     }
 
     /// A session of a role, with these statements as its session policy.
-    pub(crate) fn assume_role(&self, arn: &str, statements: &[Value]) -> Self {
+    pub fn assume_role(&self, arn: &str, statements: &[Value]) -> Self {
         let policy = policy_document(statements);
         self.session(
             "AssumeRole",
@@ -116,7 +116,7 @@ impl Client {
     }
 
     /// Creates a user with a key and no rights.
-    pub(crate) fn create_user(&self, name: &str) -> User {
+    pub fn create_user(&self, name: &str) -> User {
         let create = |kind: &str| {
             let response = self.iam(&format!("Create{kind}"), &[("UserName", name)]);
             let result = response.child(&format!("Create{kind}Result"));
@@ -131,7 +131,7 @@ impl Client {
     }
 
     /// Replaces the user's one inline policy.
-    pub(crate) fn put_user_policy(&self, user: &str, statements: &[Value]) {
+    pub fn put_user_policy(&self, user: &str, statements: &[Value]) {
         let parameters = [
             ("UserName", user),
             ("PolicyName", "test"),
@@ -141,13 +141,13 @@ impl Client {
     }
 
     /// Deletes that policy, which must exist.
-    pub(crate) fn delete_user_policy(&self, user: &str) {
+    pub fn delete_user_policy(&self, user: &str) {
         let parameters = [("UserName", user), ("PolicyName", "test")];
         self.iam("DeleteUserPolicy", &parameters);
     }
 
     /// The id that names the client's account in an ACL.
-    pub(crate) fn canonical_id(&self) -> String {
+    pub fn canonical_id(&self) -> String {
         let list = Element::parse(&self.expect(200, &Call::new("GET", "/")).body);
         let owner = list.child("Owner").expect("the list has an owner");
         owner.text_of("ID").to_owned()
@@ -155,6 +155,6 @@ impl Client {
 }
 
 /// A policy with these statements.
-pub(crate) fn policy_document(statements: &[Value]) -> String {
+pub fn policy_document(statements: &[Value]) -> String {
     json!({"Version": "2012-10-17", "Statement": statements}).to_string()
 }

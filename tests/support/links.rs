@@ -16,14 +16,14 @@ use super::server::binary;
 
 /// Where a link leads.
 #[derive(Debug, Clone)]
-pub(crate) enum End {
+pub enum End {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
 /// What does not pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cut {
+pub enum Cut {
     /// Nothing does.
     Everything,
     /// Requests arrive, and their answers do not.
@@ -32,9 +32,9 @@ pub(crate) enum Cut {
 
 /// One that listens for as long as the test process runs.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub struct Link {
     /// Where it is to be reached.
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// For whom it is cut.
     cuts: Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
@@ -45,7 +45,7 @@ const PING: &[u8] = b"S\0\0\0\x04";
 
 impl Link {
     /// Begins to pass on to `end` what arrives.
-    pub(crate) fn to(end: End) -> Self {
+    pub fn to(end: End) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port is free");
         let link = Self {
             listen: listener.local_addr().expect("it has an address"),
@@ -66,17 +66,17 @@ impl Link {
 
     /// How often a client of PostgreSQL has sent something. That leaves out the ping that a pool sends on a returned
     /// connection, for which no request waits.
-    pub(crate) fn round_trips(&self) -> u64 {
+    pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::SeqCst)
     }
 
     /// Cuts it for the process `pid`, until it is healed.
-    pub(crate) fn cut(&self, pid: u32, cut: Cut) {
+    pub fn cut(&self, pid: u32, cut: Cut) {
         self.cuts.lock().unwrap().push((pid, cut));
     }
 
     /// Makes it whole for everybody.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         self.cuts.lock().unwrap().clear();
     }
 }

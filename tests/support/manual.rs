@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use super::server::{ACCESS_KEY, SECRET_KEY, Server, binary, free_address, root_folder};
 
 /// The fenced blocks of a Markdown file that a test has not taken yet.
-pub(crate) struct Page {
+pub struct Page {
     path: String,
     blocks: Vec<Block>,
 }
@@ -24,8 +24,8 @@ struct Block {
 
 impl Page {
     /// `path` is relative to the repository, such as `docs/regions.md`.
-    pub(crate) fn read(path: &str) -> Self {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+    pub fn read(path: &str) -> Self {
+        let file = Path::new(crate::ROOT).join(path);
         let text = fs::read_to_string(file).expect("the page exists");
         let (mut blocks, mut heading) = (Vec::new(), "");
         let mut lines = text.lines();
@@ -47,7 +47,7 @@ impl Page {
     }
 
     /// Takes the next `sh` or `console` block under `heading` and returns its commands.
-    pub(crate) fn commands(&mut self, heading: &str) -> String {
+    pub fn commands(&mut self, heading: &str) -> String {
         let mut blocks = self.blocks.iter();
         let found = blocks.position(|block| block.heading == heading && block.has_commands());
         let at =
@@ -57,7 +57,7 @@ impl Page {
 
     /// Takes the next block of commands under `heading` without running it. Its commands must start with
     /// `starts`, one for one. Say in a comment which other test runs them.
-    pub(crate) fn skip(&mut self, heading: &str, starts: &[&str]) {
+    pub fn skip(&mut self, heading: &str, starts: &[&str]) {
         let commands = self.commands(heading).replace("\\\n", "");
         let is_command = |line: &&str| !line.is_empty() && !line.starts_with('#');
         let lines: Vec<&str> = commands.lines().filter(is_command).collect();
@@ -105,7 +105,7 @@ impl Block {
 
 /// Runs commands in a folder of its own, with the binary under test as `holdfast`. Each run is a new bash that
 /// stops at the first failure: files carry over to the next run, variables do not.
-pub(crate) struct Shell {
+pub struct Shell {
     root: PathBuf,
     variables: Vec<(String, String)>,
     replacements: Vec<(String, String)>,
@@ -113,7 +113,7 @@ pub(crate) struct Shell {
 
 impl Shell {
     /// A shell without keys or endpoints.
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let root = root_folder().join(format!("{name}-shell-{}", free_address().port()));
         fs::remove_dir_all(&root).ok();
         for folder in ["bin", "home"] {
@@ -132,7 +132,7 @@ impl Shell {
     }
 
     /// A shell in which `holdfast admin` and `aws` reach `server` with the root key.
-    pub(crate) fn of(name: &str, server: &Server) -> Self {
+    pub fn of(name: &str, server: &Server) -> Self {
         Self::new(name)
             .with_variable(
                 "HOLDFAST_ADMIN_ENDPOINT",
@@ -146,20 +146,20 @@ impl Shell {
             .with_variable("AWS_DEFAULT_REGION", "us-east-1")
     }
 
-    pub(crate) fn with_variable(mut self, name: &str, value: &str) -> Self {
+    pub fn with_variable(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// Replaces `printed` in every command, for a port or a path that a test can't use.
-    pub(crate) fn replacing(mut self, printed: &str, used: &str) -> Self {
+    pub fn replacing(mut self, printed: &str, used: &str) -> Self {
         self.replacements
             .push((printed.to_owned(), used.to_owned()));
         self
     }
 
     /// Puts a bash script on the `PATH` as the program `name`.
-    pub(crate) fn with_program(self, name: &str, script: &str) -> Self {
+    pub fn with_program(self, name: &str, script: &str) -> Self {
         let file = self.root.join("bin").join(name);
         // Never write through the link to the binary.
         fs::remove_file(&file).ok();
@@ -169,12 +169,12 @@ impl Shell {
     }
 
     /// The working folder of the commands.
-    pub(crate) fn folder(&self) -> PathBuf {
+    pub fn folder(&self) -> PathBuf {
         self.root.join("home")
     }
 
     /// The bash that would run `commands`, for commands that must fail or that keep running.
-    pub(crate) fn command(&self, commands: &str) -> Command {
+    pub fn command(&self, commands: &str) -> Command {
         let replace =
             |text: String, (printed, used): &(String, String)| text.replace(printed, used);
         let script = self.replacements.iter().fold(commands.to_owned(), replace);
@@ -204,7 +204,7 @@ impl Shell {
     }
 
     /// Runs `commands`, which must all succeed, and returns their standard output.
-    pub(crate) fn run(&self, commands: &str) -> String {
+    pub fn run(&self, commands: &str) -> String {
         let output = self.command(commands).output().expect("bash starts");
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -17,13 +17,12 @@ use super::http::{self, Response};
 use super::postgres::{as_user, command, new_folder, programs};
 use super::server::free_address;
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PASSWORD: &str = "of-a-test";
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// See the module.
 #[derive(Debug)]
-pub(crate) struct Patroni {
+pub struct Patroni {
     folder: PathBuf,
     etcds: Vec<Program>,
     servers: Vec<Server>,
@@ -51,7 +50,7 @@ struct Program {
 impl Patroni {
     /// Starts all of them and waits until two standbys follow a leader; `None`, and a word about it, where
     /// the programs are not installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         let (Some(etcd), Some(packages), Some(programs)) = (etcd(), packages(), programs()) else {
             println!(
                 "skipped: it needs PostgreSQL, Patroni and etcd, which `tests/run cluster` installs"
@@ -127,18 +126,18 @@ impl Patroni {
     }
 
     /// Starts whatever does not run.
-    pub(crate) fn start_again(&mut self) {
+    pub fn start_again(&mut self) {
         self.etcds.iter_mut().for_each(Program::start);
         self.servers.iter_mut().for_each(|it| it.patroni.start());
     }
 
     /// Kills so many etcd.
-    pub(crate) fn kill_etcds(&mut self, count: usize) {
+    pub fn kill_etcds(&mut self, count: usize) {
         self.etcds.iter_mut().take(count).for_each(Program::kill);
     }
 
     /// The address of the database, which names all servers.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         let hosts: Vec<String> = self
             .servers
             .iter()
@@ -161,7 +160,7 @@ impl Patroni {
     }
 
     /// The number of the server that leads, as far as Patroni knows.
-    pub(crate) fn leader(&self) -> Option<usize> {
+    pub fn leader(&self) -> Option<usize> {
         let members = self.members();
         let leads = members.iter().find(|it| it["role"] == "leader")?;
         let port = leads["port"].as_u64()?;
@@ -182,7 +181,7 @@ impl Patroni {
     }
 
     /// Waits until two servers follow the third, and its commits wait for one of them.
-    pub(crate) fn await_standbys(&self) {
+    pub fn await_standbys(&self) {
         self.wait_until("two standbys follow a leader", || {
             let members = self.members();
             let follow = members.iter().filter(|it| it["role"] == "quorum_standby");
@@ -191,14 +190,14 @@ impl Patroni {
     }
 
     /// Waits until another server leads; its number.
-    pub(crate) fn await_leader_after(&self, former: usize) -> usize {
+    pub fn await_leader_after(&self, former: usize) -> usize {
         let leads = || self.leader().filter(|&it| it != former);
         self.wait_until("another server leads", || leads().is_some());
         leads().expect("it was there just now")
     }
 
     /// Has the leader hand over to another server, as before maintenance.
-    pub(crate) fn switch_over(&self) {
+    pub fn switch_over(&self) {
         let leader = self.leader().expect("there is a leader");
         let body = format!("{{\"leader\": \"db{}\"}}", leader + 1);
         let request = format!(
@@ -215,12 +214,12 @@ impl Patroni {
     }
 
     /// Sends the Patroni of a server a signal; the server itself goes on.
-    pub(crate) fn signal(&self, server: usize, signal: &str) {
+    pub fn signal(&self, server: usize, signal: &str) {
         self.servers[server].patroni.signal(signal);
     }
 
     /// Stops the standbys, and waits until the leader's commits wait for whoever comes.
-    pub(crate) fn stop_standbys(&mut self) {
+    pub fn stop_standbys(&mut self) {
         let leader = self.leader().expect("there is a leader");
         let standbys = (0..self.servers.len()).filter(|&it| it != leader);
         for standby in standbys {
@@ -234,7 +233,7 @@ impl Patroni {
     }
 
     /// Takes a copy of the leader's log, as a backup does, until it is dropped. It counts as a standby.
-    pub(crate) fn copy_log(&self) -> LogCopy {
+    pub fn copy_log(&self) -> LogCopy {
         let leader = self.leader().expect("there is a leader");
         let folder = self.folder.join("log-copy");
         fs::create_dir(&folder).expect("a folder can be made");
@@ -291,7 +290,7 @@ impl Patroni {
 
 /// A copy of the log that is being taken.
 #[derive(Debug)]
-pub(crate) struct LogCopy(Child);
+pub struct LogCopy(Child);
 
 impl Drop for LogCopy {
     fn drop(&mut self) {
@@ -384,7 +383,7 @@ fn etcds(program: &Path, folder: &Path) -> Vec<(Program, SocketAddr)> {
 
 /// Writes the configuration of `docker/cluster` with the places of a test.
 fn write_config(folder: &Path) {
-    let given = Path::new(ROOT).join("docker/cluster");
+    let given = Path::new(crate::ROOT).join("docker/cluster");
     let script = folder.join("make-database.sh");
     fs::copy(given.join("make-database.sh"), &script).expect("a file can be copied");
     let text = fs::read_to_string(given.join("patroni.yaml")).expect("it can be read");
@@ -424,18 +423,18 @@ fn ending(as_user: &[String], programs: &Path, folder: &Path) -> Child {
 
 /// Where `tests/run` has put Patroni's interpreter.
 fn python() -> PathBuf {
-    let python = Path::new(ROOT).join("target/venv-patroni/bin/python");
+    let python = Path::new(crate::ROOT).join("target/venv-patroni/bin/python");
     fs::canonicalize(&python).unwrap_or(python)
 }
 
 fn packages() -> Option<PathBuf> {
-    let versions = fs::read_dir(Path::new(ROOT).join("target/venv-patroni/lib")).ok()?;
+    let versions = fs::read_dir(Path::new(crate::ROOT).join("target/venv-patroni/lib")).ok()?;
     let mut packages = versions.flatten().map(|it| it.path().join("site-packages"));
     packages.find(|it| it.join("patroni").exists())
 }
 
 fn etcd() -> Option<PathBuf> {
-    let own = Path::new(ROOT).join("target/etcd/usr/bin/etcd");
+    let own = Path::new(crate::ROOT).join("target/etcd/usr/bin/etcd");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut all = std::env::split_paths(&path).map(|it| it.join("etcd"));
     own.exists()

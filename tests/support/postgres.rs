@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// The server of this test process.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     folder: PathBuf,
     programs: PathBuf,
     port: u16,
@@ -21,17 +21,17 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts one; `None` where PostgreSQL is not installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         Self::start_in(new_folder("pg"), &[])
     }
 
     /// The same in this new folder, with variables in its environment.
-    pub(crate) fn start_in(folder: PathBuf, environment: &[(&str, String)]) -> Option<Self> {
+    pub fn start_in(folder: PathBuf, environment: &[(&str, String)]) -> Option<Self> {
         Self::start_with(folder, environment, 5432, "")
     }
 
     /// The same on this port, with further arguments for `postgres`.
-    pub(crate) fn start_with(
+    pub fn start_with(
         folder: PathBuf,
         environment: &[(&str, String)],
         port: u16,
@@ -93,14 +93,14 @@ impl Server {
     }
 
     /// Runs one of PostgreSQL's programs against it; whether it succeeded.
-    pub(crate) fn run(&self, program: &str, arguments: &[&str]) -> bool {
+    pub fn run(&self, program: &str, arguments: &[&str]) -> bool {
         let mut command = self.client(program);
         let status = command.args(arguments).stdout(Stdio::null()).status();
         status.unwrap().success()
     }
 
     /// One of PostgreSQL's programs, set to connect to it.
-    pub(crate) fn client(&self, program: &str) -> Command {
+    pub fn client(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
         command
             .arg("-h")
@@ -111,16 +111,12 @@ impl Server {
     }
 
     /// Its socket.
-    #[allow(
-        dead_code,
-        reason = "not every test that includes this file passes connections on"
-    )]
-    pub(crate) fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.folder.join(".s.PGSQL.5432")
     }
 
     /// The address of a database, for a client that calls itself `application`.
-    pub(crate) fn url(&self, database: &str, application: &str) -> String {
+    pub fn url(&self, database: &str, application: &str) -> String {
         format!(
             "postgres://holdfast@localhost/{database}?host={}&application_name={application}",
             self.folder.display()
@@ -129,7 +125,7 @@ impl Server {
 }
 
 /// An empty folder of this process, in memory where there is such a place.
-pub(crate) fn new_folder(what: &str) -> PathBuf {
+pub fn new_folder(what: &str) -> PathBuf {
     static MADE: AtomicUsize = AtomicUsize::new(0);
     let number = MADE.fetch_add(1, Ordering::SeqCst);
     let base = if Path::new("/dev/shm").is_dir() {
@@ -147,7 +143,7 @@ pub(crate) fn new_folder(what: &str) -> PathBuf {
 }
 
 /// The folder of PostgreSQL's programs: Debian's, newest version first, or one in PATH.
-pub(crate) fn programs() -> Option<PathBuf> {
+pub fn programs() -> Option<PathBuf> {
     let debian = std::fs::read_dir("/usr/lib/postgresql");
     let debian = debian.into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = debian.map(|entry| entry.path().join("bin")).collect();
@@ -159,7 +155,7 @@ pub(crate) fn programs() -> Option<PathBuf> {
 
 /// The words that make a program run as `postgres` where we are root, which the server refuses to
 /// be; the folder is given to that user.
-pub(crate) fn as_user(folder: &Path) -> Vec<String> {
+pub fn as_user(folder: &Path) -> Vec<String> {
     let uid = Command::new("id").arg("-u").output().unwrap();
     if String::from_utf8_lossy(&uid.stdout).trim() != "0" {
         return Vec::new();
@@ -181,7 +177,7 @@ pub(crate) fn as_user(folder: &Path) -> Vec<String> {
     .to_vec()
 }
 
-pub(crate) fn command(as_user: &[String], program: &Path) -> Command {
+pub fn command(as_user: &[String], program: &Path) -> Command {
     match as_user {
         [] => Command::new(program),
         [first, rest @ ..] => {
@@ -195,7 +191,7 @@ pub(crate) fn command(as_user: &[String], program: &Path) -> Command {
 /// Two servers, of which one leads and the other is its synchronous standby. Each is in a folder of its
 /// own, `0` or `1`, with its socket beside its data. A third one is there only after [`Pair::usurp`].
 #[derive(Debug)]
-pub(crate) struct Pair {
+pub struct Pair {
     folder: PathBuf,
     programs: PathBuf,
     as_user: Vec<String>,
@@ -211,13 +207,9 @@ const PAIR: &str = "listen_addresses = ''\nmax_connections = 200\nautovacuum = o
      deadlock_timeout = 100ms\nsynchronous_standby_names = '*'\nwal_retrieve_retry_interval = 100ms\n\
      dynamic_shared_memory_type = mmap\n";
 
-#[allow(
-    dead_code,
-    reason = "not every test that includes this file needs two servers"
-)]
 impl Pair {
     /// Starts them; `None` where PostgreSQL is not installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         let programs = programs()?;
         let folder = new_folder("pair");
         for server in ["0", "1", "2"] {
@@ -264,7 +256,7 @@ impl Pair {
     }
 
     /// The folder of a server's socket.
-    pub(crate) fn socket(&self, server: usize) -> String {
+    pub fn socket(&self, server: usize) -> String {
         self.folder.join(server.to_string()).display().to_string()
     }
 
@@ -306,17 +298,17 @@ impl Pair {
     }
 
     /// Stops the standby: commits wait from now on.
-    pub(crate) fn stop_standby(&self) {
+    pub fn stop_standby(&self) {
         self.end(self.standby()).unwrap();
     }
 
     /// Starts the standby again, which catches up and confirms the commits that wait.
-    pub(crate) fn start_standby(&self) {
+    pub fn start_standby(&self) {
         self.begin(self.standby());
     }
 
     /// Kills the leader, as `kill -9` does.
-    pub(crate) fn kill_leader(&self) {
+    pub fn kill_leader(&self) {
         let pid = Path::new(&self.data(self.leader())).join("postmaster.pid");
         let pid = std::fs::read_to_string(pid).unwrap();
         let mut kill = Command::new("kill");
@@ -325,7 +317,7 @@ impl Pair {
     }
 
     /// Makes the standby the leader, which has none itself then. The former leader must be dead.
-    pub(crate) fn promote(&self) {
+    pub fn promote(&self) {
         let standby = self.standby();
         self.does("pg_ctl", &["-D", &self.data(standby), "-w", "promote"]);
         self.leader.store(standby, Ordering::SeqCst);
@@ -333,13 +325,13 @@ impl Pair {
 
     /// Makes the standby the leader while the former one lives and does not know it. The new one has a
     /// standby that no address names.
-    pub(crate) fn usurp(&self) {
+    pub fn usurp(&self) {
         self.promote();
         self.copy_leader_to(THIRD);
     }
 
     /// Makes the other server a standby again, as a copy of the leader.
-    pub(crate) fn copy_leader(&self) {
+    pub fn copy_leader(&self) {
         self.copy_leader_to(self.standby());
     }
 
@@ -354,7 +346,7 @@ impl Pair {
     }
 
     /// Has the standby confirm what the leader commits, and not show it.
-    pub(crate) fn pause_standby(&self) {
+    pub fn pause_standby(&self) {
         self.ask_standby("SELECT pg_wal_replay_pause()").unwrap();
         // Before PostgreSQL 14 there is no such state to wait for.
         while self
@@ -364,12 +356,12 @@ impl Pair {
     }
 
     /// Lets the standby replay again.
-    pub(crate) fn resume_standby(&self) {
+    pub fn resume_standby(&self) {
         self.ask_standby("SELECT pg_wal_replay_resume()").unwrap();
     }
 
     /// Sets the leader's `synchronous_standby_names`, and waits for the reload.
-    pub(crate) fn set_standby_names(&self, names: &str) {
+    pub fn set_standby_names(&self, names: &str) {
         let set = format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'");
         self.sql("postgres", &set);
         self.sql("postgres", "SELECT pg_reload_conf()");
@@ -378,7 +370,7 @@ impl Pair {
 
     /// After [`Pair::usurp`]: makes the former leader a standby that is stuck on the old timeline, at a higher
     /// LSN than the new leader's.
-    pub(crate) fn restart_diverged(&self) {
+    pub fn restart_diverged(&self) {
         let lsn = self.sql("postgres", "SELECT pg_current_wal_lsn()");
         let is_ahead = format!("SELECT pg_current_wal_lsn() - '{lsn}' > 1000000");
         while self.ask_standby(&is_ahead).unwrap() != "t" {
@@ -391,7 +383,7 @@ impl Pair {
     }
 
     /// Brings both back to what they were at the start, whatever was done to them.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         let _ = self.end(THIRD);
         let were_three = std::fs::remove_dir_all(self.data(THIRD)).is_ok();
         let _ = self.ask_standby("SELECT pg_wal_replay_resume()");
@@ -411,17 +403,17 @@ impl Pair {
     }
 
     /// What the leader answers to a statement, without any help of the product.
-    pub(crate) fn sql(&self, database: &str, statement: &str) -> String {
+    pub fn sql(&self, database: &str, statement: &str) -> String {
         self.ask(database, statement).unwrap()
     }
 
     /// The same, of a leader that may be away.
-    pub(crate) fn ask(&self, database: &str, statement: &str) -> Result<String, String> {
+    pub fn ask(&self, database: &str, statement: &str) -> Result<String, String> {
         self.ask_server(self.leader(), database, statement)
     }
 
     /// What the standby answers.
-    pub(crate) fn ask_standby(&self, statement: &str) -> Result<String, String> {
+    pub fn ask_standby(&self, statement: &str) -> Result<String, String> {
         self.ask_server(self.standby(), "postgres", statement)
     }
 
@@ -440,21 +432,21 @@ impl Pair {
     }
 
     /// The address of a database, which names both servers.
-    pub(crate) fn url(&self, database: &str) -> String {
+    pub fn url(&self, database: &str) -> String {
         let (one, other) = (self.socket(0), self.socket(1));
         format!("postgres://holdfast@localhost/{database}?host={one},{other}")
     }
 
     /// The address of a database that names the leader alone. Commits then wait for the standby to flush
     /// them, not to replay them, so it can lag.
-    pub(crate) fn leader_url(&self, database: &str) -> String {
+    pub fn leader_url(&self, database: &str) -> String {
         let leader = self.socket(self.leader());
         format!("postgres://holdfast@localhost/{database}?host={leader}")
     }
 
     /// The address of a database that names one place, as behind a load balancer. [`Pair::lead_to_leader`]
     /// and [`Pair::lead_to_standby`] say where it leads.
-    pub(crate) fn balanced_url(&self, database: &str, application: &str) -> String {
+    pub fn balanced_url(&self, database: &str, application: &str) -> String {
         let place = self.folder.join("balanced").display().to_string();
         format!(
             "postgres://holdfast@localhost/{database}?host={place}&application_name={application}"
@@ -462,12 +454,12 @@ impl Pair {
     }
 
     /// See [`Pair::balanced_url`].
-    pub(crate) fn lead_to_leader(&self) {
+    pub fn lead_to_leader(&self) {
         self.lead_to(self.leader());
     }
 
     /// See [`Pair::balanced_url`].
-    pub(crate) fn lead_to_standby(&self) {
+    pub fn lead_to_standby(&self) {
         self.lead_to(self.standby());
     }
 

@@ -16,9 +16,9 @@ use super::http::{self, Response};
 use super::postgres::{self, Pair};
 
 /// The root key that test servers are given.
-pub(crate) const ACCESS_KEY: &str = "HOLDFASTTESTKEY";
+pub const ACCESS_KEY: &str = "HOLDFASTTESTKEY";
 /// Its secret half.
-pub(crate) const SECRET_KEY: &str = "a-secret-that-only-the-tests-know";
+pub const SECRET_KEY: &str = "a-secret-that-only-the-tests-know";
 
 /// A server that did not come up by now is broken.
 const START_DEADLINE: Duration = Duration::from_secs(60);
@@ -33,13 +33,13 @@ const RESERVED_PORTS: usize = 200;
 /// be a whole cluster: then what is asked of it goes to the gateways, and what is done to it is done to
 /// all processes.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     /// Everything of this test: data, log.
     folder: PathBuf,
     /// Where S3 is served.
-    pub(crate) s3: SocketAddr,
+    pub s3: SocketAddr,
     /// Where the admin API is.
-    pub(crate) admin: SocketAddr,
+    pub admin: SocketAddr,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     child: Option<Child>,
@@ -48,14 +48,14 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts the default: six drives, 4+2.
-    pub(crate) fn start(name: &str) -> Self {
+    pub fn start(name: &str) -> Self {
         let mut server = Self::prepare(name);
         server.restart();
         server
     }
 
     /// As `start`, but does not start it yet.
-    pub(crate) fn prepare(name: &str) -> Self {
+    pub fn prepare(name: &str) -> Self {
         let s3 = free_address();
         let folder = root_folder().join(format!("{name}-{}", s3.port()));
         fs::remove_dir_all(&folder).ok();
@@ -81,7 +81,7 @@ impl Server {
     }
 
     /// With its metadata in a PostgreSQL database of its own, from the next start on.
-    pub(crate) fn on_postgres(self) -> Self {
+    pub fn on_postgres(self) -> Self {
         let database = self.database();
         postgres().run("dropdb", &["--force", "--if-exists", &database]);
         assert!(
@@ -93,14 +93,14 @@ impl Server {
     }
 
     /// With its metadata in its data folder, whatever the other test servers have.
-    pub(crate) fn on_sqlite(mut self) -> Self {
+    pub fn on_sqlite(mut self) -> Self {
         self.environment.retain(|(name, _)| name != METADATA_URL);
         self.cluster = None;
         self
     }
 
     /// As a cluster of several processes, from the first start on.
-    pub(crate) fn in_cluster(self) -> Self {
+    pub fn in_cluster(self) -> Self {
         let mut server = self.on_postgres();
         let cluster = Cluster::prepare(&server.folder);
         let front = cluster.all(Role::Gateway).next().expect("there is one");
@@ -116,7 +116,7 @@ impl Server {
 
     /// As a cluster around drives that this store has had alone: its metadata is to be moved there before the
     /// first start.
-    pub(crate) fn around_its_drives(mut self, count: usize) -> Self {
+    pub fn around_its_drives(mut self, count: usize) -> Self {
         let drives = (1..=count).map(|number| self.drive(number)).collect();
         let keys = self.data().join("master-keys");
         let cluster = Cluster::around(&self.folder, drives, &keys);
@@ -128,7 +128,7 @@ impl Server {
 
     /// Lets what its processes send to nodes and to the database be cut off. To be said of a cluster that
     /// was never started.
-    pub(crate) fn with_links(mut self) -> Self {
+    pub fn with_links(mut self) -> Self {
         let listen = self.cluster().link(postgres().socket());
         let url = self.variable(METADATA_URL);
         let database = url.split(['/', '?']).nth(3).expect("a URL names one");
@@ -137,26 +137,26 @@ impl Server {
     }
 
     /// With its metadata in a database of these two servers, which names it.
-    pub(crate) fn on_pair(self, pair: &Pair) -> Self {
+    pub fn on_pair(self, pair: &Pair) -> Self {
         let database = self.database();
         pair.sql("postgres", &format!("CREATE DATABASE {database}"));
         self.on_database(&pair.url(&database))
     }
 
     /// With its metadata in the database of this address, from the next start on.
-    pub(crate) fn on_database(mut self, url: &str) -> Self {
+    pub fn on_database(mut self, url: &str) -> Self {
         self.environment.retain(|(name, _)| name != METADATA_URL);
         self.with_environment(METADATA_URL, url)
     }
 
     /// Whether it is a cluster.
-    pub(crate) fn is_cluster(&self) -> bool {
+    pub fn is_cluster(&self) -> bool {
         self.cluster.is_some()
     }
 
     /// By how much its time may differ from this machine's: over PostgreSQL it is the database's, which is
     /// known to half of a round trip (`metadata/src/engine/database_clock.rs`).
-    pub(crate) fn clock_off_ms(&self) -> u64 {
+    pub fn clock_off_ms(&self) -> u64 {
         let is_on_postgres = self
             .environment
             .iter()
@@ -165,28 +165,28 @@ impl Server {
     }
 
     /// The processes of a cluster.
-    pub(crate) fn cluster(&mut self) -> &mut Cluster {
+    pub fn cluster(&mut self) -> &mut Cluster {
         self.cluster.as_mut().expect("it is a cluster")
     }
 
     /// The name of its PostgreSQL database.
-    pub(crate) fn database(&self) -> String {
+    pub fn database(&self) -> String {
         format!("test_{}", self.s3.port())
     }
 
     /// A variable that it is started with.
-    pub(crate) fn variable(&self, name: &str) -> String {
+    pub fn variable(&self, name: &str) -> String {
         let found = self.environment.iter().find(|(set, _)| set == name);
         found.expect("it is set").1.clone()
     }
 
     /// The variables that it is started with, beside its root key.
-    pub(crate) fn environment(&self) -> impl Iterator<Item = (String, String)> {
+    pub fn environment(&self) -> impl Iterator<Item = (String, String)> {
         self.environment.clone().into_iter()
     }
 
     /// With further command line arguments, from the next start on.
-    pub(crate) fn with_arguments(mut self, arguments: &[&str]) -> Self {
+    pub fn with_arguments(mut self, arguments: &[&str]) -> Self {
         self.arguments
             .extend(arguments.iter().map(|&argument| argument.to_owned()));
         self
@@ -194,7 +194,7 @@ impl Server {
 
     /// With this layout from its first start on, and with so many drives unless it is a cluster, which has
     /// those of its nodes.
-    pub(crate) fn with_layout(self, drives: &str, layout: &str) -> Self {
+    pub fn with_layout(self, drives: &str, layout: &str) -> Self {
         if self.is_cluster() {
             return self.with_config(&format!("[cluster]\nlayout = \"{layout}\"\n"));
         }
@@ -202,13 +202,13 @@ impl Server {
     }
 
     /// With a variable in its environment, from the next start on.
-    pub(crate) fn with_environment(mut self, name: &str, value: &str) -> Self {
+    pub fn with_environment(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// With a configuration file of this text, from the next start on.
-    pub(crate) fn with_config(self, text: &str) -> Self {
+    pub fn with_config(self, text: &str) -> Self {
         let file = self.folder.join("holdfast.toml");
         fs::write(&file, text).expect("a configuration can be written");
         let file = file.display().to_string();
@@ -216,23 +216,23 @@ impl Server {
     }
 
     /// The configuration file that it is started with, if any.
-    pub(crate) fn config(&self) -> Option<&str> {
+    pub fn config(&self) -> Option<&str> {
         let at = self.arguments.iter().position(|word| word == "--config")?;
         self.arguments.get(at + 1).map(String::as_str)
     }
 
     /// The data folder.
-    pub(crate) fn data(&self) -> PathBuf {
+    pub fn data(&self) -> PathBuf {
         self.folder.join("data")
     }
 
     /// The folder of drive `number`, counted from 1.
-    pub(crate) fn drive(&self, number: usize) -> PathBuf {
+    pub fn drive(&self, number: usize) -> PathBuf {
         self.data().join("drives").join(format!("{number:02}"))
     }
 
     /// A client with the root key.
-    pub(crate) fn client(&self) -> Client {
+    pub fn client(&self) -> Client {
         let client = Client::new(self.s3, ACCESS_KEY, SECRET_KEY);
         let Some(cluster) = &self.cluster else {
             return client;
@@ -242,7 +242,7 @@ impl Server {
     }
 
     /// A client that asks one gateway of a cluster alone.
-    pub(crate) fn client_of(&self, gateway: &str) -> Client {
+    pub fn client_of(&self, gateway: &str) -> Client {
         let cluster = self.cluster.as_ref().expect("it is a cluster");
         let mut gateways = cluster.all(Role::Gateway);
         let gateway = gateways.find(|it| it.name == gateway);
@@ -251,17 +251,17 @@ impl Server {
     }
 
     /// The process id.
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("the server runs").id()
     }
 
     /// Starts it (again) and waits until it is ready.
-    pub(crate) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         self.restart_until(Self::is_ready);
     }
 
     /// Whether it serves, with all drives that it should have.
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         match &self.cluster {
             Some(cluster) => cluster.is_ready(),
             None => self.admin_get("/readyz").is_ok_and(|r| r.status == 200),
@@ -269,13 +269,13 @@ impl Server {
     }
 
     /// Starts it (again) and waits until `is_ready` says so.
-    pub(crate) fn restart_until(&mut self, is_ready: impl FnMut(&Self) -> bool) {
+    pub fn restart_until(&mut self, is_ready: impl FnMut(&Self) -> bool) {
         self.spawn();
         self.wait_until("it is ready", START_DEADLINE, is_ready);
     }
 
     /// Starts it and waits until it answers at all: with drives away it may not be ready.
-    pub(crate) fn restart_degraded(&mut self) {
+    pub fn restart_degraded(&mut self) {
         self.spawn();
         self.wait_until("it is alive", START_DEADLINE, |server| {
             server.admin_get("/healthz").is_ok_and(|r| r.status == 200)
@@ -284,7 +284,7 @@ impl Server {
     }
 
     /// Starts it where it must refuse to; what it said.
-    pub(crate) fn start_refused(&mut self) -> String {
+    pub fn start_refused(&mut self) -> String {
         let said_before = self.log().len();
         self.spawn();
         let mut child = self.child.take().expect("it was started");
@@ -333,7 +333,7 @@ impl Server {
 
     /// Waits until `holds`, or fails with the end of the log. The deadline is for a machine with
     /// nothing else to do; a slow one that runs other tests beside this may take thrice as long.
-    pub(crate) fn wait_until(
+    pub fn wait_until(
         &mut self,
         what: &str,
         deadline: Duration,
@@ -374,7 +374,7 @@ impl Server {
     }
 
     /// `kill -9`.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(cluster) = &mut self.cluster {
             cluster.kill();
         }
@@ -385,7 +385,7 @@ impl Server {
     }
 
     /// Asks it to stop, and waits for it to do so; true if it says that all went well.
-    pub(crate) fn stop(&mut self) -> bool {
+    pub fn stop(&mut self) -> bool {
         if let Some(cluster) = &mut self.cluster {
             return cluster.stop();
         }
@@ -398,7 +398,7 @@ impl Server {
 
     /// A GET of the admin listener, without credentials. The metrics of a cluster are those of its workers
     /// and gateways, one page after the other.
-    pub(crate) fn admin_get(&self, path: &str) -> std::io::Result<Response> {
+    pub fn admin_get(&self, path: &str) -> std::io::Result<Response> {
         if let Some(cluster) = self.cluster.as_ref().filter(|_| path == "/metrics") {
             return cluster.metrics();
         }
@@ -406,7 +406,7 @@ impl Server {
     }
 
     /// The most memory that the process ever held, in KiB.
-    pub(crate) fn peak_memory_kib(&self) -> u64 {
+    pub fn peak_memory_kib(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))
             .expect("the process can be looked at");
         status
@@ -417,7 +417,7 @@ impl Server {
     }
 
     /// All that it ever said.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         match &self.cluster {
             Some(cluster) => cluster.log(),
             None => fs::read_to_string(self.folder.join("log")).unwrap_or_default(),
@@ -425,7 +425,7 @@ impl Server {
     }
 
     /// The last lines of the log.
-    pub(crate) fn log_end(&self) -> String {
+    pub fn log_end(&self) -> String {
         if let Some(cluster) = &self.cluster {
             return cluster.log_ends();
         }
@@ -460,28 +460,36 @@ pub(super) const METADATA_URL: &str = "HOLDFAST_METADATA_URL";
 
 /// The PostgreSQL server of this test process. With `HOLDFAST_TEST_METADATA=postgres` every test server
 /// has its metadata there; with `cluster` each is a cluster besides.
-pub(crate) fn postgres() -> &'static postgres::Server {
+pub fn postgres() -> &'static postgres::Server {
     static POSTGRES: OnceLock<postgres::Server> = OnceLock::new();
     let start = || postgres::Server::start().expect("PostgreSQL is installed");
     POSTGRES.get_or_init(start)
 }
 
 /// The binary that was built with the tests, or another one that is to be put to the same test.
-pub(crate) fn binary() -> PathBuf {
+pub fn binary() -> PathBuf {
     match std::env::var_os("HOLDFAST_BINARY") {
         Some(path) => path.into(),
-        None => env!("CARGO_BIN_EXE_holdfast").into(),
+        None => profile_folder().join("holdfast"),
     }
 }
 
-/// Where test folders are: on a disk, because fsync on a RAM disk proves nothing.
+/// `target/debug` or its like. Test programs are in `deps` below it.
+fn profile_folder() -> PathBuf {
+    let program = std::env::current_exe().expect("a test program has a path");
+    let folder = program.ancestors().nth(2);
+    folder.expect("it is below Cargo's target folder").into()
+}
+
+/// Where test folders are. `tests/run` names a RAM disk for the parts that don't test durability.
 pub(super) fn root_folder() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join("e2e")
+    let on_disk = || profile_folder().with_file_name("tmp").join("e2e");
+    std::env::var_os("HOLDFAST_TEST_FOLDER").map_or_else(on_disk, PathBuf::from)
 }
 
 /// An address that nobody listens on. While it is among this process's latest [`RESERVED_PORTS`], the UDP port
 /// of the same number is held, so that no other test process hands it out when its server is down.
-pub(crate) fn free_address() -> SocketAddr {
+pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let own = (std::process::id() as u16).wrapping_mul(37);

@@ -9,29 +9,29 @@ use super::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 
 /// What a verification said.
 #[derive(Debug)]
-pub(crate) struct Verified {
+pub struct Verified {
     /// Whether it ended well: nothing is broken.
-    pub(crate) clean: bool,
+    pub clean: bool,
     /// Its report.
-    pub(crate) report: Value,
+    pub report: Value,
 }
 
 impl Verified {
     /// How many findings of an invariant there are among those that are broken.
-    pub(crate) fn broken(&self, invariant: &str) -> u64 {
+    pub fn broken(&self, invariant: &str) -> u64 {
         self.report["broken"]["count"][invariant]
             .as_u64()
             .unwrap_or(0)
     }
 
     /// How many blobs have less redundancy than they should.
-    pub(crate) fn degraded(&self) -> u64 {
+    pub fn degraded(&self) -> u64 {
         let count = self.report["degraded"]["count"].as_object();
         count.map_or(0, |count| count.values().filter_map(Value::as_u64).sum())
     }
 
     /// Fails the test unless nothing is broken and redundancy is full.
-    pub(crate) fn assert_whole(&self, when: &str) {
+    pub fn assert_whole(&self, when: &str) {
         assert!(
             self.clean && self.degraded() == 0,
             "{when}: {:#}",
@@ -42,7 +42,7 @@ impl Verified {
 
 impl Server {
     /// The sum of a metric over all its labels.
-    pub(crate) fn metric(&self, name: &str) -> u64 {
+    pub fn metric(&self, name: &str) -> u64 {
         let page = self.admin_get("/metrics").expect("metrics are served");
         let text = String::from_utf8(page.body).expect("metrics are text");
         let lines = text.lines().filter_map(|line| {
@@ -54,7 +54,7 @@ impl Server {
     }
 
     /// Verifies the store, which must be stopped.
-    pub(crate) fn verify(&self, flags: &[&str]) -> Verified {
+    pub fn verify(&self, flags: &[&str]) -> Verified {
         let mut command = Command::new(binary());
         command.arg("verify").arg("--data").arg(self.data());
         if let Some(config) = self.config() {
@@ -65,7 +65,7 @@ impl Server {
     }
 
     /// `kill -9`, and what a verification says; of a cluster, which is verified while it is served, before.
-    pub(crate) fn kill_and_verify(&mut self, flags: &[&str]) -> Verified {
+    pub fn kill_and_verify(&mut self, flags: &[&str]) -> Verified {
         if self.is_cluster() {
             let verified = self.verify_live(flags);
             self.kill();
@@ -76,7 +76,7 @@ impl Server {
     }
 
     /// Verifies the store while it is served.
-    pub(crate) fn verify_live(&self, flags: &[&str]) -> Verified {
+    pub fn verify_live(&self, flags: &[&str]) -> Verified {
         read(
             Command::new(binary())
                 .args(["admin", "verify", "--json"])
@@ -88,7 +88,7 @@ impl Server {
     }
 
     /// Waits until a live verification finds redundancy full and nothing broken.
-    pub(crate) fn wait_until_whole(&mut self, deadline: Duration) {
+    pub fn wait_until_whole(&mut self, deadline: Duration) {
         self.wait_until("redundancy is full", deadline, |server| {
             let verified = server.verify_live(&["--quick"]);
             assert!(verified.clean, "{:#}", verified.report);
@@ -98,7 +98,7 @@ impl Server {
 
     /// The same, with a look at every byte: rot that neither a reader nor a scrub has met is not
     /// known to be owed.
-    pub(crate) fn wait_until_every_byte_is_whole(&mut self, deadline: Duration) {
+    pub fn wait_until_every_byte_is_whole(&mut self, deadline: Duration) {
         self.wait_until("every byte is whole", deadline, |server| {
             let verified = server.verify_live(&["--deep"]);
             verified.clean && verified.degraded() == 0
@@ -107,7 +107,7 @@ impl Server {
 
     /// How every test of a fault ends: redundancy becomes full, the process stops well, and a look
     /// at every byte finds nothing.
-    pub(crate) fn end_whole(&mut self, deadline: Duration) {
+    pub fn end_whole(&mut self, deadline: Duration) {
         self.wait_until_whole(deadline);
         if self.is_cluster() {
             self.verify_live(&["--deep"]).assert_whole("at the end");

@@ -3,18 +3,18 @@
 
 /// One element.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Element {
+pub struct Element {
     /// Its name, without a namespace.
-    pub(crate) name: String,
+    pub name: String,
     /// Its own text.
-    pub(crate) text: String,
+    pub text: String,
     /// The elements in it.
-    pub(crate) children: Vec<Element>,
+    pub children: Vec<Element>,
 }
 
 impl Element {
     /// Reads a document.
-    pub(crate) fn parse(bytes: &[u8]) -> Self {
+    pub fn parse(bytes: &[u8]) -> Self {
         let text = std::str::from_utf8(bytes).expect("XML is UTF-8");
         // A raw carriage return would be read as a line feed, the others are not XML at all.
         let legal =
@@ -61,29 +61,29 @@ impl Element {
     }
 
     /// The text of the child `name`, or nothing if there is none.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.text.as_str())
     }
 
     /// The text of the child `name`, which must be there.
-    pub(crate) fn text_of(&self, name: &str) -> &str {
+    pub fn text_of(&self, name: &str) -> &str {
         self.get(name)
             .unwrap_or_else(|| panic!("no <{name}> in {self:?}"))
     }
 
     /// The first child `name`.
-    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
+    pub fn child(&self, name: &str) -> Option<&Self> {
         self.children.iter().find(|child| child.name == name)
     }
 
     /// All children `name`.
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> + 'a {
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> + 'a {
         self.children.iter().filter(move |child| child.name == name)
     }
 }
 
 /// `text` as it is written inside an element.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

@@ -24,9 +24,7 @@ use crate::engine::Snapshot;
 use crate::sql::embedded::{self, Embedded, RunOn};
 use crate::{image, schema};
 
-#[allow(dead_code, reason = "the conformance tests use all of it")]
-#[path = "../../tests/conformance/postgres_server.rs"]
-mod postgres_server;
+use holdfast_test_support::postgres_server;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([0xC1; 16]);
 const DRIVE: DriveId = DriveId::from_bytes([1; 16]);

@@ -1,8 +1,6 @@
 //! What another region is owed: by a policy's filters and a bucket's rules, by when, and while it is down.
 
-#[path = "destinations/demand.rs"]
 mod demand;
-#[path = "destinations/reports.rs"]
 mod reports;
 
 use std::time::Duration;

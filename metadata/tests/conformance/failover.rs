@@ -8,12 +8,12 @@ use std::time::Duration;
 use holdfast_metadata::command::Published;
 use holdfast_metadata::model::{Bucket, Version, Versioning};
 use holdfast_metadata::{Failover, Metadata, MetadataConfig, MetadataError};
+use holdfast_test_support::postgres::Pair;
 use holdfast_types::SystemClock;
 use tokio::task::JoinHandle;
 
 use super::forbidden::FORBIDDEN;
 use super::postgres_server;
-use super::postgres_server::server::Pair;
 use super::world::{World, policy, query, region, shown};
 
 /// The two servers, which the stories have one after the other.

@@ -4,9 +4,7 @@
 //!
 //! A new paged query needs a line here, and its table needs rows in `paging/fill.sql`.
 
-#[path = "paging/queries.rs"]
 mod queries;
-#[path = "paging/reports.rs"]
 mod reports;
 
 use std::time::Duration;

@@ -11,10 +11,11 @@ use holdfast_metadata::{
     DatabaseServer, LocalView, Metadata, MetadataConfig, MetadataError, ReadMode, SessionToken,
     StatementHook,
 };
+use holdfast_test_support::postgres::Pair;
 use holdfast_types::{Region, SystemClock};
 use tokio::time::{sleep, timeout};
 
-use super::postgres_server::{self, server::Pair};
+use super::postgres_server;
 use super::world::{World, on_sqlite, policy};
 
 const DATABASE: &str = "postgres";

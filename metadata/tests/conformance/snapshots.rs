@@ -1,10 +1,7 @@
 //! Snapshots, windows, schedules, locks, restores, forks and change feeds.
 
-#[path = "snapshots/model.rs"]
 mod model;
-#[path = "snapshots/ordering.rs"]
 mod ordering;
-#[path = "snapshots/regions.rs"]
 mod regions;
 
 use std::collections::BTreeMap;

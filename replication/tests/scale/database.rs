@@ -8,11 +8,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::{Metadata, MetadataConfig, StatementHook};
+use holdfast_test_support::postgres::{Server, new_folder};
+use holdfast_test_support::postgres_server;
 use holdfast_types::{Clock, Drive, FailureDomain, ManualClock, Region, SizeRule};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
-use crate::postgres_server::server::{Server, new_folder};
-use crate::{load, postgres_server};
+use crate::load;
 
 const NAME: &str = "scale";
 /// The benchmark's server is larger than that of the tests, is on a disk, and vacuums as a real one does.

@@ -11,12 +11,6 @@ mod links;
 mod load;
 mod nodes;
 mod phases;
-#[path = "../../../metadata/tests/conformance/postgres_server.rs"]
-#[allow(
-    dead_code,
-    reason = "these tests start the server with their own settings"
-)]
-mod postgres_server;
 mod store;
 
 use load::Size;

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use holdfast_admin::KeyPair;
+use holdfast_test_support::postgres;
 use tempfile::TempDir;
 
 use super::*;
@@ -12,10 +13,6 @@ use crate::cli::ServeArgs;
 use crate::start::first_start::{plan_cluster, settle_cluster};
 use crate::start::settings::Asked;
 use crate::start::{Settings, prepare};
-
-#[path = "../../../tests/support/postgres.rs"]
-#[allow(dead_code, reason = "other tests use more of it")]
-mod postgres;
 
 /// A store that is served and moved, and every bucket that was made in it.
 struct Store {

@@ -12,10 +12,10 @@ use std::process::{Child, Command, Stdio};
 
 use super::network::Network;
 use super::{Site, wait_until};
-use crate::support::postgres::{as_user, command, new_folder, programs};
+use crate::postgres::{as_user, command, new_folder, programs};
 
 /// See the module.
-pub(crate) struct Database {
+pub struct Database {
     folder: PathBuf,
     programs: PathBuf,
     as_user: Vec<String>,
@@ -100,17 +100,17 @@ impl Database {
         format!("[metadata]\nservers = [{}]\n", servers.join(", "))
     }
 
-    pub(crate) fn leader(&self) -> Site {
+    pub fn leader(&self) -> Site {
         self.leader
     }
 
     /// Stops a server as a crash does.
-    pub(crate) fn crash(&self, site: Site) {
+    pub fn crash(&self, site: Site) {
         self.control(site, &["-m", "immediate", "stop"]);
     }
 
     /// Starts a server in the role that it had: a former leader believes that it still leads.
-    pub(crate) fn restart(&self, site: Site) {
+    pub fn restart(&self, site: Site) {
         let home = self.home(site);
         self.control(
             site,
@@ -125,7 +125,7 @@ impl Database {
     }
 
     /// Promotes the standby that has received most, and has the other follow it. The leader must be out of reach.
-    pub(crate) fn fail_over(&mut self) {
+    pub fn fail_over(&mut self) {
         let standbys: Vec<Site> = self.leader.others().collect();
         for &site in &standbys {
             self.configure(site, None);
@@ -148,7 +148,7 @@ impl Database {
     }
 
     /// Replaces a stopped server with a new standby of the leader, and waits until it streams.
-    pub(crate) fn rebuild(&self, site: Site) {
+    pub fn rebuild(&self, site: Site) {
         let (data, leader) = (self.data(site), self.home(self.leader));
         fs::remove_dir_all(&data).ok();
         self.run(

@@ -3,8 +3,8 @@
 //! There are three sites, each with a PostgreSQL server. Two or three of them are regions, with three storage nodes
 //! of two drives, a worker and a gateway. With two regions, the north is the witness.
 
-pub(crate) mod database;
-pub(crate) mod network;
+pub mod database;
+pub mod network;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -23,21 +23,21 @@ use super::{admin, http};
 
 /// A data centre.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Site {
+pub enum Site {
     East,
     West,
     North,
 }
 
-pub(crate) const TWO_REGIONS: &[Site] = &[Site::East, Site::West];
-pub(crate) const THREE_REGIONS: &[Site] = &Site::ALL;
-pub(crate) const ALL_ROLES: &[Role] = &[Role::Node, Role::Worker, Role::Gateway];
+pub const TWO_REGIONS: &[Site] = &[Site::East, Site::West];
+pub const THREE_REGIONS: &[Site] = &Site::ALL;
+pub const ALL_ROLES: &[Role] = &[Role::Node, Role::Worker, Role::Gateway];
 
 impl Site {
     const ALL: [Self; 3] = [Self::East, Self::West, Self::North];
 
     /// The name of its region.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::East => "us-east-1",
             Self::West => "west",
@@ -45,23 +45,23 @@ impl Site {
         }
     }
 
-    pub(crate) fn others(self) -> impl Iterator<Item = Self> {
+    pub fn others(self) -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(move |&it| it != self)
     }
 }
 
 /// See the module. Dropping it kills all processes, and removes their folder unless the test failed.
-pub(crate) struct Lab {
-    pub(crate) regions: &'static [Site],
-    pub(crate) database: Database,
-    pub(crate) network: Network,
+pub struct Lab {
+    pub regions: &'static [Site],
+    pub database: Database,
+    pub network: Network,
     cluster: Cluster,
     folder: PathBuf,
 }
 
 impl Lab {
     /// Starts the regions. To keep the setup short, the network has no delay until [`Network::heal`] is called.
-    pub(crate) fn start(name: &str, regions: &'static [Site], seed: u64) -> Self {
+    pub fn start(name: &str, regions: &'static [Site], seed: u64) -> Self {
         raise_file_limit();
         let folder = root_folder().join(format!("{name}-{seed}-{}", std::process::id()));
         fs::remove_dir_all(&folder).ok();
@@ -127,24 +127,24 @@ impl Lab {
     }
 
     /// Does something to each process of a region that has one of the roles.
-    pub(crate) fn each(&mut self, site: Site, roles: &[Role], act: impl FnMut(&mut Process)) {
+    pub fn each(&mut self, site: Site, roles: &[Role], act: impl FnMut(&mut Process)) {
         let all = self.cluster.processes.iter_mut();
         all.filter(|it| it.name.starts_with(site.name()) && roles.contains(&it.role))
             .for_each(act);
     }
 
-    pub(crate) fn pids(&self, site: Site, role: Role) -> impl Iterator<Item = u32> {
+    pub fn pids(&self, site: Site, role: Role) -> impl Iterator<Item = u32> {
         self.processes(site, role)
             .map(|it| self.cluster.pid(&it.name))
     }
 
     /// `kill -9`.
-    pub(crate) fn kill(&mut self, site: Site, roles: &[Role]) {
+    pub fn kill(&mut self, site: Site, roles: &[Role]) {
         self.each(site, roles, Process::kill);
     }
 
     /// Starts those that don't run, and waits until they answer.
-    pub(crate) fn restart(&mut self, site: Site, roles: &[Role]) {
+    pub fn restart(&mut self, site: Site, roles: &[Role]) {
         self.each(site, roles, Process::start);
         for &role in roles.iter().filter(|&&role| role != Role::Node) {
             self.pids(site, role)
@@ -154,7 +154,7 @@ impl Lab {
     }
 
     /// Waits until each gateway takes writes and sees all drives of its region.
-    pub(crate) fn await_ready(&self) {
+    pub fn await_ready(&self) {
         for &site in self.regions {
             let get =
                 |path| http::get(self.process(site, Role::Gateway).admin, path).unwrap_or_default();
@@ -170,7 +170,7 @@ impl Lab {
     }
 
     /// A client in a region.
-    pub(crate) fn client(&self, site: Site) -> Client {
+    pub fn client(&self, site: Site) -> Client {
         Client::new(
             self.process(site, Role::Gateway).listen,
             ACCESS_KEY,
@@ -179,32 +179,32 @@ impl Lab {
     }
 
     /// The folders of a region's drives.
-    pub(crate) fn drives(&self, site: Site) -> Vec<PathBuf> {
+    pub fn drives(&self, site: Site) -> Vec<PathBuf> {
         self.processes(site, Role::Node)
             .flat_map(|node| node.drives.clone())
             .collect()
     }
 
     /// All that a region has on disk: drives, logs and its database server.
-    pub(crate) fn folders(&self, site: Site) -> Vec<PathBuf> {
+    pub fn folders(&self, site: Site) -> Vec<PathBuf> {
         let processes = ALL_ROLES.iter().flat_map(|&it| self.processes(site, it));
         let own = processes.map(|it| self.folder.join(&it.name));
         own.chain([self.database.home(site).into()]).collect()
     }
 
     /// Where a region's worker has its admin API.
-    pub(crate) fn admin_address(&self, site: Site) -> SocketAddr {
+    pub fn admin_address(&self, site: Site) -> SocketAddr {
         self.process(site, Role::Worker).admin
     }
 
     /// Runs `holdfast admin` in a region. It must succeed.
-    pub(crate) fn admin(&self, site: Site, words: &[&str]) -> Value {
+    pub fn admin(&self, site: Site, words: &[&str]) -> Value {
         try_admin(self.admin_address(site), words)
             .unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
     /// The same, repeated until it succeeds: for the time after a fault.
-    pub(crate) fn admin_eventually(&self, site: Site, words: &[&str]) -> Value {
+    pub fn admin_eventually(&self, site: Site, words: &[&str]) -> Value {
         eventually(&words.join(" "), || {
             try_admin(self.admin_address(site), words)
         })
@@ -227,7 +227,7 @@ impl Drop for Lab {
 }
 
 /// What `holdfast admin WORDS... --json` prints, or why it failed.
-pub(crate) fn try_admin(address: SocketAddr, words: &[&str]) -> Result<Value, String> {
+pub fn try_admin(address: SocketAddr, words: &[&str]) -> Result<Value, String> {
     let output = admin::run(address, &[words, &["--json"]].concat());
     match output.status.success() {
         true => Ok(serde_json::from_slice(&output.stdout).expect("it prints JSON")),
@@ -238,7 +238,7 @@ pub(crate) fn try_admin(address: SocketAddr, words: &[&str]) -> Result<Value, St
 }
 
 /// Repeats an attempt, with growing pauses, until it succeeds. At the deadline the test fails with the last error.
-pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let began = Instant::now();
     loop {
         match attempt() {
@@ -252,7 +252,7 @@ pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, S
 }
 
 /// The same for a condition.
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, || holds().then_some(()).ok_or_else(String::new));
 }
 

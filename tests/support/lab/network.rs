@@ -19,21 +19,21 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Site;
-use crate::support::random::Random;
+use crate::random::Random;
 
 /// The quality of the link between two sites, in each direction.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Quality {
-    pub(crate) round_trip: Duration,
+pub struct Quality {
+    pub round_trip: Duration,
     /// Packets lost, of 1,000.
-    pub(crate) loss_per_mille: u64,
+    pub loss_per_mille: u64,
     /// Shared by all connections.
-    pub(crate) bytes_per_second: Option<u64>,
+    pub bytes_per_second: Option<u64>,
 }
 
 impl Quality {
     /// No loss and no bandwidth cap.
-    pub(crate) fn round_trip_ms(ms: u64) -> Self {
+    pub fn round_trip_ms(ms: u64) -> Self {
         Self {
             round_trip: Duration::from_millis(ms),
             ..Self::default()
@@ -43,7 +43,7 @@ impl Quality {
 
 /// What bytes are counted as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Traffic {
+pub enum Traffic {
     /// Requests to storage nodes and their answers, with headers, except for `Polls`.
     Storage,
     /// What gateways and workers ask storage nodes every second, whatever the load.
@@ -53,7 +53,7 @@ pub(crate) enum Traffic {
 }
 
 /// See the module. Dropping it closes all listeners and connections.
-pub(crate) struct Network {
+pub struct Network {
     shared: Arc<Shared>,
     runtime: Runtime,
 }
@@ -156,7 +156,7 @@ impl Network {
     }
 
     /// Sets the quality of the link between two sites.
-    pub(crate) fn set(&self, one: Site, other: Site, quality: Quality) {
+    pub fn set(&self, one: Site, other: Site, quality: Quality) {
         for ends in [(one, other), (other, one)] {
             self.shared
                 .state()
@@ -168,19 +168,19 @@ impl Network {
     }
 
     /// Sets the quality of all links.
-    pub(crate) fn set_all(&self, quality: Quality) {
+    pub fn set_all(&self, quality: Quality) {
         for (one, other, _) in ROUND_TRIPS_MS {
             self.set(one, other, quality);
         }
     }
 
     /// Lets nothing pass in one direction.
-    pub(crate) fn cut(&self, from: Site, to: Site) {
+    pub fn cut(&self, from: Site, to: Site) {
         self.shared.state().cut.insert((from, to));
     }
 
     /// Lets nothing pass between a site and the others.
-    pub(crate) fn isolate(&self, site: Site) {
+    pub fn isolate(&self, site: Site) {
         for other in site.others() {
             self.cut(site, other);
             self.cut(other, site);
@@ -188,12 +188,12 @@ impl Network {
     }
 
     /// Closes all connections between sites, as a firewall does when it restarts. Data in flight is lost.
-    pub(crate) fn reset_connections(&self) {
+    pub fn reset_connections(&self) {
         self.shared.reset.notify_waiters();
     }
 
     /// Ends all faults, and gives the links their usual round trips.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         self.shared.state().cut.clear();
         for (one, other, ms) in ROUND_TRIPS_MS {
             self.set(one, other, Quality::round_trip_ms(ms));
@@ -201,13 +201,13 @@ impl Network {
     }
 
     /// The bytes that other sites have sent to `to` so far.
-    pub(crate) fn bytes_to(&self, to: Site, traffic: Traffic) -> u64 {
+    pub fn bytes_to(&self, to: Site, traffic: Traffic) -> u64 {
         let state = self.shared.state();
         let sent = |from| state.directions.get(&(from, to))?.bytes.get(&traffic);
         to.others().filter_map(sent).sum()
     }
 
-    pub(crate) fn lost_packets(&self) -> u64 {
+    pub fn lost_packets(&self) -> u64 {
         self.shared.state().lost_packets
     }
 }

@@ -1,13 +1,9 @@
 //! The index on the drive: its costs stay flat as fragments are added, and it never loses or resurrects one, whether it
 //! is missing, stale or damaged.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::sync::Arc;
 
-use common::{Lab, drive, drive_config, large, run, small};
+use crate::common::{Lab, drive, drive_config, large, run, small};
 use futures::future::join_all;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Disk, Fault, LookDisk, SimOp, Survival};

@@ -1,13 +1,9 @@
 //! Segments over a long time: they are merged, emptied and removed, tombstones do not pile up, and
 //! what was removed does not come back; readers never notice.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::time::Duration;
 
-use common::{Lab, drive, large, run};
+use crate::common::{Lab, drive, large, run};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Fault, SimOp, Survival};

@@ -1,14 +1,10 @@
 //! The scrub: reads everything within its period, finds what nobody reads, goes on where it was.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::common::{Lab, large, run, small};
 use async_trait::async_trait;
-use common::{Lab, large, run, small};
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Fault, SimOp, Survival};
 use holdfast_storage_node::{Finding, LocalStore, NotTaken, Scrub, ScrubReport, ScrubStep};

@@ -1,14 +1,10 @@
 //! A disk that hangs (no error, no answer) makes its drive unusable and nothing else: nobody waits for
 //! it, it ties up few threads and little memory, and it is back when it answers.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{Lab, assert_state, is_refused, large, run, small};
+use crate::common::{Lab, assert_state, is_refused, large, run, small};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::Hang;

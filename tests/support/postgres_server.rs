@@ -8,29 +8,28 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use sqlx::Connection as _;
 
-#[path = "../../../tests/support/postgres.rs"]
-pub(crate) mod server;
+use crate::postgres;
 
 /// The server of this test process.
-pub(crate) struct Server {
-    server: server::Server,
+pub struct Server {
+    server: postgres::Server,
     databases: AtomicU32,
     /// A second server, which has only the database [`ALONE`].
-    alone: OnceLock<server::Server>,
+    alone: OnceLock<postgres::Server>,
 }
 
 /// A database for the one test that counts rows exactly. An open transaction in any database of a server makes scans
 /// in all others read the index entries of deleted rows again.
-pub(crate) const ALONE: &str = "alone";
+pub const ALONE: &str = "alone";
 
 /// The server, started by the first test that asks; `None` where there is no PostgreSQL.
-pub(crate) fn server() -> Option<&'static Server> {
+pub fn server() -> Option<&'static Server> {
     static SERVER: OnceLock<Option<Server>> = OnceLock::new();
     SERVER.get_or_init(Server::start).as_ref()
 }
 
 /// Says that there is no PostgreSQL, which is a failure where it is required.
-pub(crate) fn skipped() {
+pub fn skipped() {
     let required = std::env::var("HOLDFAST_TEST_POSTGRES").is_ok_and(|v| v == "require");
     assert!(
         !required,
@@ -43,7 +42,7 @@ pub(crate) fn skipped() {
 
 impl Server {
     fn start() -> Option<Self> {
-        let Some(server) = server::Server::start() else {
+        let Some(server) = postgres::Server::start() else {
             skipped();
             return None;
         };
@@ -55,21 +54,23 @@ impl Server {
     }
 
     /// The address of a database, for a client that calls itself `application`.
-    pub(crate) fn url(&self, database: &str, application: &str) -> String {
+    pub fn url(&self, database: &str, application: &str) -> String {
         if database == ALONE {
-            let server = self.alone.get_or_init(|| server::Server::start().unwrap());
+            let server = self
+                .alone
+                .get_or_init(|| postgres::Server::start().unwrap());
             return server.url("postgres", application);
         }
         self.server.url(database, application)
     }
 
     /// Makes an empty database and gives its name.
-    pub(crate) async fn database(&self) -> String {
+    pub async fn database(&self) -> String {
         self.copy_database("template1").await
     }
 
     /// Copies a database that has no connections, and returns the name of the copy.
-    pub(crate) async fn copy_database(&self, template: &str) -> String {
+    pub async fn copy_database(&self, template: &str) -> String {
         let name = format!("test_{}", self.databases.fetch_add(1, Ordering::Relaxed));
         let mut connection = sqlx::PgConnection::connect(&self.url("postgres", "maker"))
             .await

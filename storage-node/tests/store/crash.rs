@@ -3,14 +3,10 @@
 //! What was acknowledged is there, bit for bit; what was acknowledged as removed is gone; what was
 //! not acknowledged is invisible or whole. And what is seen after the crash is durable itself.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::{Lab, drive, large, run, small};
+use crate::common::{Lab, drive, large, run, small};
 use futures::future::{BoxFuture, FutureExt, join_all};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;

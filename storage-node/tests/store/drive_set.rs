@@ -1,15 +1,11 @@
 //! The set of drives of an open store: one more, one less, one that takes nothing new, one that is
 //! in another folder now. Real folders.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::{is_refused, large, run, small};
+use crate::common::{is_refused, large, run, small};
 use holdfast_storage_node::{AddError, DriveConfig, LocalStore, StoreConfig, format_drive};
 use holdfast_types::{
     Clock, ClusterId, DriveId, DriveState, FragmentStore, Region, StoreError, SystemClock,

@@ -1,12 +1,8 @@
 //! The conformance suite on real folders and on simulated disks; and what the suite can't see.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::path::Path;
 
-use common::{Lab, drive, drive_config, large, run, small};
+use crate::common::{Lab, drive, drive_config, large, run, small};
 use holdfast_storage_node::conformance::{self, Sample};
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig, format_drive};
 use holdfast_types::{ClusterId, DriveId, DriveState, FragmentStore, StoreError};

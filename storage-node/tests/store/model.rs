@@ -4,13 +4,9 @@
 //! a drive with tiny segments, so that rotation and compaction go on all the time.
 //! `HOLDFAST_MODEL_SEEDS=1000` runs more; a failure names its seed, which is then kept in `KEPT`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{Lab, drive, run};
+use crate::common::{Lab, drive, run};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::Survival;

@@ -1,14 +1,10 @@
 //! Drives that are not there, not ours, or not readable: each is a state with a name, nothing is
 //! written where it must not be, and a drive that comes back is used again.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::path::Path;
 use std::sync::Arc;
 
-use common::{Lab, assert_state, drive_config, is_refused, large, run, small};
+use crate::common::{Lab, assert_state, drive_config, is_refused, large, run, small};
 use holdfast_storage_node::disk::{Disk, Fault, SimDisk, SimOp};
 use holdfast_storage_node::{
     DriveConfig, DriveIdentity, LocalStore, StoreConfig, format_disk, format_drive, read_identity,

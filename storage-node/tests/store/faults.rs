@@ -1,12 +1,8 @@
 //! Disks that fail, fill or rot: each is a state with a name, and no byte that is returned is wrong.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{Lab, assert_state, drive, is_refused, large, run, small};
+use crate::common::{Lab, assert_state, drive, is_refused, large, run, small};
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::conformance::Sample;
 use holdfast_storage_node::disk::{Disk, Fault, SimOp, Survival};

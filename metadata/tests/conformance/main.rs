@@ -1,0 +1,90 @@
+//! One suite of stories for both databases: each is told over SQLite and over PostgreSQL.
+#![allow(clippy::unwrap_used)]
+
+use holdfast_test_support::postgres_server;
+
+mod world;
+mod wrapping_key;
+
+/// Makes a test of each story for each database.
+macro_rules! on_both {
+    ($($story:ident),* $(,)?) => {
+        mod sqlite {
+            $(#[test]
+            fn $story() {
+                crate::world::on_sqlite(super::$story);
+            })*
+        }
+        mod postgres {
+            $(#[test]
+            fn $story() {
+                crate::world::on_postgres(super::$story);
+            })*
+        }
+    };
+}
+use on_both;
+
+mod access;
+mod audit;
+mod backups;
+mod bounded;
+mod buckets;
+mod cached_contexts;
+mod changes;
+mod clock;
+mod console;
+mod copied_parts;
+mod copying;
+mod destinations;
+mod drive_duty;
+mod drive_races;
+mod failover;
+mod faults;
+mod forbidden;
+mod groups;
+mod heads;
+mod hooks;
+mod iam;
+mod interleaving;
+mod invariants;
+mod journal;
+mod journal_holders;
+mod journal_terms;
+mod kill;
+mod leases;
+mod lifecycle;
+mod lifecycle_interleaving;
+mod lifecycle_model;
+mod links;
+mod listing;
+mod model;
+mod multipart;
+mod no_room;
+mod notifications;
+mod object_lock;
+mod object_lock_model;
+mod objects;
+mod paging;
+mod placement_index;
+mod policies;
+mod quotas;
+mod races;
+mod rate_limits;
+mod read_modes;
+mod reencode;
+mod reencode_races;
+mod rename;
+mod repair;
+mod round_trips;
+mod row_checks;
+mod seals;
+mod secrets;
+mod shared_locks;
+mod snapshots;
+mod stage;
+mod sweep;
+mod together;
+mod transfer;
+mod transitions;
+mod versions;
