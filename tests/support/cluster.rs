@@ -540,9 +540,7 @@ impl Process {
                 false => text + &own,
             };
         }
-        // The release before does not know the setting.
-        let is_alone = std::env::var_os("HOLDFAST_OTHER_BINARY").is_none();
-        if let Some(zone) = self.reads_first().filter(|_| is_alone) {
+        if let Some(zone) = self.reads_first() {
             let own = format!("[cluster]\nzone = \"{zone}\"\n");
             text = match text.contains("[cluster]\n") {
                 true => text.replace("[cluster]\n", &own),
@@ -560,8 +558,7 @@ impl Process {
         // its default size, because a commit that waits for one holds its connection. Soak runs keep it too.
         let has_one_server =
             |(name, url): &(String, String)| name == METADATA_URL && !url.contains(',');
-        if is_alone
-            && self.role != Role::Node
+        if self.role != Role::Node
             && environment.iter().any(has_one_server)
             && std::env::var_os("HOLDFAST_CLUSTER_SEEDS").is_none()
             && !text.contains("[metadata]")

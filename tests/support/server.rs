@@ -105,11 +105,6 @@ impl Server {
         let cluster = Cluster::prepare(&server.folder);
         let front = cluster.all(Role::Gateway).next().expect("there is one");
         (server.s3, server.admin) = (front.listen, front.admin);
-        // An older gateway asks one worker and then another, which knows nothing of a verification.
-        if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
-            let worker = cluster.all(Role::Worker).next().expect("there is one");
-            server.admin = worker.admin;
-        }
         server.cluster = Some(cluster);
         server
     }

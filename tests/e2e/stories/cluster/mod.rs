@@ -74,9 +74,6 @@ fn seeds() -> Range<u64> {
 
 /// Each zone has two of the four fragments that a read needs, and a copy of each small object.
 fn each_gateway_reads_in_its_own_zone(server: &Server) {
-    if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
-        return;
-    }
     let page = String::from_utf8(server.admin_get("/metrics").unwrap().body).unwrap();
     let read = |own: &str, from: &str| -> u64 {
         let counter = "holdfast_zone_traffic_bytes_total";

@@ -10,10 +10,6 @@ const DENY: &str = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action
 
 /// Changes go through the first gateway, and requests through the second.
 pub(super) fn holds_at_once_on_another_gateway(server: &Server) {
-    // Older releases have no bucket policies.
-    if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
-        return;
-    }
     let (first, second) = (server.client_of("g1"), server.client_of("g2"));
     let object = |method| Call::object(method, BUCKET, "k");
     let policy = |method| Call::new(method, &format!("/{BUCKET}")).flag("policy");

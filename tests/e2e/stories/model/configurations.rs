@@ -1,7 +1,6 @@
 //! Steps on what a bucket can be configured with: put, read back, deleted; and on what it can't be,
 //! which is told the same way each time.
 
-use super::operations::{has_older_gateways, is_about_access};
 use super::outcome::Refusal;
 use super::run::Run;
 use crate::support::client::Call;
@@ -146,9 +145,6 @@ impl Run {
 
     fn configure(&mut self, bucket: &str) {
         let kind = self.random.pick(&KINDS);
-        if has_older_gateways() && is_about_access(kind.word) {
-            return;
-        }
         let call = |method| Call::new(method, &format!("/{bucket}")).flag(kind.word);
         let said = match self.random.percent(50) {
             true => {

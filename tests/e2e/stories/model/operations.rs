@@ -143,20 +143,7 @@ pub(crate) fn name_of(call: &Call) -> &'static str {
 /// The operations of steps that nobody has asked for yet.
 pub(crate) fn missing(asked: &BTreeSet<&'static str>) -> Vec<&'static str> {
     let steps = STEPS.iter().copied();
-    let is_possible = |name: &&str| !has_older_gateways() || !is_about_access(name);
-    let missing = steps.filter(|name| !asked.contains(name));
-    missing.filter(is_possible).collect()
-}
-
-/// Whether the cluster also runs another release. Changes of access settings would lock it out.
-pub(crate) fn has_older_gateways() -> bool {
-    std::env::var_os("HOLDFAST_OTHER_BINARY").is_some()
-}
-
-/// Whether an operation or a query word belongs to an access setting.
-pub(crate) fn is_about_access(name: &str) -> bool {
-    let words = ["policy", "bucketacl", "website", "ownership", "accessblock"];
-    words.iter().any(|word| name.to_lowercase().contains(word))
+    steps.filter(|name| !asked.contains(name)).collect()
 }
 
 /// Fails unless seeds that ask for enough have asked for every step's operation.

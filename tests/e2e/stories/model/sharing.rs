@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::operations::has_older_gateways;
 use super::outcome::Refusals;
 use super::rights::Account::{Guest, Host};
 use super::rights::{
@@ -56,9 +55,6 @@ pub(crate) struct Sharing {
 impl Run {
     /// Two changes of rights, then requests of several callers.
     pub(crate) fn share(&mut self) {
-        if has_older_gateways() {
-            return;
-        }
         if self.sharing.is_none() {
             self.sharing = Some(self.begin_sharing());
         }

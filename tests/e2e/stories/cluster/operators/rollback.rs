@@ -51,11 +51,6 @@ fn start(name: &str, config: &str) -> Server {
     server
 }
 
-/// Nodes of a release without marks can't take part.
-fn has_older_release() -> bool {
-    std::env::var_os("HOLDFAST_OTHER_BINARY").is_some()
-}
-
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
@@ -175,9 +170,6 @@ fn awaits_reconcile(server: &Server) -> bool {
 
 #[test]
 fn f60_only_one_database_has_the_nodes() {
-    if has_older_release() {
-        return;
-    }
     let mut server = start("cluster-epochs", HASTY);
     put(&server, 0..2);
     let file = server.data().with_file_name("backup.image");
@@ -230,9 +222,6 @@ fn f60_only_one_database_has_the_nodes() {
 
 #[test]
 fn f61_f62_a_database_that_went_back_deletes_nothing_and_finds_drained_fragments() {
-    if has_older_release() {
-        return;
-    }
     let mut server = start("cluster-database-back", HASTY);
     put(&server, 0..12);
     let copy = copy_database(&server);
@@ -302,9 +291,6 @@ fn f61_one_machine_notices_that_its_postgresql_went_back() {
 
 #[test]
 fn f63_nodes_that_are_rolled_back_one_after_another_lose_nothing() {
-    if has_older_release() {
-        return;
-    }
     let mut server = start("cluster-nodes-back", PATIENT);
     let snapshot = |drive: &Path| drive.with_extension("snapshot");
     let rolled_back = ["n1", "n3", "n5"];

@@ -74,10 +74,6 @@ impl Drop for StopOnDrop<'_> {
 
 #[test]
 fn every_safety_report_is_true_after_each_action_of_an_operator() {
-    // The release before fails this story.
-    if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
-        return;
-    }
     for seed in seeds() {
         let (ledger, is_stopped) = (Ledger::default(), AtomicBool::new(false));
         let mut run = Run::start(seed, &ledger);
