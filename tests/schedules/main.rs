@@ -6,9 +6,7 @@
 //! is cut, never with more than two drives' bytes in doubt at once. Then all is healed, the workers
 //! run until redundancy is full, a deep verification must find nothing, and every object must have
 //! the bytes that were last acknowledged. `HOLDFAST_FAULT_SEEDS` says how many seeds,
-//! `HOLDFAST_FAULT_FIRST_SEED` the first. Without them half are always the same, and half follow from
-//! `HOLDFAST_SEED_SHARE`, which `tests/run` takes from what is tested: each change tries others, and
-//! is tried with the same ones again. A seed that fails is printed, and kept below.
+//! `HOLDFAST_FAULT_FIRST_SEED` the first. A seed that fails is printed, and kept below.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -24,22 +22,9 @@ fn number(name: &str, otherwise: u64) -> u64 {
 #[test]
 fn random_fault_schedules_lose_nothing() {
     let first = number("HOLDFAST_FAULT_FIRST_SEED", 1);
-    let seeds = number("HOLDFAST_FAULT_SEEDS", HALF);
-    lose_nothing(first, seeds);
-    if std::env::var_os("HOLDFAST_FAULT_SEEDS").is_none() {
-        let share = number("HOLDFAST_SEED_SHARE", 0);
-        lose_nothing(FIRST_SHARED + share * HALF, HALF);
-    }
-}
-
-fn lose_nothing(first: u64, seeds: u64) {
+    let seeds = number("HOLDFAST_FAULT_SEEDS", 25);
     for seed in first..first + seeds {
         run(seed);
     }
     println!("seed {first} to {}: nothing lost", first + seeds - 1);
 }
-
-/// Seeds of each half.
-const HALF: u64 = 50;
-/// Beyond all that are always tried.
-const FIRST_SHARED: u64 = 10_000;

@@ -21,7 +21,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::invariants;
 use super::reencode_races::number;
-use super::stage::{Cue, Stage, play_commands, seeds};
+use super::stage::{Cue, Seeds, Stage, play_commands};
 use super::world::{World, complete_of, region};
 
 super::on_both! {
@@ -293,8 +293,7 @@ impl Sums {
         self.0.owed += one.owed;
     }
 
-    /// Otherwise the orders were not what they claim to be.
-    fn all_happened(&self) {
+    fn all_happened(&self) -> bool {
         println!("{:?}", self.0);
         let Outcomes {
             refused,
@@ -302,7 +301,7 @@ impl Sums {
             searched,
             owed,
         } = self.0;
-        assert!(refused > 0 && made > 0 && searched > 0 && owed > 0);
+        refused > 0 && made > 0 && searched > 0 && owed > 0
     }
 }
 
@@ -313,9 +312,8 @@ fn statements_around_a_removal_interleave_on_postgres() {
         let mut stage = Stage::new(&world, &ACTORS).await;
         let world = Arc::new(world);
         let mut sums = Sums::default();
-        let seeds = seeds(SEEDS);
-        let count = seeds.end - seeds.start;
-        for seed in seeds {
+        let mut seeds = Seeds::new(SEEDS);
+        while let Some(seed) = seeds.next(sums.all_happened()) {
             let mut random = StdRng::seed_from_u64(seed);
             let going = DriveId::generate();
             for metadata in stage.handles() {
@@ -331,9 +329,6 @@ fn statements_around_a_removal_interleave_on_postgres() {
             check(&world, &scene, seed).await;
             sums.add(&scene);
         }
-        if count >= SEEDS {
-            sums.all_happened();
-        }
     });
 }
 
@@ -341,9 +336,8 @@ async fn commands_around_a_removal_come_in_any_order(world: World) {
     world.bucket("b").await;
     let world = Arc::new(world);
     let mut sums = Sums::default();
-    let seeds = seeds(COMMAND_SEEDS);
-    let count = seeds.end - seeds.start;
-    for seed in seeds {
+    let mut seeds = Seeds::new(COMMAND_SEEDS);
+    while let Some(seed) = seeds.next(sums.all_happened()) {
         let mut random = StdRng::seed_from_u64(seed);
         let going = DriveId::generate();
         number(&world.metadata, going).await;
@@ -356,8 +350,5 @@ async fn commands_around_a_removal_come_in_any_order(world: World) {
         play_commands(seed, &mut random, &cast, act, |_| {}).await;
         check(&world, &scene, seed).await;
         sums.add(&scene);
-    }
-    if count >= COMMAND_SEEDS {
-        sums.all_happened();
     }
 }

@@ -17,7 +17,7 @@ use sqlx::{AssertSqlSafe, Connection as _};
 use super::hooks::Watch;
 use super::invariants;
 use super::postgres_server;
-use super::stage::{Stage, is_ahead, permutations, seeds};
+use super::stage::{Seeds, Stage, is_ahead, permutations};
 use super::world::{HOUR_MS, Place, START_MS, World, complete_of, copy_of, delete_of, region};
 
 /// Seeds tried in a test run; a soak tries as many as it likes.
@@ -224,9 +224,8 @@ async fn interleave(world: World, default_seeds: u64) {
     let mut stage = Stage::new(&world, &ACTORS).await;
     let world = Arc::new(world);
     let (mut died, mut copied) = (0, 0);
-    let seeds = seeds(default_seeds);
-    let count = seeds.end - seeds.start;
-    for seed in seeds {
+    let mut seeds = Seeds::new(default_seeds);
+    while let Some(seed) = seeds.next(died > 0 && copied > 0 && stage.waits > 0) {
         let mut random = StdRng::seed_from_u64(seed);
         let scene = Arc::new(scene(&world, &seed.to_string()).await);
         let outcomes = Arc::new(Mutex::new(Outcomes::default()));
@@ -244,12 +243,8 @@ async fn interleave(world: World, default_seeds: u64) {
         check(&world, &scene, outcomes).await;
         drain(&world, &scene).await;
     }
-    let waited = stage.waits;
+    let (count, waited) = (seeds.count, stage.waits);
     println!("{count} seeds: {died} sweeps killed, {copied} copies won, {waited} lock waits");
-    if count >= SEEDS {
-        // Otherwise the interleavings were not what they claim to be.
-        assert!(died > 0 && copied > 0 && waited > 0);
-    }
 }
 
 /// Not all of them every time: fewer commands meet more closely.

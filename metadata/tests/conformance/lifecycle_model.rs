@@ -447,7 +447,7 @@ async fn random_versions_rules_and_times_agree_with_the_model(world: World) {
         let steps = proptest::collection::vec(step(), STEPS);
         let steps = steps.new_tree(&mut runner).unwrap().current();
         // Each case in a bucket of its own, at a time of its own.
-        let now_ms = START_MS + case * 1000 * DAY_MS;
+        let now_ms = START_MS + (case - seed) * 1000 * DAY_MS;
         world.clock.set_ms(now_ms);
         let bucket = world.bucket(&format!("b-{case}")).await;
         let mut model = Model {

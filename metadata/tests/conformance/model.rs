@@ -149,11 +149,12 @@ impl Model {
 }
 
 async fn random_commands_agree_with_the_model(world: World) {
-    let seed = std::env::var("HOLDFAST_SEED")
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(7_u8);
-    let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
+    let seed = super::stage::setting("HOLDFAST_SEED", 7);
+    let mut bytes = [seed as u8; 32];
+    for (byte, high) in bytes.iter_mut().zip((seed >> 8).to_le_bytes()) {
+        *byte ^= high;
+    }
+    let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
     let steps = proptest::collection::vec(step(), STEPS);
     for case in 0..CASES {

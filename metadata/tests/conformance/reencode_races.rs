@@ -23,7 +23,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::invariants;
-use super::stage::{Cue, Stage, is_ahead, play_commands, seeds};
+use super::stage::{Cue, Seeds, Stage, is_ahead, play_commands};
 use super::world::{HOUR_MS, START_MS, World, copy_of, delete_of, region};
 
 super::on_both! {
@@ -377,8 +377,7 @@ impl Sums {
         self.0.doomed += one.doomed;
     }
 
-    /// Otherwise the orders were not what they claim to be.
-    fn all_happened(&self) {
+    fn all_happened(&self) -> bool {
         let Outcomes {
             moved,
             refused,
@@ -387,7 +386,7 @@ impl Sums {
             doomed,
         } = self.0;
         println!("{:?}", self.0);
-        assert!(moved > 0 && refused > 0 && repaired > 0 && died > 0 && doomed > 0);
+        moved > 0 && refused > 0 && repaired > 0 && died > 0 && doomed > 0
     }
 }
 
@@ -403,9 +402,8 @@ fn statements_of_a_moving_blob_interleave_on_postgres() {
         }
         let world = Arc::new(world);
         let mut sums = Sums::default();
-        let seeds = seeds(SEEDS);
-        let count = seeds.end - seeds.start;
-        for seed in seeds {
+        let mut seeds = Seeds::new(SEEDS);
+        while let Some(seed) = seeds.next(sums.all_happened() && stage.waits > 0) {
             let mut random = StdRng::seed_from_u64(seed);
             let scene = Arc::new(Scene::new(&world, &seed.to_string(), seventh).await);
             let act = |name, metadata: Metadata| {
@@ -418,10 +416,6 @@ fn statements_of_a_moving_blob_interleave_on_postgres() {
             check(&world, &scene, seed).await;
             drain(&world, (&sweeper, &stage.ahead), &scene, seed).await;
         }
-        if count >= SEEDS {
-            sums.all_happened();
-            assert!(stage.waits > 0);
-        }
     });
 }
 
@@ -431,11 +425,10 @@ async fn commands_of_a_moving_blob_come_in_any_order(world: World) {
     let seventh = DriveId::generate();
     number(&world.metadata, seventh).await;
     let mut sums = Sums::default();
-    let seeds = seeds(COMMAND_SEEDS);
-    let count = seeds.end - seeds.start;
-    for seed in seeds {
+    let mut seeds = Seeds::new(COMMAND_SEEDS);
+    while let Some(seed) = seeds.next(sums.all_happened()) {
         let mut random = StdRng::seed_from_u64(seed);
-        let began_ms = START_MS + seed * 10 * HOUR_MS;
+        let began_ms = START_MS + (seeds.count - 1) * 10 * HOUR_MS;
         world.clock.set_ms(began_ms);
         let scene = Arc::new(Scene::new(&world, &seed.to_string(), seventh).await);
         let act = |name, cue: Cue| {
@@ -458,8 +451,5 @@ async fn commands_of_a_moving_blob_come_in_any_order(world: World) {
         world.clock.set_ms(began_ms + 2_000_000 * HOUR_MS);
         let ahead = world.metadata.clone();
         drain(&world, (&ahead, &world.clock), &scene, seed).await;
-    }
-    if count >= COMMAND_SEEDS {
-        sums.all_happened();
     }
 }

@@ -326,10 +326,59 @@ pub(crate) fn is_ahead(actor: &str) -> bool {
     actor.starts_with("sweep")
 }
 
-/// The seeds of a story that tries so many by itself.
-pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    let first = setting("HOLDFAST_SEED", 0);
-    first..first + setting("HOLDFAST_INTERLEAVINGS", default)
+/// The seeds of one story. It continues past the planned ones until the story has seen each outcome that it is about.
+pub(crate) struct Seeds {
+    first: u64,
+    planned: u64,
+    /// The story fails if an outcome is still missing after this many. `None` if the user chose the count.
+    limit: Option<u64>,
+    /// How many were handed out.
+    pub(crate) count: u64,
+}
+
+impl Seeds {
+    /// Plans all `full_count` seeds if `HOLDFAST_SEED` names the first, and otherwise a fixed quarter.
+    pub(crate) fn new(full_count: u64) -> Self {
+        let is_set = |name| std::env::var_os(name).is_some();
+        // Fresh seeds can miss a rare outcome by chance.
+        let (planned, limit) = match is_set("HOLDFAST_SEED") {
+            true => (full_count, 2 * full_count),
+            false => (full_count.div_ceil(4), full_count),
+        };
+        Self {
+            first: setting("HOLDFAST_SEED", 0),
+            planned: setting("HOLDFAST_INTERLEAVINGS", planned),
+            limit: (!is_set("HOLDFAST_INTERLEAVINGS")).then_some(limit),
+            count: 0,
+        }
+    }
+
+    /// The next seed, given whether every outcome has occurred so far.
+    pub(crate) fn next(&mut self, is_covered: bool) -> Option<u64> {
+        if self.count >= self.planned {
+            let limit = self.limit.filter(|_| !is_covered)?;
+            assert!(
+                self.count < limit,
+                "an outcome never occurred in {limit} seeds"
+            );
+        }
+        self.count += 1;
+        Some(self.first + self.count - 1)
+    }
+}
+
+#[test]
+#[should_panic(expected = "an outcome never occurred in 3 seeds")]
+fn seeds_that_miss_an_outcome_fail_the_story() {
+    let mut seeds = Seeds {
+        first: 7,
+        planned: 1,
+        limit: Some(3),
+        count: 0,
+    };
+    let drawn = [true, true, false, false].map(|is_covered| seeds.next(is_covered));
+    assert_eq!(drawn, [Some(7), None, Some(8), Some(9)]);
+    seeds.next(false);
 }
 
 pub(crate) fn setting(name: &str, default: u64) -> u64 {

@@ -3,7 +3,7 @@
 //!
 //! A cut keeps any part of what was not synced, torn pages too. `HOLDFAST_JOURNAL_CUTS` says how
 //! many more of them are tried at each operation; without it, one in five of the later operations of long
-//! stories is cut, others after each change of the sources by `HOLDFAST_SEED_SHARE` (F3, F42).
+//! stories is cut, others after each change of the sources by `HOLDFAST_SEED` (F3, F42).
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -64,7 +64,7 @@ impl Base {
 /// Plays `story` in as many universes as it has operations, cut at another one in each.
 async fn cut_everywhere(base: Base, story: Story) {
     let (base, story) = (Arc::new(base), Arc::new(story));
-    let share = setting("HOLDFAST_SEED_SHARE");
+    let share = setting("HOLDFAST_SEED");
     for first in (0..MOST_CUTS).step_by(AT_ONCE as usize) {
         let tried = |cut: &u64| more() > 0 || *cut < ALWAYS_CUT || (cut + share).is_multiple_of(5);
         let cuts = (first..first + AT_ONCE).filter(tried);

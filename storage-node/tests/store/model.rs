@@ -239,10 +239,10 @@ impl World {
 
 #[test]
 fn random_stories_agree_with_the_model() {
-    let seeds = std::env::var("HOLDFAST_MODEL_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok());
-    for seed in KEPT.iter().copied().chain(0..seeds.unwrap_or(SEEDS)) {
+    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let first = setting("HOLDFAST_MODEL_FIRST_SEED", 0);
+    let seeds = first..first + setting("HOLDFAST_MODEL_SEEDS", SEEDS);
+    for seed in KEPT.iter().copied().chain(seeds) {
         run(async move {
             let mut world = World::new(seed).await;
             for _ in 0..STEPS {

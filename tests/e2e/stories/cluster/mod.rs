@@ -2,7 +2,7 @@
 //! PostgreSQL database, while parts of it die, hang and come back.
 //!
 //! A failure prints its seed; `HOLDFAST_CLUSTER_FIRST_SEED=seed HOLDFAST_CLUSTER_SEEDS=1` repeats it.
-//! `tests/run soak --cluster-seeds N` runs as many as wanted.
+//! `HOLDFAST_CLUSTER_SEEDS=N` runs as many as wanted.
 
 mod clocks;
 mod copying;
@@ -60,15 +60,13 @@ fn mend(server: &mut Server) {
     });
 }
 
-/// The seeds to run: in CI one, which each change of the sources chooses anew.
+/// The seeds to run: one by default.
 fn seeds() -> Range<u64> {
     let setting = |name: &str| {
         let text = std::env::var(name).ok()?;
         Some(text.parse::<u64>().expect("a number"))
     };
-    let by_source = || setting("HOLDFAST_SEED_SHARE").map(|share| share % 1000);
-    let first = setting("HOLDFAST_CLUSTER_FIRST_SEED").or_else(by_source);
-    let first = first.unwrap_or(1);
+    let first = setting("HOLDFAST_CLUSTER_FIRST_SEED").unwrap_or(1);
     first..first + setting("HOLDFAST_CLUSTER_SEEDS").unwrap_or(1)
 }
 

@@ -6,7 +6,7 @@
 //! `operations` names every operation that works: each is a step.
 //!
 //! A failure prints its seed and the last operations; `HOLDFAST_MODEL_FIRST_SEED=seed
-//! HOLDFAST_MODEL_SEEDS=1` repeats it. `tests/run soak --seeds N` runs as many as wanted.
+//! HOLDFAST_MODEL_SEEDS=1` repeats it. `HOLDFAST_MODEL_SEEDS=N` runs as many as wanted.
 
 mod buckets;
 mod configurations;

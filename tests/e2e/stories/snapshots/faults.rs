@@ -45,8 +45,8 @@ fn history_agrees_with_the_model_on_postgres() {
 
 fn story(engine: Engine, seed_offset: u64) {
     let setting = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
-    let by_source = setting("HOLDFAST_SEED_SHARE").unwrap_or(1) + seed_offset;
-    let seed = setting("HOLDFAST_SNAPSHOT_SEED").unwrap_or(by_source);
+    let of_run = setting("HOLDFAST_SEED").unwrap_or(1) + seed_offset;
+    let seed = setting("HOLDFAST_SNAPSHOT_SEED").unwrap_or(of_run);
     println!("seed {seed}: snapshots on {engine:?}");
     let server = Server::prepare("snapshots").on_sqlite().with_config(CONFIG);
     let server = server.with_environment("HOLDFAST_LIFECYCLE_DAY_SECONDS", "1");

@@ -1,7 +1,7 @@
 //! Operators' actions as seeded faults, in two regions and beside a hot key. After each of them the [`oracle`]
 //! compares the reports with the drives. In the end a region is forgotten and returns.
 //!
-//! A seed takes [`ACTIONS_PER_SEED`] of the actions; `tests/run soak --cluster-seeds N` runs more seeds.
+//! A seed takes [`ACTIONS_PER_SEED`] of the actions; `HOLDFAST_CLUSTER_SEEDS=N` runs more seeds.
 
 mod oracle;
 

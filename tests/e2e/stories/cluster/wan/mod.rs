@@ -1,6 +1,6 @@
 //! Regions that are 40 to 80 ms apart, on the [`Lab`]: `tests/run regions`.
 //!
-//! `tests/run soak --region-seeds N [--region-first-seed F]` runs more seeds, or repeats one. A seed fixes the faults
+//! `HOLDFAST_CLUSTER_SEEDS` and `HOLDFAST_CLUSTER_FIRST_SEED` run more seeds, or repeat one. A seed fixes the faults
 //! and the clients' choices, but not their timing.
 
 pub(super) mod bodies;
