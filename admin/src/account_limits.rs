@@ -3,7 +3,6 @@
 use holdfast_identity::AccountId;
 use holdfast_metadata::identity::AccountRecord;
 use holdfast_metadata::model::{AccountUsage, RateLimited};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -27,7 +26,8 @@ endpoints! {
 }
 
 /// The limits of an account, and its use of them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountLimitsView {
     /// The account's name.
     pub name: String,

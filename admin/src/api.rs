@@ -53,6 +53,7 @@ topics![
 ];
 
 /// The schema of an object whose type belongs to another crate. `docs/admin-api.md` describes its fields.
+#[cfg(test)]
 pub(crate) type JsonObject = serde_json::Map<String, serde_json::Value>;
 
 /// All routes.

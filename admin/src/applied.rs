@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -26,14 +25,16 @@ const SETTING: &str = "applied";
 const MAX_BYTES: usize = 1 << 20;
 
 /// `GET /admin/v1/applied`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AppliedView {
     /// The applied values by setting, such as `bucket/films/policy`.
     pub applied: BTreeMap<String, String>,
 }
 
 /// The body of `PATCH /admin/v1/applied`: other entries are not changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AppliedChange {
     /// The new values; `null` removes an entry.

@@ -6,10 +6,8 @@ use std::collections::BTreeSet;
 
 use holdfast_gateway::audit::AuditEvent;
 use holdfast_gateway::s3::name::BucketName;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::JsonObject;
 use crate::endpoint::{Endpoint as _, endpoints};
 use crate::error::AdminError;
 use crate::route::{Call, Reply};
@@ -29,10 +27,11 @@ endpoints! {
 const MAX_POSITIONS: usize = 256;
 
 /// One page of live requests.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceView {
     /// The events that the filters select. `docs/audit.md` describes their fields.
-    #[schemars(with = "Vec<JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub events: Vec<AuditEvent>,
     /// The value of `cursor` for the next page.
     pub cursor: String,
@@ -47,10 +46,11 @@ pub struct TraceView {
 }
 
 /// The result of a search for a request.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FoundEventView {
     /// Its event; `null` if no process has it.
-    #[schemars(with = "Option<JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub event: Option<AuditEvent>,
     /// The number of running processes that did not respond.
     pub missing_processes: u64,

@@ -12,7 +12,6 @@ use std::time::Duration;
 use holdfast_gateway::s3::error::S3Error;
 use holdfast_gateway::s3::name::{BucketName, ObjectKey};
 use holdfast_metadata::backup::BACKUP_KEPT;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -39,7 +38,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/metadata/backups`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupsView {
     /// All, newest first.
     pub backups: Vec<BackupView>,
@@ -49,7 +49,8 @@ pub struct BackupsView {
 }
 
 /// A backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupView {
     /// Its id.
     pub id: String,
@@ -68,7 +69,8 @@ pub struct BackupView {
 }
 
 /// The body of `POST /admin/v1/metadata/backups`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TakeBackup {
     /// The absolute path of a new file on the server's machine. Give this or `bucket`.

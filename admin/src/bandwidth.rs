@@ -2,7 +2,6 @@
 
 use holdfast_metadata::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -24,14 +23,16 @@ endpoints! {
 }
 
 /// The response of all three routes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BandwidthLimitsView {
     /// All limits, by regions and time of day.
     pub limits: Vec<BandwidthLimitView>,
 }
 
 /// A limit for one direction between two regions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BandwidthLimitView {
     /// The source region.
     pub from: String,
@@ -46,7 +47,8 @@ pub struct BandwidthLimitView {
 }
 
 /// The body of `PUT /admin/v1/replication/limits/FROM/TO`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetBandwidthLimit {
     /// The maximum average rate.

@@ -8,7 +8,6 @@ use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;
 use holdfast_metadata::model::{Bucket, Versioning};
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -36,7 +35,8 @@ endpoints! {
 const MAX_BUCKETS: usize = 100;
 
 /// `GET /admin/v1/buckets`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketsView {
     /// Buckets by name.
     pub buckets: Vec<BucketView>,
@@ -45,14 +45,15 @@ pub struct BucketsView {
 }
 
 /// A bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketView {
     /// Its name.
     pub name: String,
     /// When it was created, in milliseconds since 1970.
     pub created_ms: u64,
     /// Whether it keeps old versions.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub versioning: Versioning,
     /// The policy that new objects follow.
     pub policy: String,
@@ -84,7 +85,8 @@ pub struct BucketView {
 
 /// The body of `POST /admin/v1/buckets`, and with only `policy` of
 /// `PUT /admin/v1/buckets/NAME/policy`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct BucketChange {
     /// The bucket's name; only at creation.

@@ -1,7 +1,6 @@
 //! Whether the clock is trusted.
 
 use holdfast_metadata::clock_guard::{ClockDoubt, ClockStatus};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -18,7 +17,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/clock`, and a part of `GET /admin/v1/status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClockView {
     /// Whether the clock is trusted. If not, time-based deletion is paused and no lock or pin
     /// expires.
@@ -26,7 +26,7 @@ pub struct ClockView {
     /// Why the clock is not trusted. `unsynchronised`: until the system reports a synchronised
     /// clock or an operator confirms it. `jumped`: until an operator confirms or corrects it.
     /// `null` if it is trusted.
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub doubt: Option<ClockDoubt>,
     /// The clock's time, in milliseconds since 1970.
     pub shown_ms: u64,

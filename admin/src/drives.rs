@@ -9,7 +9,6 @@ mod set;
 
 use holdfast_replication::stake::Stake;
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -50,14 +49,16 @@ endpoints! {
 }
 
 /// `GET /admin/v1/drives`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrivesView {
     /// All drives.
     pub drives: Vec<DriveView>,
 }
 
 /// A drive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DriveView {
     /// Its id.
     pub id: String,
@@ -71,10 +72,10 @@ pub struct DriveView {
     pub path: String,
     /// Its class.
     #[serde(default)]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub class: DriveClass,
     /// Its state.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub state: DriveState,
     /// The reason for its state; empty when online.
     pub reason: String,
@@ -106,7 +107,8 @@ impl From<Drive> for DriveView {
 }
 
 /// The progress of a drain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrainView {
     /// Fragments that are left on it; `null` until they were counted.
     pub fragments_left: Option<u64>,
@@ -136,7 +138,8 @@ impl DrainView {
 }
 
 /// The body of `POST /admin/v1/drives` and `POST /admin/v1/drives/ID/replace`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddDrive {
     /// An empty folder on the server.
@@ -149,7 +152,7 @@ pub struct AddDrive {
     pub shared_disk: bool,
     /// Its class. The default is `default`, or the class of the drive that it replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub class: Option<DriveClass>,
 }
 
@@ -165,11 +168,12 @@ impl From<AddDrive> for NewFolder {
 }
 
 /// The body of `PUT /admin/v1/drives/ID/class`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetDriveClass {
     /// The new class: 1 to 32 of a-z, 0-9 and `-`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub class: DriveClass,
     /// Change it even if a policy is left with too few drives.
     #[serde(default)]
@@ -177,7 +181,8 @@ pub struct SetDriveClass {
 }
 
 /// The response to adding or replacing a drive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AddedView {
     /// The new drive's id.
     pub drive: String,
@@ -186,19 +191,20 @@ pub struct AddedView {
     /// What happens next, as a message for an operator.
     pub note: String,
     /// The effect of losing the old drive, if it is lost.
-    #[schemars(with = "Option<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub stake: Option<Stake>,
 }
 
 /// The response to `DELETE /admin/v1/drives/ID`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RemovedView {
     /// The drive.
     pub drive: String,
     /// Whether the drive was removed; `false` if the request only asked for the effect.
     pub removed: bool,
     /// The effect of losing the drive, if it was not drained.
-    #[schemars(with = "Option<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub stake: Option<Stake>,
 }
 

@@ -9,7 +9,6 @@ use std::marker::PhantomData;
 
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,9 +30,9 @@ pub trait Endpoint: Sized {
     const OPTIONS: Options;
 
     /// The body of a request; `()` if there is none.
-    type Request: Serialize + DeserializeOwned + JsonSchema;
+    type Request: Serialize + DeserializeOwned;
     /// The body of a successful response.
-    type Response: Serialize + DeserializeOwned + JsonSchema;
+    type Response: Serialize + DeserializeOwned;
 
     /// Reads the parameters with functions that look up a decoded value by name.
     fn parse(path: &dyn Fn(&str) -> String, query: &dyn Fn(&str) -> Option<String>) -> Self;

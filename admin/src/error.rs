@@ -9,21 +9,22 @@ use holdfast_metadata::snapshots::HistoryError;
 use holdfast_net::server::RequestId;
 use http::{Response, StatusCode};
 use http_body_util::Full;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::keys::KeyRuleBroken;
 use crate::route::json;
 
 /// A refusal or a failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorView {
     /// What happened.
     pub error: ErrorDetail,
 }
 
 /// See [`ErrorView`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorDetail {
     /// A stable error code.
     pub code: String,

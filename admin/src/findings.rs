@@ -21,7 +21,6 @@ mod tests;
 use std::cmp::Reverse;
 use std::fmt;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::facts::Sources;
@@ -31,7 +30,8 @@ pub(crate) use self::links::LinkFacts;
 pub use self::regions::RegionState;
 
 /// The state of the store in one word: that of its worst finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// No finding needs action.
@@ -43,9 +43,8 @@ pub enum Verdict {
 }
 
 /// How urgent a finding is.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
     /// Planned work is in progress.
@@ -57,7 +56,8 @@ pub enum Severity {
 }
 
 /// The kind of a finding. New kinds may be added. monitoring.md describes each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "docs/monitoring.md lists them")]
 pub enum Code {
@@ -115,7 +115,8 @@ pub enum Code {
 }
 
 /// One problem.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Finding {
     /// Its kind.
     pub code: Code,
@@ -132,7 +133,8 @@ pub struct Finding {
 }
 
 /// The parts of the store that a finding concerns. Fields that don't apply are omitted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Subject {
     /// A region.

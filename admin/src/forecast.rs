@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_types::{Drive, FragmentStore};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(600);
@@ -13,7 +12,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(600);
 const MAX_SAMPLES: usize = 7 * 24 * 6;
 
 /// A part of `GET /admin/v1/status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ForecastView {
     /// The time over which the growth was measured: since the process started or the drives changed, up to a week.
     pub measured_seconds: u64,

@@ -8,7 +8,6 @@ use holdfast_identity::{AccountId, KeyPolicy};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::IamUser;
 use holdfast_metadata::model::{AccessKey, RateLimit, RateLimited};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -33,14 +32,16 @@ endpoints! {
 }
 
 /// `GET /admin/v1/keys`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KeysView {
     /// All keys.
     pub keys: Vec<KeyView>,
 }
 
 /// An access key. Its secret is shown only when it is created.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KeyView {
     /// The access key id.
     pub access_key: String,
@@ -120,7 +121,8 @@ fn summary_of_rights(key: &AccessKey) -> String {
 
 /// The body of `POST /admin/v1/keys`. Give both `access_key` and `secret_key` to import a pair, or
 /// neither to generate one.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct CreateKey {
     /// The access key id.
@@ -146,7 +148,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// The response to `POST /admin/v1/keys`, the only one that contains the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NewKeyView {
     /// The access key id.
     pub access_key: String,

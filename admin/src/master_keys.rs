@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_sealing::MasterKeyId;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -38,14 +37,16 @@ endpoints! {
 }
 
 /// All master keys, newest first; missing keys come last.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MasterKeysView {
     /// See [`MasterKeyView`].
     pub keys: Vec<MasterKeyView>,
 }
 
 /// A master key, without the key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MasterKeyView {
     /// Its id.
     pub id: String,

@@ -13,7 +13,6 @@ use holdfast_replication::read_members;
 use holdfast_types::{
     ClusterId, Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region,
 };
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::ownership::{Move, moved_drives};
@@ -42,14 +41,16 @@ endpoints! {
 }
 
 /// `GET /admin/v1/nodes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodesView {
     /// All nodes, by name.
     pub nodes: Vec<NodeView>,
 }
 
 /// A node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeView {
     /// Its name.
     pub name: String,
@@ -80,7 +81,8 @@ pub struct NodeView {
 }
 
 /// The body of `POST /admin/v1/nodes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddNode {
     /// Its name, as its configuration says.
@@ -96,12 +98,13 @@ pub struct AddNode {
     pub moved: bool,
     /// The class of the drives that this request creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub class: Option<DriveClass>,
 }
 
 /// The response to `POST /admin/v1/nodes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AddedNodeView {
     /// Its name.
     pub name: String,

@@ -12,7 +12,6 @@ use holdfast_metadata::model::{
     CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
 };
 use holdfast_types::{Drive, DriveClass, FailureDomain, Layout, LayoutError, Region, SizeRule};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -47,14 +46,16 @@ endpoints! {
 }
 
 /// `GET /admin/v1/policies`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PoliciesView {
     /// All policies.
     pub policies: Vec<PolicyView>,
 }
 
 /// A policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PolicyView {
     /// Its name.
     pub name: String,
@@ -65,11 +66,11 @@ pub struct PolicyView {
     /// The layout of those small objects.
     pub small_layout: String,
     /// The failure domain whose loss every acknowledged write survives.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub protect: FailureDomain,
     /// The class of the drives that store its objects, unless a rule or a region names another.
     #[serde(default)]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Rises with each change.
     pub generation: u64,
@@ -89,7 +90,7 @@ pub struct PolicyView {
     pub commit: String,
     /// Only objects that pass one of these go to the regions; none: all do.
     #[serde(default)]
-    #[schemars(with = "Vec<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub filters: Vec<ObjectFilter>,
     /// How soon after its write an object should be in the regions.
     #[serde(default)]
@@ -104,7 +105,8 @@ fn none_of_them() -> String {
 }
 
 /// A region that gets copies of a policy's objects.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PolicyRegionView {
     /// The region.
@@ -114,7 +116,7 @@ pub struct PolicyRegionView {
     pub layout: Option<String>,
     /// The drive class of all objects there, in place of the policy's and those of its rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub drive_class: Option<DriveClass>,
 }
 
@@ -151,7 +153,8 @@ impl From<Policy> for PolicyView {
 }
 
 /// The body of `POST /admin/v1/policies` and `PATCH /admin/v1/policies/NAME`: an omitted field gets its default or keeps its value.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyChange {
     /// Its name; only at creation.
@@ -165,11 +168,11 @@ pub struct PolicyChange {
     /// How many fragments must be durable before a write is acknowledged; 0: as the layout says.
     pub quorum: Option<u8>,
     /// The failure domain whose loss every acknowledged write survives.
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub protect: Option<FailureDomain>,
     /// The class of the drives that store its objects.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub drive_class: Option<DriveClass>,
     /// All rules, in order.
     pub rules: Option<Vec<RuleView>>,
@@ -179,7 +182,7 @@ pub struct PolicyChange {
     pub commit: Option<String>,
     /// All filters of what goes to the regions.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<Vec<api::JsonObject>>")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<crate::api::JsonObject>>"))]
     pub filters: Option<Vec<ObjectFilter>>,
     /// How soon after its write an object should be in the regions; 0: no objective.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -214,7 +217,8 @@ impl PolicyChange {
 }
 
 /// A rule of a policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RuleView {
     /// Keys that begin with this; empty: all.
@@ -230,7 +234,7 @@ pub struct RuleView {
     pub layout: String,
     /// Their drive class, if it is not the policy's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<String>")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub drive_class: Option<DriveClass>,
 }
 

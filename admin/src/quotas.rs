@@ -1,7 +1,6 @@
 //! How much a bucket may hold.
 
 use holdfast_metadata::model::Quota;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::buckets::BucketView;
@@ -18,7 +17,8 @@ endpoints! {
 }
 
 /// A bucket's quota; `null` or left out: no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct QuotaView {
     /// The most bytes, parts of open uploads included.

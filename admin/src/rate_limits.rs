@@ -1,7 +1,6 @@
 //! How much of a bucket, or by a key, is let through in a second.
 
 use holdfast_metadata::model::{Bucket, NamedRateLimit, RateLimit, RateLimited};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::buckets::BucketView;
@@ -22,7 +21,8 @@ endpoints! {
 }
 
 /// A rate limit; `null` or left out: no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RateLimitView {
     /// The maximum average number of requests a second; at least 1.

@@ -1,7 +1,6 @@
 //! A bucket's default read mode.
 
 use holdfast_metadata::ReadMode;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -20,7 +19,8 @@ endpoints! {
 }
 
 /// The mode of the reads that don't ask for one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReadModeView {
     /// `strong`, `session`, `bounded=5s` or `local`.

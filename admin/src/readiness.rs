@@ -3,13 +3,13 @@
 use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveState};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::writability::Writability;
 
 /// What can be served now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Readiness {
     /// Objects can be read: the metadata answers and enough drives can be read.
     pub reads: bool,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::reencode::{Amount, JobError, JobKind, JobState, ReencodeJob, Stage};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -39,7 +38,8 @@ endpoints! {
 const MAX_REENCODES: usize = 1000;
 
 /// The body of `POST /admin/v1/buckets/NAME/reencode`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct StartReencode {
     /// Only objects whose keys begin with this.
@@ -49,14 +49,16 @@ pub struct StartReencode {
 }
 
 /// `GET /admin/v1/reencodes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReencodesView {
     /// The newest of each bucket, newest first.
     pub reencodes: Vec<ReencodeView>,
 }
 
 /// A re-encode.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReencodeView {
     /// Its number.
     pub job: u64,
@@ -67,10 +69,10 @@ pub struct ReencodeView {
     /// Whether it only counts.
     pub dry_run: bool,
     /// `running`, `paused`, `cancelled` or `done`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub state: JobState,
     /// `counting`, then `moving`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub stage: Stage,
     /// When it started, in milliseconds since 1970.
     pub created_ms: u64,
@@ -96,7 +98,7 @@ pub struct ReencodeView {
     /// Why it is blocked; empty if it is not.
     pub waiting_for: String,
     /// The last blobs that could not be moved, and why.
-    #[schemars(with = "Vec<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub errors: Vec<JobError>,
     /// In a store of several regions, those that have not finished.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

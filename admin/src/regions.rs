@@ -10,7 +10,6 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::regions::{Backfill, Lag, MissedObjective, PendingPlace, PendingVersion};
 use holdfast_types::{BlobId, DriveClass, FragmentStore as _, Region};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::backlog_totals::BacklogTotals;
@@ -55,7 +54,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/regions`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RegionsView {
     /// The region of the responding worker. Drives and repair are managed per region.
     pub here: String,
@@ -64,7 +64,8 @@ pub struct RegionsView {
 }
 
 /// A region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RegionView {
     /// Its name.
     pub name: String,
@@ -85,12 +86,13 @@ pub struct RegionView {
     pub nodes: Option<BTreeMap<String, Vec<String>>>,
     /// The classes of those drives by node and folder, without the class `default`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(with = "BTreeMap<String, BTreeMap<String, String>>")]
+    #[cfg_attr(test, schemars(with = "BTreeMap<String, BTreeMap<String, String>>"))]
     pub drive_classes: BTreeMap<String, BTreeMap<String, DriveClass>>,
 }
 
 /// The body of `POST /admin/v1/regions`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddRegion {
     /// Its name: 1 to 32 of a-z, 0-9 and `-`.
@@ -98,7 +100,8 @@ pub struct AddRegion {
 }
 
 /// `GET /admin/v1/regions/{name}/alone`: one page of the versions that would be lost with the region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AloneView {
     /// The number of object versions checked.
     pub looked_at: u64,
@@ -112,7 +115,8 @@ pub struct AloneView {
 }
 
 /// An object version with bytes that no other region has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AloneVersionView {
     /// The key. Invalid UTF-8 is replaced.
     pub key: String,
@@ -126,7 +130,8 @@ pub struct AloneVersionView {
 }
 
 /// `POST /admin/v1/regions/{name}/forget`: the result of one page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ForgottenView {
     /// Objects, or parts of objects, that were forgotten.
     pub blobs: u64,
@@ -137,7 +142,8 @@ pub struct ForgottenView {
 }
 
 /// `GET /admin/v1/replication`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReplicationView {
     /// When it was counted. For a bucket in neither list, all earlier writes are fully replicated.
     pub as_of_ms: u64,
@@ -147,7 +153,7 @@ pub struct ReplicationView {
     pub unsearched: Vec<UnsearchedView>,
     /// Where a recovery point objective was ever missed.
     #[serde(default)]
-    #[schemars(with = "Vec<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
     pub missed: Vec<MissedObjective>,
     /// By region that is down: the buckets whose writes continue without it.
     #[serde(default)]
@@ -165,7 +171,8 @@ pub struct ReplicationView {
 }
 
 /// The backlog of one bucket in one region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LagView {
     /// The region.
     pub region: String,
@@ -184,7 +191,7 @@ pub struct LagView {
     pub overdue_since_ms: Option<u64>,
     /// How far the copying of the `older` ones is.
     #[serde(default)]
-    #[schemars(with = "Option<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub backfill: Option<Backfill>,
     /// Whether the backlog is too long to count, so that its blobs and bytes are estimates.
     #[serde(default)]
@@ -208,7 +215,8 @@ impl From<Lag> for LagView {
 }
 
 /// A bucket that a backfill is still scanning.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnsearchedView {
     /// The region.
     pub region: String,
@@ -222,7 +230,8 @@ pub struct UnsearchedView {
 }
 
 /// `GET /admin/v1/replication/pending`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PendingView {
     /// The pending or lost versions.
     pub versions: Vec<PendingVersionView>,
@@ -231,7 +240,8 @@ pub struct PendingView {
 }
 
 /// An object version of which a region does not have all bytes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PendingVersionView {
     /// The bucket.
     pub bucket: String,
@@ -249,7 +259,8 @@ pub struct PendingVersionView {
 }
 
 /// `POST /admin/v1/replication/restore`: the result of one page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredView {
     /// The number of objects whose previous version was restored.
     pub restored: u64,
@@ -260,7 +271,8 @@ pub struct RestoredView {
 }
 
 /// The body of `PUT /admin/v1/buckets/{bucket}/regions`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BucketRegions {
     /// The regions that may store its data; empty: all regions.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_erasure::room::{NodeRoom, room};
 use holdfast_types::{Drive, DriveClass, Pool, Scheme};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Admin;
 use crate::error::AdminError;
 
 /// The space available under a policy, on one class of drives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RoomView {
     /// The policy.
     pub policy: String,
@@ -19,7 +19,7 @@ pub struct RoomView {
     pub layout: String,
     /// The class of the drives. A policy is listed once for each class that it uses.
     #[serde(default)]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Bytes of objects that fit with full redundancy, until the fullest zone is full.
     pub bytes: u64,

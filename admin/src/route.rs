@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response, StatusCode, Uri};
 use http_body_util::Full;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::authorize;
@@ -37,6 +36,14 @@ pub(crate) enum Handler {
     Catalog(HandlerOn<Catalog>),
 }
 
+/// A body that the OpenAPI document can describe. Only the test that writes the document compiles the schemas.
+#[cfg(not(test))]
+pub(crate) trait Described {}
+#[cfg(not(test))]
+impl<T> Described for T {}
+#[cfg(test)]
+use schemars::JsonSchema as Described;
+
 /// An [`Endpoint`] without its types, and its handler.
 pub(crate) struct Route {
     pub(crate) method: Method,
@@ -49,7 +56,9 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) const fn of<E: Endpoint>(handler: Handler) -> Self {
+    pub(crate) const fn of<E: Endpoint<Request: Described, Response: Described>>(
+        handler: Handler,
+    ) -> Self {
         Self {
             method: E::METHOD,
             path: E::PATH,
@@ -140,14 +149,16 @@ impl IntoResponse for AdminError {
 }
 
 /// The response to a command that has no other result.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DoneView {
     /// What was done, as a message for an operator.
     pub done: String,
 }
 
 /// The response to a DELETE.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeletedView {
     /// The name of what was deleted.
     pub deleted: String,

@@ -10,7 +10,6 @@ use holdfast_metadata::regions::MOST_LOST_COUNTED;
 use holdfast_replication::Risk;
 use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::cluster::node_statuses;
@@ -34,7 +33,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StatusView {
     /// The state of the store in one word; `null` from an older server.
     #[serde(default)]
@@ -128,7 +128,8 @@ pub struct StatusView {
 }
 
 /// The number of drives in a region.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DriveCount {
     /// All drives.
     pub total: u64,
@@ -137,7 +138,8 @@ pub struct DriveCount {
 }
 
 /// How a number that is not exact relates to the true one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Inexact {
     /// It is an estimate.
@@ -147,7 +149,8 @@ pub enum Inexact {
 }
 
 /// Space on the drives' file systems, before redundancy. A shared file system counts once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SpaceView {
     /// Total bytes.
     pub capacity_bytes: u64,
@@ -156,7 +159,8 @@ pub struct SpaceView {
 }
 
 /// The result of the last complete count of blobs at risk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RiskView {
     /// When the count ended, in milliseconds since 1970.
     pub as_of_ms: u64,
@@ -199,7 +203,8 @@ impl From<&Risk> for RiskView {
 }
 
 /// A count and its bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CountView {
     /// How many.
     pub count: u64,
@@ -217,7 +222,8 @@ impl From<Usage> for CountView {
 }
 
 /// The state of the metadata journal: a part of `GET /admin/v1/status`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JournalView {
     /// `whole`; `degraded`: on fewer drives than it should be, and writes continue; `stopped`: on too
     /// few for anything to be committed.

@@ -13,7 +13,6 @@ use holdfast_metadata::model::Policy;
 use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
 use holdfast_metadata::regions::ExposedVersion;
 use holdfast_types::{BlobId, Drive, DriveId, Region};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::page::Selection;
@@ -41,7 +40,8 @@ const MAX_LISTED_VERSIONS: usize = 100;
 const MAX_PAGE: usize = 1000;
 
 /// `GET /admin/v1/topology`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TopologyView {
     /// The region of the responding worker. Only its drives show the progress of a drain.
     pub here: String,
@@ -54,7 +54,8 @@ pub struct TopologyView {
 }
 
 /// `GET /admin/v1/topology/loss`. Drives that are offline now count as lost too.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LossView {
     /// The drives that would be lost.
     pub drives: u64,
@@ -77,7 +78,8 @@ pub struct LossView {
 }
 
 /// The effect of a loss on the writes of a policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WriteEffectView {
     /// The policy.
     pub policy: String,
@@ -88,7 +90,8 @@ pub struct WriteEffectView {
 }
 
 /// See [`WriteEffectView`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum WriteEffect {
     /// They store all fragments.
@@ -100,7 +103,8 @@ pub enum WriteEffect {
 }
 
 /// An object version that would be lost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LostVersionView {
     /// The bucket.
     pub bucket: String,

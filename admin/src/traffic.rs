@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use holdfast_gateway::metrics::Metrics;
 use holdfast_types::Clock;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -31,7 +30,8 @@ const MAX_MINUTES: u64 = 360;
 const MAX_PERIODS: u64 = 120;
 
 /// `GET /admin/v1/traffic`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TrafficView {
     /// The length of each period.
     pub period_seconds: u64,
@@ -44,7 +44,8 @@ pub struct TrafficView {
 }
 
 /// The traffic of one period.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TrafficPeriod {
     /// When it began, in milliseconds since 1970.
     pub start_ms: u64,

@@ -9,7 +9,6 @@ use axum::body::Body;
 use holdfast_replication::verify::Depth;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt as _;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -46,16 +45,18 @@ pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, boo
 }
 
 /// The body of `POST /admin/v1/verify`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct BeginVerify {
     /// The depth of the verification.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub depth: Depth,
 }
 
 /// The state of a verification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum VerifyState {
     /// No verification has run since the process started.
@@ -71,12 +72,13 @@ pub enum VerifyState {
 }
 
 /// `GET /admin/v1/verify`: the running verification, or else the last one.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct VerifyView {
     /// Its state.
     pub state: VerifyState,
     /// Its depth.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub depth: Depth,
     /// The current phase, as text.
     pub phase: String,

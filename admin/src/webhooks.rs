@@ -9,7 +9,6 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::notification::{Webhook, WebhookDetail};
 use holdfast_net::{Allowance, HttpUrl};
 use holdfast_replication::{Notifier, WebhookStatus};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::dead_letters::DeadLetterView;
@@ -38,7 +37,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/webhooks`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WebhooksView {
     /// All webhooks, by name.
     pub webhooks: Vec<WebhookView>,
@@ -48,7 +48,8 @@ pub struct WebhooksView {
 }
 
 /// A webhook.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WebhookView {
     /// Its name.
     pub name: String,
@@ -68,12 +69,13 @@ pub struct WebhookView {
     pub created_ms: u64,
     /// Its delivery status; `null` before delivery has started, and at a worker that does not
     /// deliver.
-    #[schemars(with = "Option<api::JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub delivery: Option<WebhookStatus>,
 }
 
 /// `GET /admin/v1/webhooks/NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WebhookStatusView {
     /// The webhook.
     pub webhook: WebhookView,
@@ -85,7 +87,8 @@ pub struct WebhookStatusView {
 }
 
 /// The body of `POST /admin/v1/webhooks`.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct CreateWebhook {
     /// Its name.
@@ -103,7 +106,8 @@ pub struct CreateWebhook {
 }
 
 /// The response to `POST /admin/v1/webhooks/NAME/test`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WebhookTestView {
     /// The webhook's name.
     pub webhook: String,

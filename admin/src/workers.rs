@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use holdfast_metadata::{Metadata, MetadataError};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{WorkerChoice, endpoints};
@@ -34,7 +33,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/workers`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WorkersView {
     /// All workers, in the order they were started.
     pub workers: Vec<WorkerView>,
@@ -44,7 +44,8 @@ pub struct WorkersView {
 }
 
 /// A background worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WorkerView {
     /// Its name.
     pub name: String,
@@ -71,7 +72,8 @@ pub struct WorkerView {
 }
 
 /// The progress of background work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProgressView {
     /// The amount that is done.
     pub done: u64,
@@ -84,7 +86,8 @@ pub struct ProgressView {
 }
 
 /// The holder of a worker's lease.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LeaseView {
     /// The process that holds it.
     pub holder: String,
@@ -95,7 +98,8 @@ pub struct LeaseView {
 }
 
 /// The body of `POST /admin/v1/workers/NAME/pace`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetPace {
     /// The share of the time, 1 to 100.
@@ -103,7 +107,8 @@ pub struct SetPace {
 }
 
 /// `GET /admin/v1/repair`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RepairView {
     /// `busy`, `idle`, `failing` or `paused`.
     pub state: String,
@@ -133,7 +138,8 @@ pub struct RepairView {
 }
 
 /// The repair backlog of blobs with the same remaining redundancy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OwedView {
     /// Blobs.
     pub blobs: u64,

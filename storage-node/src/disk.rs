@@ -11,6 +11,7 @@
 mod direct;
 mod look;
 mod real;
+#[cfg(feature = "testing")]
 mod sim;
 
 use std::any::Any;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use look::LookDisk;
 pub use real::RealDisk;
+#[cfg(feature = "testing")]
 pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival};
 
 /// Pages are the unit in which a disk writes: nothing smaller is ever assumed to be untouched.

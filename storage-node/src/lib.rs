@@ -9,9 +9,11 @@
 //! is a store for other crates' tests, [`conformance`] is what all stores must pass. The formats are
 //! described in `docs/formats.md`.
 
+#[cfg(feature = "testing")]
 pub mod conformance;
 pub mod disk;
 pub mod folders;
+#[cfg(feature = "testing")]
 pub mod memory;
 
 mod checksum;

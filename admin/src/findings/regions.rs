@@ -4,7 +4,6 @@ use std::fmt;
 
 use holdfast_metadata::regions::{Lag, MOST_LOST_COUNTED};
 use holdfast_types::{Drive, Region};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Severity::{Critical, Info, Warning};
@@ -16,7 +15,8 @@ use crate::units::{bytes, count};
 const LAG_LIMIT_MS: u64 = 15 * 60 * 1000;
 
 /// The state of a region's drives, as the responding process sees them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RegionState {
     /// All its drives are online or draining.

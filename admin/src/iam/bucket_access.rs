@@ -9,7 +9,6 @@ use holdfast_gateway::s3::name::BucketName;
 use holdfast_identity::{Identity, Principal, PublicAccessBlock, Query, arn, evaluate};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::published::Parts;
@@ -33,7 +32,8 @@ endpoints! {
 const MAX_ATTEMPTS: usize = 8;
 
 /// What everyone may do with a bucket.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketAccessView {
     /// The published prefixes. The empty one stands for the whole bucket.
     pub published: Vec<String>,
@@ -51,7 +51,8 @@ pub struct BucketAccessView {
 }
 
 /// A change of access. What it does not name stays.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct BucketAccessRequest {
     /// First unpublishes all prefixes.

@@ -8,12 +8,10 @@ use holdfast_gateway::iam::{
 use holdfast_identity::limits::POLICY_VERSIONS;
 use holdfast_metadata::identity::OidcSettings;
 use holdfast_metadata::model::AccessKey;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::roles::{RoleSettings, put_provider};
 use super::whole_list;
-use crate::api::JsonObject;
 use crate::endpoint::endpoints;
 use crate::route::{Call, Reply};
 use crate::{Catalog, api};
@@ -26,7 +24,8 @@ endpoints! {
 }
 
 /// A user, a group or a role, by name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HolderName {
     /// A user.
@@ -58,7 +57,8 @@ impl fmt::Display for HolderName {
 }
 
 /// One change. A `policy` is a name, an ARN or the short name of a built-in policy. A `document` is JSON as text.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "change", rename_all = "kebab-case", deny_unknown_fields)]
 #[allow(missing_docs, reason = "each field is described with its variant")]
 pub enum IamRequest {
@@ -99,7 +99,7 @@ pub enum IamRequest {
     DeleteRole { name: String },
     /// Creates the OpenID Connect provider of an issuer, or replaces its settings. `docs/roles.md` lists them.
     PutOidcProvider {
-        #[schemars(with = "JsonObject")]
+        #[cfg_attr(test, schemars(with = "crate::api::JsonObject"))]
         settings: Box<OidcSettings>,
     },
     /// Deletes a provider by its issuer or name, and ends the sessions that were obtained with its tokens.
@@ -141,7 +141,8 @@ pub enum IamRequest {
 }
 
 /// A key whose secret its applications already have.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ImportedKey {
     /// Its id.
@@ -222,7 +223,8 @@ impl fmt::Display for IamRequest {
 }
 
 /// The result of a change. It is the only response that has the secret of a new key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct IamChangedView {
     /// The change, as a message for an operator.
     pub done: String,

@@ -6,12 +6,10 @@ use std::fmt;
 use holdfast_gateway::iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
 use holdfast_identity::arn;
 use holdfast_metadata::identity::OidcSettings;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::roles::RoleSettings;
 use super::{map_page, whole_list};
-use crate::api::JsonObject;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, Reply};
@@ -80,7 +78,8 @@ impl fmt::Display for EntityKind {
 }
 
 /// A page of entities.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EntitiesView {
     /// The entities, by name.
     pub entities: Vec<EntityView>,
@@ -89,7 +88,8 @@ pub struct EntitiesView {
 }
 
 /// An account, a user, a group, a role, a provider or a policy. Fields that do not apply to its kind are empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EntityView {
     /// Its name.
     pub name: String,
@@ -116,19 +116,21 @@ pub struct EntityView {
     pub role: Option<RoleSettings>,
     /// The settings of a provider. `docs/roles.md` lists them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<JsonObject>")]
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
     pub provider: Option<OidcSettings>,
 }
 
 /// The keys of one user or account.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct IamKeysView {
     /// The keys, by id.
     pub keys: Vec<IamKeyView>,
 }
 
 /// A key without its secret. Times are in milliseconds since 1970.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct IamKeyView {
     /// Its id.
     pub access_key: String,

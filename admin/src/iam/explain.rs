@@ -5,7 +5,6 @@ use std::sync::Arc;
 use holdfast_gateway::access::{self, Question};
 use holdfast_gateway::iam::{IamError, PageRequest, Session, SessionSelector};
 use holdfast_identity::{Identity, Principal};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -21,7 +20,8 @@ endpoints! {
 }
 
 /// The request to explain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
     /// `anonymous`, or a user, an access key, an account or a role, tried in this order. `user:`, `key:`, `account:`
@@ -41,7 +41,8 @@ pub struct ExplainRequest {
 }
 
 /// The decision on a request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExplanationView {
     /// The principal that was found.
     pub principal: String,
@@ -52,7 +53,8 @@ pub struct ExplanationView {
 }
 
 /// The decision on one action.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExplanationStep {
     /// The action.
     pub action: String,

@@ -2,14 +2,14 @@
 
 use holdfast_gateway::iam::{IamError, RoleUpdate, Session, provider_name};
 use holdfast_metadata::identity::OidcSettings;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::route::Reply;
 
 /// The settings of a role. One that is absent gets its default in a new role, and stays in an existing one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RoleSettings {
     /// The trust policy, as text. By default, the account's own policies decide who may assume the role.

@@ -2,7 +2,6 @@
 
 use holdfast_gateway::iam::{PageRequest, SessionSelector};
 use holdfast_metadata::identity::{SessionRecord, SessionSource};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -21,7 +20,8 @@ endpoints! {
 }
 
 /// A page of sessions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionsView {
     /// The sessions, by access key.
     pub sessions: Vec<SessionView>,
@@ -30,7 +30,8 @@ pub struct SessionsView {
 }
 
 /// A session without its secrets. Times are in milliseconds since 1970.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionView {
     /// Its access key.
     pub access_key: String,
@@ -49,7 +50,8 @@ pub struct SessionView {
 }
 
 /// Selects the sessions that match all given fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RevokeRequest {
     /// The access key of a session, or the permanent key that sessions were obtained with.
@@ -63,7 +65,8 @@ pub struct RevokeRequest {
 }
 
 /// The result of a revocation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RevokedView {
     /// The number of sessions that it ended.
     pub revoked: u64,

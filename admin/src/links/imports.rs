@@ -6,7 +6,6 @@ use holdfast_metadata::cluster::SeenProcess;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
 use holdfast_metadata::model::Bucket;
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::registry::{self, LinkFields};
@@ -41,14 +40,16 @@ endpoints! {
 }
 
 /// The buckets of another store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SourceBucketsView {
     /// Their names.
     pub buckets: Vec<String>,
 }
 
 /// A page of a dry run to make.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PreviewRequest {
     /// The other store.
@@ -66,7 +67,8 @@ pub struct PreviewRequest {
 }
 
 /// A page of a dry run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PreviewView {
     /// How the bucket's settings will differ; only on the first page.
     pub notes: Vec<String>,
@@ -83,7 +85,8 @@ pub struct PreviewView {
 }
 
 /// An import to start.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewImport {
     /// The link that has a bucket of the same name.
@@ -97,14 +100,16 @@ pub struct NewImport {
 }
 
 /// An import that has started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StartedView {
     /// How the bucket's settings differ from the source's.
     pub notes: Vec<String>,
 }
 
 /// The next step of an import.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
 pub enum ImportOrder {
     /// Copies what is missing or was changed at the source.
@@ -132,14 +137,16 @@ pub enum ImportOrder {
 }
 
 /// All imports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ImportsView {
     /// The oldest bucket first.
     pub imports: Vec<ImportView>,
 }
 
 /// An import, with the results of its running or last pass.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ImportView {
     /// The bucket.
     pub bucket: String,
@@ -149,7 +156,7 @@ pub struct ImportView {
     #[serde(default)]
     pub region: String,
     /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub phase: ImportPhase,
     /// Versions and delete markers that the pass has handled.
     pub versions_done: u64,

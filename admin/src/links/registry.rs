@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use holdfast_gateway::ops::Remote;
 use holdfast_metadata::links::{Link, LinkSettings};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -33,7 +32,8 @@ endpoints! {
 }
 
 /// The settings of a link. A new one needs `url`, `access_key` and `secret_key`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct LinkFields {
     /// The address of the service's S3 API, without a bucket.
@@ -57,14 +57,16 @@ pub struct LinkFields {
 }
 
 /// All links.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LinksView {
     /// By name.
     pub links: Vec<LinkView>,
 }
 
 /// A link.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LinkView {
     /// Its name in replication rules.
     pub name: String,

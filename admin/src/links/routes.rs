@@ -1,7 +1,6 @@
 //! The state of replication to other buckets.
 
 use holdfast_metadata::links::{Comparison, Route, RouteStatus};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -32,14 +31,16 @@ endpoints! {
 }
 
 /// Buckets and their destinations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RoutesView {
     /// One for each bucket and destination.
     pub routes: Vec<RouteView>,
 }
 
 /// A bucket and one destination.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RouteView {
     /// The source bucket.
     pub bucket: String,
@@ -64,7 +65,8 @@ pub struct RouteView {
 }
 
 /// A key that could not be transferred, or that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct KeyProblem {
     /// The key.
     pub key: String,
@@ -73,7 +75,8 @@ pub struct KeyProblem {
 }
 
 /// A page of conflicts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ConflictsView {
     /// The oldest first.
     pub conflicts: Vec<ConflictView>,
@@ -82,7 +85,8 @@ pub struct ConflictsView {
 }
 
 /// Two concurrent writes to a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ConflictView {
     /// The key.
     pub key: String,

@@ -11,7 +11,6 @@ use holdfast_erasure::durability::{DurabilityInputs, HOURS_PER_YEAR, RepairInput
 use holdfast_erasure::what_if::{Outcome, Unit, WhatIf, Writes};
 use holdfast_metadata::model::Policy;
 use holdfast_types::{Drive, DriveClass, DriveState, FailureDomain, Layout, Scheme};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
@@ -19,7 +18,8 @@ use crate::route::{Call, Reply};
 use crate::{Admin, api};
 
 /// `GET /admin/v1/policies/NAME/check`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PolicyCheckView {
     /// The policy.
     pub policy: String,
@@ -38,13 +38,14 @@ pub struct PolicyCheckView {
 }
 
 /// What a layout does on these drives.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LayoutCheckView {
     /// The layout.
     pub layout: String,
     /// The class of the drives that it is stored on.
     #[serde(default)]
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub drive_class: DriveClass,
     /// Which objects it is for.
     pub used_for: String,
@@ -69,7 +70,8 @@ pub struct LayoutCheckView {
 }
 
 /// What failures of one kind do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailureView {
     /// What fails: `any one drive`, `any two drives`, `node n1 with drive d7`.
     pub what: String,
@@ -84,7 +86,8 @@ pub struct FailureView {
 }
 
 /// What durability was computed from.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DurabilityInputsView {
     /// Of 100 drives, how many fail in a year, as a fraction.
     pub afr: f64,

@@ -1,13 +1,13 @@
 //! Copies on demand: a policy's rules for them, and the use of their budgets.
 
 use holdfast_metadata::demand::{DemandRule, DemandUsage};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
 
 /// A region that gets its own copy of the objects that are often read there.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DemandRuleView {
     /// The region.
@@ -39,7 +39,8 @@ impl From<&DemandRule> for DemandRuleView {
 }
 
 /// The copies on demand of one policy in one region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DemandUsageView {
     /// The region.
     pub region: String,

@@ -7,7 +7,6 @@ use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
 use holdfast_replication::Terms;
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::named;
@@ -29,7 +28,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/regions/{name}/outage`: what an outage of the region means.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OutageView {
     /// Since when it is declared down.
     pub down_since_ms: Option<u64>,
@@ -42,23 +42,25 @@ pub struct OutageView {
 }
 
 /// A bucket whose writes may wait for a region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PromiseView {
     /// The bucket.
     pub bucket: String,
     /// The commit mode of its policy; `null` if only writes with a storage class of their own wait.
     pub commit: Option<String>,
     /// What those writes do while the region is down.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub writes: Outage,
 }
 
 /// The body of `POST /admin/v1/regions/{name}/down`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RegionDown {
     /// What the writes of these buckets do from now on. Other buckets stay as they are.
-    #[schemars(with = "BTreeMap<String, String>")]
+    #[cfg_attr(test, schemars(with = "BTreeMap<String, String>"))]
     pub buckets: BTreeMap<String, Outage>,
 }
 

@@ -2,7 +2,6 @@
 
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind, Version};
 use holdfast_metadata::snapshots::{DiffCursor, DiffEntry, FeedCursor, Point};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::find_bucket;
@@ -25,7 +24,8 @@ endpoints! {
 const MAX_CHANGES: usize = 1000;
 
 /// A page of a diff.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DiffView {
     /// In the order of the keys' first changes. There may be none although more follow.
     pub entries: Vec<DiffEntryView>,
@@ -34,7 +34,8 @@ pub struct DiffView {
 }
 
 /// A key that differs between two points.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DiffEntryView {
     /// The key.
     pub key: String,
@@ -47,7 +48,8 @@ pub struct DiffEntryView {
 }
 
 /// How a key differs between two points.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Difference {
     /// It has an object only at `to`.
@@ -59,7 +61,8 @@ pub enum Difference {
 }
 
 /// An object at one point of a diff.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DiffObjectView {
     /// Its size in bytes.
     pub size: u64,
@@ -70,7 +73,8 @@ pub struct DiffObjectView {
 }
 
 /// A page of a change feed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FeedView {
     /// The changes of a key are in their order. There may be none although more follow.
     pub changes: Vec<ChangeView>,
@@ -81,17 +85,18 @@ pub struct FeedView {
 }
 
 /// A change of an object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ChangeView {
     /// The key.
     pub key: String,
     /// A later change of the key has a higher one.
     pub sequence: u64,
     /// `put`, `marker` (a delete marker was added), `delete`, or `update` (of tags, locks or the storage class).
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub kind: ChangeKind,
     /// The operation, such as `put`, `copy`, `complete` or `expire_delete`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub event: ChangeEvent,
     /// The version that changed.
     pub version_id: String,

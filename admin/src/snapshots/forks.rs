@@ -5,7 +5,6 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::snapshots::{Fork, ForkState, Point};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_PAGE, after_name, end_page, find_bucket};
@@ -34,7 +33,8 @@ endpoints! {
 }
 
 /// A fork to create.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewFork {
     /// The name of the new bucket.
@@ -46,7 +46,8 @@ pub struct NewFork {
 }
 
 /// A page of forks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ForksView {
     /// By name.
     pub forks: Vec<ForkView>,
@@ -55,7 +56,8 @@ pub struct ForksView {
 }
 
 /// A fork.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ForkView {
     /// Its name as a bucket.
     pub name: String,
@@ -64,7 +66,7 @@ pub struct ForkView {
     /// The snapshot or the time that it started as.
     pub point: String,
     /// `attached`, `detaching`, `detached` or `deleting`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub state: ForkState,
     /// The objects that detaching has copied, or deleting has removed.
     pub objects_done: u64,

@@ -3,7 +3,6 @@
 use holdfast_metadata::snapshots::{History, HistoryError, HistorySettings, Kept, Schedule};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_PAGE, after_name, check_drives, destinations, end_page, find_bucket};
@@ -28,7 +27,8 @@ endpoints! {
 }
 
 /// A page of the buckets that have history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HistoriesView {
     /// By bucket name.
     pub histories: Vec<HistoryView>,
@@ -37,7 +37,8 @@ pub struct HistoriesView {
 }
 
 /// The history of a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HistoryView {
     /// The bucket.
     pub bucket: String,
@@ -58,7 +59,8 @@ pub struct HistoryView {
 }
 
 /// The settings of a bucket's history; `null` or left out: off.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct HistorySettingsView {
     /// Every second of so long a time can be read.
@@ -74,7 +76,8 @@ pub struct HistorySettingsView {
 }
 
 /// Takes a snapshot at each multiple of an interval since 1970, and deletes the oldest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleView {
     /// The interval.

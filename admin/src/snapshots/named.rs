@@ -3,7 +3,6 @@
 use holdfast_metadata::model::Bucket;
 use holdfast_metadata::snapshots::{NewSnapshot, Point, Snapshot, SnapshotName};
 use holdfast_types::Region;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
@@ -42,7 +41,8 @@ endpoints! {
 }
 
 /// A snapshot to take.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SnapshotRequest {
     /// 1 to 100 buckets.
@@ -58,7 +58,8 @@ pub struct SnapshotRequest {
 }
 
 /// The end of a lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LockRequest {
     /// This many seconds from now, by the server's clock.
@@ -79,7 +80,8 @@ impl LockRequest {
 }
 
 /// Where a snapshot is to be copied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CopyRequest {
     /// Regions, in addition to those that it already names.
@@ -87,7 +89,8 @@ pub struct CopyRequest {
 }
 
 /// Snapshots of one bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SnapshotNames {
     /// Up to 1,000 names.
@@ -105,14 +108,16 @@ impl SnapshotNames {
 }
 
 /// The space that deleting snapshots would free.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FreedView {
     /// The versions that nothing else holds. Their bytes are an upper bound, because copies share bytes.
     pub freed: CountView,
 }
 
 /// A page of snapshots.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SnapshotsView {
     /// The snapshots.
     pub snapshots: Vec<SnapshotView>,
@@ -121,7 +126,8 @@ pub struct SnapshotsView {
 }
 
 /// A snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SnapshotView {
     /// Its bucket.
     pub bucket: String,
@@ -140,7 +146,8 @@ pub struct SnapshotView {
 }
 
 /// A snapshot in a region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SnapshotCopyView {
     /// The region.
     pub region: String,

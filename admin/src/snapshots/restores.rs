@@ -5,7 +5,6 @@
 
 use holdfast_metadata::model::{Bucket, Origin};
 use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest, RestoreState};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::find_bucket;
@@ -31,7 +30,8 @@ endpoints! {
 const MAX_PREFIX_LEN: usize = 1024;
 
 /// A restore to start.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewRestore {
     /// A snapshot's name, or a time in the history window.
@@ -45,7 +45,8 @@ pub struct NewRestore {
 }
 
 /// The newest restore of a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoreView {
     /// The bucket.
     pub bucket: String,
@@ -58,7 +59,7 @@ pub struct RestoreView {
     /// The snapshot of the state before it. Restoring that snapshot with the same prefix undoes it.
     pub undo_snapshot: String,
     /// `running`, `done` or `cancelled`.
-    #[schemars(with = "String")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub state: RestoreState,
     /// When it started, in milliseconds since 1970.
     pub started_ms: u64,
@@ -79,7 +80,8 @@ pub struct RestoreView {
 }
 
 /// A key that a restore did not change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SkippedKeyView {
     /// The key.
     pub key: String,

@@ -4,7 +4,6 @@ use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_remote::RemoteStore;
 use holdfast_types::{Drive, Region};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::findings::{Facts, RegionState};
@@ -13,7 +12,8 @@ use crate::findings::{Facts, RegionState};
 const HEARTBEAT_LIMIT_MS: u64 = 20_000;
 
 /// A region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RegionStatus {
     /// Its name.
     pub name: String,
@@ -24,7 +24,8 @@ pub struct RegionStatus {
 }
 
 /// A storage node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeStatus {
     /// Its name.
     pub name: String,
@@ -43,7 +44,8 @@ pub struct NodeStatus {
 }
 
 /// A gateway or worker. One that stopped cleanly or was restarted is not listed; one that died is listed for a day.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProcessStatus {
     /// Its process id and host.
     pub name: String,
@@ -62,7 +64,8 @@ pub struct ProcessStatus {
 }
 
 /// A PostgreSQL server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DatabaseStatus {
     /// Its name in `[metadata] servers`, or else its address.
     pub name: String,
@@ -79,7 +82,8 @@ pub struct DatabaseStatus {
 }
 
 /// The role of a PostgreSQL server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DatabaseRole {
     /// It accepts writes.

@@ -70,7 +70,9 @@ fn document() -> Value {
 }
 
 /// The OpenAPI operation object of an endpoint.
-pub(crate) fn operation<E: Endpoint>(schemas: &mut SchemaGenerator) -> Value {
+pub(crate) fn operation<E: Endpoint<Request: JsonSchema, Response: JsonSchema>>(
+    schemas: &mut SchemaGenerator,
+) -> Value {
     let status = E::OPTIONS.status;
     let mut operation = json!({
         "operationId": E::ACTION.trim_start_matches("admin:"),

@@ -3,14 +3,14 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use holdfast_types::DriveState;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::drives::{DrainView, DriveView};
 use crate::status::NodeStatus;
 
 /// The part of `GET /admin/v1/topology` that `limit` adds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TopologyPage {
     /// Every region and zone, and the nodes of this page. Nodes that are not online are on the first pages.
     pub units: Vec<UnitView>,
@@ -25,7 +25,8 @@ pub struct TopologyPage {
 }
 
 /// The totals of a region, a zone or a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnitView {
     /// The region.
     pub region: String,
@@ -46,9 +47,8 @@ pub struct UnitView {
 }
 
 /// The state of several drives, the most urgent first.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum UnitState {
     /// None can be read.

@@ -5,7 +5,6 @@
 
 use holdfast_metadata::model::ChangeCursor;
 use holdfast_metadata::notification::{DeadLetter, Letters};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{WorkerChoice, endpoints};
@@ -26,7 +25,8 @@ endpoints! {
 }
 
 /// `GET /admin/v1/webhooks/NAME/dead-letters?after=ID&limit=N`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeadLettersView {
     /// Oldest first.
     pub dead_letters: Vec<DeadLetterView>,
@@ -35,7 +35,8 @@ pub struct DeadLettersView {
 }
 
 /// An event that was set aside after the target kept refusing it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeadLetterView {
     /// Its id among the webhook's dead letters.
     pub id: String,
@@ -56,7 +57,8 @@ pub struct DeadLetterView {
 }
 
 /// The body of `POST /admin/v1/webhooks/NAME/dead-letters/retry` and `.../discard`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LettersAsked {
     /// The ids of the dead letters. The request applies to all of them or to none.
@@ -68,7 +70,8 @@ pub struct LettersAsked {
 }
 
 /// The response to retrying or discarding dead letters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LettersDoneView {
     /// The webhook's name.
     pub webhook: String,
