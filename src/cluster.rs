@@ -14,16 +14,12 @@ mod storage_node;
 mod worker;
 
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use holdfast_net::server::{HttpService, Limits, Stopped, Tls, Transport, serve};
 use holdfast_types::Layout;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
 use crate::block_on;
 use crate::cli::{GatewayArgs, RoleArgs, ServeArgs};
@@ -106,22 +102,6 @@ async fn listen(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> 
     TcpListener::bind(address)
         .await
         .with_context(|| format!("can't serve {what} on {address}"))
-}
-
-/// Serves until `stop`, over HTTPS where there is a certificate.
-fn serve_until<S: HttpService>(
-    listener: TcpListener,
-    tls: Option<Tls>,
-    service: Arc<S>,
-    limits: Limits,
-    stop: &CancellationToken,
-) -> Pin<Box<dyn Future<Output = Stopped> + Send>> {
-    let transport = Transport {
-        tls,
-        ..Transport::default()
-    };
-    let stop = stop.clone().cancelled_owned();
-    Box::pin(serve(listener, transport, service, limits, stop))
 }
 
 /// Says on standard output that a process serves, for those who start it by hand.

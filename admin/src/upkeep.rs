@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::runner::WorkerTable;
@@ -81,6 +82,7 @@ pub struct Upkeep {
 ///
 /// # Errors
 /// The metadata could not be asked.
+#[boxed]
 pub async fn remember_orders(
     metadata: &Metadata,
     workers: &WorkerTable,

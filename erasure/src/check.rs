@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_types::{
@@ -34,6 +35,7 @@ pub enum FragmentCheck {
 
 impl Blobs {
     /// Reads a fragment through on a drive. Memory: a run of its blocks, out of the reads' budget.
+    #[boxed]
     pub async fn check_fragment(
         &self,
         location: &BlobLocation,
@@ -99,6 +101,7 @@ impl Blobs {
 
     /// Asks the drives whether each fragment of a blob is there now. It reads their headers, not their blocks. The
     /// caller sets a deadline.
+    #[boxed]
     pub async fn has_all_fragments(&self, location: &BlobLocation) -> bool {
         if location.check().is_err() {
             return false;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_types::{BlobLocation, DriveId, FragmentHeader, Layout};
@@ -41,6 +42,7 @@ impl Blobs {
     /// The verified bytes of each blob, in order. `None` for a blob that is not small or was not read at the first try.
     ///
     /// Memory: the sum of their lengths, outside the budget. The caller bounds it.
+    #[boxed]
     pub async fn get_small(&self, locations: &[&BlobLocation]) -> Vec<Option<Bytes>> {
         let calls = self.plan_calls(locations);
         let reads = calls

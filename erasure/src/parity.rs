@@ -6,6 +6,7 @@
 //! blocks, and compared with the one that is there. A codec that encodes wrongly is found even if
 //! it does so every time, because decoding is another computation.
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use holdfast_types::{BlobLocation, FragmentIndex};
 
@@ -33,6 +34,7 @@ pub enum ParityCheck {
 impl Blobs {
     /// Compares a blob's parity with its data, all of it. Memory: a run of stripes, out of the
     /// reads' budget. Cost: all fragments are read, and `m` blocks a stripe are rebuilt.
+    #[boxed]
     pub async fn check_parity(&self, location: &BlobLocation) -> ParityCheck {
         if let Err(malformed) = location.check() {
             return ParityCheck::NotWhole(malformed.to_string());

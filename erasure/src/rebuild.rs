@@ -9,6 +9,7 @@ mod encode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, FragmentWriter, StoreError};
 use tokio::time::{Instant, sleep, timeout};
@@ -98,6 +99,7 @@ impl Blobs {
     ///
     /// # Errors
     /// See [`RebuildError`]; then nothing has become visible.
+    #[boxed]
     pub async fn rebuild(
         &self,
         location: BlobLocation,

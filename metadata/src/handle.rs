@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use holdfast_types::{BlobLocation, Clock, Region};
 
@@ -106,6 +107,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See [`OpenError`].
+    #[boxed]
     pub async fn open(
         config: &MetadataConfig,
         region: Region,

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST, USER_AGENT};
 use http::{Response, request};
@@ -30,6 +31,7 @@ pub enum FetchError {
 ///
 /// # Errors
 /// See [`FetchError`].
+#[boxed]
 pub async fn fetch(
     (url, wire, allowance): (&HttpUrl, &Wire, Allowance),
     request: request::Builder,

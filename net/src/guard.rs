@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use tokio::net::TcpStream;
 
@@ -84,6 +85,7 @@ pub enum DialError {
 ///
 /// # Errors
 /// See [`DialError`].
+#[boxed]
 pub async fn dial(
     net: &dyn Net,
     host: &str,

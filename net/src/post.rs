@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
@@ -142,6 +143,7 @@ impl Poster {
     ///
     /// # Errors
     /// Why there is no answer. It may have been received nevertheless.
+    #[boxed]
     pub async fn post(&self, body: Bytes) -> Result<Reply, PostError> {
         tokio::time::timeout(self.deadline, self.exchange(body))
             .await

@@ -7,6 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use rustls::ClientConfig;
 use rustls::client::VerifierBuilderError;
 use rustls::crypto::ring;
@@ -104,6 +105,7 @@ impl Wire {
     ///
     /// # Errors
     /// What the network or the TLS handshake says.
+    #[boxed]
     pub async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -114,6 +116,7 @@ impl Wire {
     ///
     /// # Errors
     /// What the TLS handshake says.
+    #[boxed]
     pub async fn over(&self, stream: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Self::Plain => stream,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::clock_guard::{ClockDoubt, ClockStatus};
 use time::OffsetDateTime;
@@ -19,6 +20,7 @@ pub struct ClockWatch {
 
 impl ClockWatch {
     /// Looks once, and then every few seconds.
+    #[boxed]
     pub async fn start(metadata: Metadata) -> Self {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -37,6 +39,7 @@ impl ClockWatch {
     }
 
     /// Stops looking.
+    #[boxed]
     pub async fn stop(self) {
         self.stop.cancel();
         if tokio::time::timeout(STOP_DEADLINE, self.task)

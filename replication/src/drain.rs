@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, PlacedOn};
@@ -73,6 +74,7 @@ impl DrainHandle {
 ///
 /// # Errors
 /// `Unavailable`, `Database`, `Corrupt`.
+#[boxed]
 pub async fn told_draining(
     metadata: &Metadata,
 ) -> Result<BTreeMap<DriveId, Draining>, MetadataError> {

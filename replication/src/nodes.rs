@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::command::ReportDebts;
@@ -20,6 +21,7 @@ use crate::worker::{Progress, WorkError, Worker};
 ///
 /// # Errors
 /// The metadata could not be asked.
+#[boxed]
 pub async fn read_members(
     metadata: &Metadata,
     store: &RemoteStore,

@@ -10,6 +10,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use async_recursion::async_recursion as boxed;
 use futures::FutureExt as _;
 use holdfast_metadata::MetadataError;
 use tokio::sync::Notify;
@@ -110,6 +111,7 @@ impl Workers {
 
     /// Asks all to stop and waits until each has finished its step. What has not by `deadline` is
     /// abandoned: steps are safe to be cut. Returns whether all finished.
+    #[boxed]
     pub async fn stop(self, deadline: Duration) -> bool {
         self.0.stop.cancel();
         let mut tasks =

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{SetFilter, SetWalk};
 use holdfast_types::{Drive, DriveId};
@@ -37,6 +38,7 @@ impl Stake {
 ///
 /// # Errors
 /// The metadata could not be asked, or a placement can't be read: its blob may depend on the drive.
+#[boxed]
 pub async fn stake(
     metadata: &Metadata,
     drives: &[Drive],

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use async_recursion::async_recursion as boxed;
 use aws_smithy_types::date_time::{DateTime, Format};
 use http::Method;
 use percent_encoding::percent_decode_str;
@@ -70,6 +71,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
+    #[boxed]
     pub async fn buckets(&self) -> Result<Vec<String>, Error> {
         let text = self
             .request(Method::GET, "", "")
@@ -84,7 +86,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn list(&self, list: ListRequest<'_>, from: &Marker) -> Result<Page, Error> {
+    #[boxed]
+    pub async fn list<'a>(&'a self, list: ListRequest<'a>, from: &Marker) -> Result<Page, Error> {
         let ((kind, value), key, token) = match list.versions {
             true => (("versions", ""), "key-marker", "version-id-marker"),
             false => (("list-type", "2"), "start-after", "continuation-token"),

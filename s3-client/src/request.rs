@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, StatusCode};
@@ -91,6 +92,7 @@ impl Request {
     ///
     /// # Errors
     /// Any status but 2xx is one.
+    #[boxed]
     pub async fn send(self) -> Result<Response, Error> {
         let mut pauses = RETRY_AFTER_MS.iter().filter(|_| self.method.is_safe());
         let len = [Method::PUT, Method::POST]
@@ -115,6 +117,7 @@ impl Request {
     ///
     /// # Errors
     /// Any status but 2xx is one.
+    #[boxed]
     pub async fn send_body(self, len: u64, body: Body) -> Result<Response, Error> {
         self.exchange(Some(len), body).await
     }
@@ -162,6 +165,7 @@ impl Response {
     ///
     /// # Errors
     /// Also for an `Error` document, which CompleteMultipartUpload can send after its 200.
+    #[boxed]
     pub async fn text(self) -> Result<String, Error> {
         let text = read_text(self.body).await?;
         if text.contains("<Error") && xml::parse(&text, "Error").is_ok() {

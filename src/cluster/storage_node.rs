@@ -10,7 +10,7 @@ use holdfast_types::Region;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{announce, listen, serve_until};
+use super::{announce, listen};
 use crate::cli::RoleArgs;
 use crate::config::{Config, DEFAULT_REGION, PeersConfig, Role, StorageNodeConfig, reachable};
 use crate::start::{process, stop};
@@ -76,10 +76,10 @@ impl OpenNode {
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
         let renewing = tokio::spawn(self.peers.clone().watch());
-        let api = Arc::new(NodeApi::new(Arc::clone(&self.node), self.peers.clone()));
+        let api = NodeApi::new(Arc::clone(&self.node), self.peers.clone());
         // The write of a fragment has one file open, not all of an object's.
         limits.max_writes = limits.max_requests;
-        serve_until(self.listener, self.peers.server_tls(), api, limits, &stop).await;
+        api.serve(self.listener, limits, stop).await;
         renewing.abort();
         self.node.stop().await;
     }

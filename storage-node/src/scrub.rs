@@ -16,6 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use holdfast_types::{Clock, DriveId, FragmentId, StoreError};
 use tokio::time::Instant;
@@ -165,6 +166,7 @@ impl Scrub {
     ///
     /// # Errors
     /// [`NotTaken`]; the same piece is read again by the next step.
+    #[boxed]
     pub async fn step(&mut self, report: &dyn ScrubReport) -> Result<ScrubStep, NotTaken> {
         let began = Instant::now();
         match self.try_step(report).await {

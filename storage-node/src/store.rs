@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_types::{
@@ -168,6 +169,7 @@ impl LocalStore {
     ///
     /// # Errors
     /// See [`OpenError`]; never because of what a drive is like.
+    #[boxed]
     pub async fn open(
         cluster: ClusterId,
         drives: Vec<DriveConfig>,
@@ -260,6 +262,7 @@ impl LocalStore {
 
     /// Looks at each drive: notices one that vanished or was swapped, opens one that is back,
     /// measures the room. To be called every second or so.
+    #[boxed]
     pub async fn refresh(&self) {
         let each = self.all().into_iter().map(|drive| {
             let job = tokio::task::spawn_blocking(move || drive.refresh());
@@ -320,6 +323,7 @@ impl LocalStore {
     ///
     /// # Errors
     /// [`AddError`]; the store is then as it was.
+    #[boxed]
     pub async fn add(&self, drive: DriveConfig) -> Result<(), AddError> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&drive.path));
         self.add_on(drive, disk).await
@@ -329,6 +333,7 @@ impl LocalStore {
     ///
     /// # Errors
     /// [`AddError`].
+    #[boxed]
     pub async fn add_on(&self, drive: DriveConfig, disk: Arc<dyn Disk>) -> Result<(), AddError> {
         let id = drive.id;
         if self.drive(id).is_ok() {
@@ -363,6 +368,7 @@ impl LocalStore {
 
     /// Takes in a drive that the store has had before, in whatever state it is; `false` if it is one of the
     /// store's already.
+    #[boxed]
     pub async fn take_back(&self, drive: DriveConfig) -> bool {
         let id = drive.id;
         if self.drive(id).is_ok() {
@@ -381,6 +387,7 @@ impl LocalStore {
 
     /// Parts with a drive: whatever is under way on it fails, and its folder is free. Whether it
     /// was one of the store's. Nothing on it is touched.
+    #[boxed]
     pub async fn remove(&self, id: DriveId) -> bool {
         let removed = self
             .drives

@@ -13,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::cluster::MasterKeysInUse;
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_metadata::{Metadata, MetadataError};
@@ -44,6 +45,7 @@ impl MasterKeys {
     ///
     /// # Errors
     /// Why they can't be used, for an operator.
+    #[boxed]
     pub async fn find_or_make(
         file: PathBuf,
         metadata: &Metadata,
@@ -78,6 +80,7 @@ impl MasterKeys {
     ///
     /// # Errors
     /// Why they can't be used, for an operator.
+    #[boxed]
     pub async fn in_cluster(
         file: PathBuf,
         metadata: &Metadata,

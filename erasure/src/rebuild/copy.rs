@@ -1,6 +1,7 @@
 //! A fragment copied from one drive to another, as it is: one read and one write of its length,
 //! where a rebuild reads `k` times as much. Every block is verified on the way.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};
@@ -26,6 +27,7 @@ impl Blobs {
     ///
     /// # Errors
     /// See [`CopyError`].
+    #[boxed]
     pub async fn copy_fragment(
         &self,
         location: &BlobLocation,

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
 
 use super::{RebuildError, Rebuilt, Target, check_targets};
@@ -16,6 +17,7 @@ impl Blobs {
     ///
     /// # Errors
     /// See [`RebuildError`]; then nothing has become visible.
+    #[boxed]
     pub async fn rebuild_from(
         &self,
         location: &BlobLocation,

@@ -1,5 +1,6 @@
 //! Explains whether a principal may do something, with the checks that a real request goes through.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Outcome, Principal};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Detail, Version, VersionId, VersionSelector};
@@ -66,7 +67,11 @@ pub struct Step {
 /// # Errors
 /// `InvalidArgument` for an unknown action or a resource that does not fit it, `NoSuchBucket`, and
 /// failures of the metadata.
-pub async fn explain(metadata: &Metadata, question: Question<'_>) -> Result<Explanation, S3Error> {
+#[boxed]
+pub async fn explain<'a>(
+    metadata: &'a Metadata,
+    question: Question<'a>,
+) -> Result<Explanation, S3Error> {
     let (kind, only) = resolve(&question).ok_or_else(|| {
         let message = "There is no such S3 action or operation. Give a name such as GetObject or s3:ListBucket.";
         S3Error::invalid_argument(message, "action", question.action)

@@ -1,5 +1,6 @@
 //! Accounts. Only principals of the first account have the `admin:` actions that manage them.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
@@ -16,6 +17,7 @@ use super::{NewKey, Page, PageRequest, Session};
 impl Session {
     /// The session for calls in `account`, a name or an id. In another account than its own the
     /// caller acts as that account's root, so it must have every right.
+    #[boxed]
     pub async fn in_account(&self, account: &str) -> Result<Self> {
         let own = &self.caller.account;
         let account = if own.id.to_string() == account || own.name.eq_ignore_ascii_case(account) {
@@ -31,6 +33,7 @@ impl Session {
     }
 
     /// Creates an account and its first root key, which expires no later than the caller's key.
+    #[boxed]
     pub async fn create_account(&self, name: &str) -> Result<(AccountRecord, AccessKey)> {
         const ACTION: &str = "admin:CreateAccount";
         self.authorize_administrator(ACTION)?;
@@ -57,12 +60,14 @@ impl Session {
     }
 
     /// One account, by name or id.
+    #[boxed]
     pub async fn get_account(&self, account: &str) -> Result<AccountRecord> {
         self.authorize_admin_action("admin:GetAccount")?;
         self.account_named(account).await
     }
 
     /// The accounts, by name.
+    #[boxed]
     pub async fn list_accounts(&self, page: &PageRequest) -> Result<Page<AccountRecord>> {
         self.authorize_admin_action("admin:ListAccounts")?;
         let accounts = self
@@ -73,6 +78,7 @@ impl Session {
     }
 
     /// Changes the display name of an account other than the first.
+    #[boxed]
     pub async fn rename_account(&self, account: &str, new_name: &str) -> Result<()> {
         const ACTION: &str = "admin:UpdateAccount";
         self.authorize_administrator(ACTION)?;
@@ -86,6 +92,7 @@ impl Session {
     }
 
     /// Deletes an account that has no buckets, users, groups or policies, with its root keys.
+    #[boxed]
     pub async fn delete_account(&self, account: &str) -> Result<()> {
         const ACTION: &str = "admin:DeleteAccount";
         self.authorize_administrator(ACTION)?;

@@ -1,5 +1,6 @@
 //! Attachments of managed and built-in policies to users, groups and roles.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamRole, IamUser};
 
 use super::error::{IamError, Result};
@@ -42,7 +43,8 @@ impl PolicyHolder {
 
 impl Session {
     /// Attaches a policy, unless it is attached.
-    pub async fn attach_policy(&self, holder: Holder<'_>, arn: &str) -> Result<()> {
+    #[boxed]
+    pub async fn attach_policy<'a>(&'a self, holder: Holder<'a>, arn: &str) -> Result<()> {
         let action = format!("iam:Attach{}Policy", holder.noun());
         let quota = format!("PoliciesPer{}", holder.noun());
         self.change(&action, &format!("{} {arn}", holder.name()), || async {
@@ -67,7 +69,8 @@ impl Session {
     }
 
     /// Detaches a policy.
-    pub async fn detach_policy(&self, holder: Holder<'_>, arn: &str) -> Result<()> {
+    #[boxed]
+    pub async fn detach_policy<'a>(&'a self, holder: Holder<'a>, arn: &str) -> Result<()> {
         let action = format!("iam:Detach{}Policy", holder.noun());
         self.change(&action, &format!("{} {arn}", holder.name()), || async {
             let holder_id = self.holder_id(&action, holder, Some(arn)).await?;
@@ -91,9 +94,10 @@ impl Session {
     }
 
     /// The ARNs of the policies that are attached to a user or group.
-    pub async fn list_attached_policies(
-        &self,
-        holder: Holder<'_>,
+    #[boxed]
+    pub async fn list_attached_policies<'a>(
+        &'a self,
+        holder: Holder<'a>,
         page: &PageRequest,
     ) -> Result<Page<String>> {
         let action = format!("iam:ListAttached{}Policies", holder.noun());
@@ -104,6 +108,7 @@ impl Session {
     }
 
     /// The groups, the roles and then the users that a policy is attached to.
+    #[boxed]
     pub async fn list_entities_for_policy(
         &self,
         arn: &str,

@@ -1,5 +1,6 @@
 //! Groups and their members. Joining or leaving a group adds or removes all of its policies.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamGroup, IamUser};
 
 use super::error::{IamError, Result};
@@ -9,6 +10,7 @@ use super::{Page, PageRequest, Session, limits};
 
 impl Session {
     /// Creates a group without members or rights.
+    #[boxed]
     pub async fn create_group(&self, name: &str, path: Option<&str>) -> Result<IamGroup> {
         const ACTION: &str = "iam:CreateGroup";
         names::check_name("group", name, MAX_NAME_LEN)?;
@@ -30,6 +32,7 @@ impl Session {
     }
 
     /// A group and a page of its members.
+    #[boxed]
     pub async fn get_group(
         &self,
         name: &str,
@@ -47,11 +50,13 @@ impl Session {
     }
 
     /// The groups, by name.
+    #[boxed]
     pub async fn list_groups(&self, page: &PageRequest) -> Result<Page<IamGroup>> {
         self.list("iam:ListGroups", page).await
     }
 
     /// Renames or moves a group. The action must be allowed on the old and on the new ARN.
+    #[boxed]
     pub async fn update_group(
         &self,
         name: &str,
@@ -77,6 +82,7 @@ impl Session {
     }
 
     /// Deletes a group that has no members or policies.
+    #[boxed]
     pub async fn delete_group(&self, name: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteGroup";
         self.change(ACTION, name, || async {
@@ -96,6 +102,7 @@ impl Session {
     }
 
     /// Adds a user to a group, unless it is a member.
+    #[boxed]
     pub async fn add_user_to_group(&self, group: &str, user: &str) -> Result<()> {
         const ACTION: &str = "iam:AddUserToGroup";
         self.change(ACTION, &format!("{group}/{user}"), || async {
@@ -114,6 +121,7 @@ impl Session {
     }
 
     /// Removes a user from a group, if it is a member.
+    #[boxed]
     pub async fn remove_user_from_group(&self, group: &str, user: &str) -> Result<()> {
         const ACTION: &str = "iam:RemoveUserFromGroup";
         self.change(ACTION, &format!("{group}/{user}"), || async {
@@ -131,6 +139,7 @@ impl Session {
     }
 
     /// The groups that a user is in, by name.
+    #[boxed]
     pub async fn list_groups_for_user(
         &self,
         user: &str,

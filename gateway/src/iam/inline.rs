@@ -1,5 +1,6 @@
 //! Inline policies of users and groups.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, InlinePolicy};
 
 use super::error::{IamError, Result};
@@ -8,9 +9,10 @@ use super::{Holder, Page, PageRequest, Session, limits, rights};
 
 impl Session {
     /// Creates or replaces an inline policy.
-    pub async fn put_inline_policy(
-        &self,
-        holder: Holder<'_>,
+    #[boxed]
+    pub async fn put_inline_policy<'a>(
+        &'a self,
+        holder: Holder<'a>,
         name: &str,
         document: &str,
     ) -> Result<()> {
@@ -36,14 +38,20 @@ impl Session {
     }
 
     /// One inline policy, as it was given.
-    pub async fn get_inline_policy(&self, holder: Holder<'_>, name: &str) -> Result<InlinePolicy> {
+    #[boxed]
+    pub async fn get_inline_policy<'a>(
+        &'a self,
+        holder: Holder<'a>,
+        name: &str,
+    ) -> Result<InlinePolicy> {
         let action = format!("iam:Get{}Policy", holder.noun());
         let holder_id = self.holder_id(&action, holder, None).await?;
         self.inline_policy(&holder_id, name).await
     }
 
     /// Deletes an inline policy.
-    pub async fn delete_inline_policy(&self, holder: Holder<'_>, name: &str) -> Result<()> {
+    #[boxed]
+    pub async fn delete_inline_policy<'a>(&'a self, holder: Holder<'a>, name: &str) -> Result<()> {
         let action = format!("iam:Delete{}Policy", holder.noun());
         self.change(&action, &format!("{}/{name}", holder.name()), || async {
             let holder_id = self.holder_id(&action, holder, None).await?;
@@ -55,9 +63,10 @@ impl Session {
     }
 
     /// The inline policies of a user or group, by name. The right to list shows only names.
-    pub async fn list_inline_policies(
-        &self,
-        holder: Holder<'_>,
+    #[boxed]
+    pub async fn list_inline_policies<'a>(
+        &'a self,
+        holder: Holder<'a>,
         page: &PageRequest,
     ) -> Result<Page<String>> {
         let action = format!("iam:List{}Policies", holder.noun());

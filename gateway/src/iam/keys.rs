@@ -4,6 +4,7 @@
 //! that signed the call. The same holds for a key that is reactivated. For the session of a role, the key that assumed
 //! the role counts: otherwise no administrator who signs in could create a lasting key.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, arn};
 use holdfast_metadata::identity::{IamChange, IamUser, KeyUse};
 use holdfast_metadata::model::AccessKey;
@@ -89,6 +90,7 @@ impl KeyInfo {
 impl Session {
     /// Creates a key for `user`. In all calls on keys, `None` means the caller: its user, or the
     /// account if it acts as root.
+    #[boxed]
     pub async fn create_access_key(&self, user: Option<&str>, new: &NewKey) -> Result<AccessKey> {
         const ACTION: &str = "iam:CreateAccessKey";
         check_description(&new.description)?;
@@ -105,6 +107,7 @@ impl Session {
     }
 
     /// The keys of `user`, by id.
+    #[boxed]
     pub async fn list_access_keys(
         &self,
         user: Option<&str>,
@@ -123,6 +126,7 @@ impl Session {
     }
 
     /// Deactivates or reactivates a key.
+    #[boxed]
     pub async fn update_access_key(
         &self,
         user: Option<&str>,
@@ -154,6 +158,7 @@ impl Session {
     }
 
     /// Deletes a key.
+    #[boxed]
     pub async fn delete_access_key(&self, user: Option<&str>, access_key: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteAccessKey";
         self.change(ACTION, access_key, || async {
@@ -165,6 +170,7 @@ impl Session {
     }
 
     /// A key of the account and its last recorded use.
+    #[boxed]
     pub async fn access_key_last_used(
         &self,
         access_key: &str,
@@ -245,6 +251,7 @@ impl Session {
     }
 
     /// The bounds on keys that the caller creates. Fails if the caller's own key has been revoked.
+    #[boxed]
     pub async fn key_bounds(&self) -> Result<KeyBounds> {
         let mut bounds = KeyBounds::default();
         if let Some(id) = self.caller.permanent_key() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::arn::BUILTIN_PREFIX;
 use holdfast_identity::builtin::{self, Builtin};
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
@@ -54,6 +55,7 @@ impl Session {
     /// The ARN for an ARN, a name or the short name of a built-in policy. A policy of the account
     /// takes precedence over a built-in one of the same name. An unknown name yields the ARN that
     /// it would have, so that only an authorized call reports that it is missing.
+    #[boxed]
     pub async fn resolve_policy(&self, name: &str) -> Result<String> {
         if name.starts_with("arn:") {
             return Ok(name.to_owned());
@@ -71,7 +73,8 @@ impl Session {
     }
 
     /// Creates a policy. It grants nothing until it is attached.
-    pub async fn create_policy(&self, new: NewPolicy<'_>) -> Result<PolicyInfo> {
+    #[boxed]
+    pub async fn create_policy<'a>(&'a self, new: NewPolicy<'a>) -> Result<PolicyInfo> {
         const ACTION: &str = "iam:CreatePolicy";
         let policy = self.new_policy(new)?;
         self.authorize(ACTION, &policy.arn)?;
@@ -112,12 +115,14 @@ impl Session {
     }
 
     /// One policy.
+    #[boxed]
     pub async fn get_policy(&self, arn: &str) -> Result<PolicyInfo> {
         self.policy_info(self.find_policy("iam:GetPolicy", arn).await?)
             .await
     }
 
     /// The policies in `scope`, by name.
+    #[boxed]
     pub async fn list_policies(
         &self,
         scope: PolicyScope,
@@ -159,6 +164,7 @@ impl Session {
     }
 
     /// Deletes a policy that is not attached and has only its default version.
+    #[boxed]
     pub async fn delete_policy(&self, arn: &str) -> Result<()> {
         const ACTION: &str = "iam:DeletePolicy";
         self.change(ACTION, arn, || async {
@@ -179,17 +185,20 @@ impl Session {
     }
 
     /// Adds or replaces tags.
+    #[boxed]
     pub async fn tag_policy(&self, arn: &str, tags: &[(String, String)]) -> Result<()> {
         self.edit_policy_tags("iam:TagPolicy", arn, tags, &[]).await
     }
 
     /// Removes tags. Keys that the policy does not have are ignored.
+    #[boxed]
     pub async fn untag_policy(&self, arn: &str, keys: &[String]) -> Result<()> {
         self.edit_policy_tags("iam:UntagPolicy", arn, &[], keys)
             .await
     }
 
     /// The tags of a policy, by key.
+    #[boxed]
     pub async fn list_policy_tags(
         &self,
         arn: &str,

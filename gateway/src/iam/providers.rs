@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider, OidcSettings};
 use holdfast_net::Trust;
 
@@ -67,12 +68,14 @@ impl Session {
     }
 
     /// One provider, by its issuer, name or ARN.
+    #[boxed]
     pub async fn get_provider(&self, name: &str) -> Result<OidcProvider> {
         self.find_provider("iam:GetOpenIDConnectProvider", name)
             .await
     }
 
     /// The providers, by name.
+    #[boxed]
     pub async fn list_providers(&self, page: &PageRequest) -> Result<Page<OidcProvider>> {
         self.list("iam:ListOpenIDConnectProviders", page).await
     }
@@ -94,6 +97,7 @@ impl Session {
     }
 
     /// Deletes a provider, and ends the sessions that its tokens were exchanged for.
+    #[boxed]
     pub async fn delete_provider(&self, name: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteOpenIDConnectProvider";
         self.change(ACTION, name, || async {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::{AccountId, Identity, PolicyKind, arn};
 use holdfast_metadata::identity::{IamChange, IamRole};
 use serde_json::json;
@@ -79,7 +80,8 @@ impl RoleUpdate<'_> {
 
 impl Session {
     /// Creates a role without rights. Tags also need `iam:TagRole`.
-    pub async fn create_role(&self, new: NewRole<'_>) -> Result<IamRole> {
+    #[boxed]
+    pub async fn create_role<'a>(&'a self, new: NewRole<'a>) -> Result<IamRole> {
         const ACTION: &str = "iam:CreateRole";
         names::check_name("role", new.name, MAX_USER_NAME_LEN)?;
         let role = new.settings.applied_to(IamRole {
@@ -112,18 +114,21 @@ impl Session {
     }
 
     /// One role.
+    #[boxed]
     pub async fn get_role(&self, name: &str) -> Result<IamRole> {
         self.find("iam:GetRole", name).await
     }
 
     /// The roles, by name.
+    #[boxed]
     pub async fn list_roles(&self, page: &PageRequest) -> Result<Page<IamRole>> {
         self.list("iam:ListRoles", page).await
     }
 
     /// Changes a role. A trust policy needs `iam:UpdateAssumeRolePolicy`, and the other settings `iam:UpdateRole`.
     /// Existing sessions stay.
-    pub async fn update_role(&self, name: &str, update: RoleUpdate<'_>) -> Result<IamRole> {
+    #[boxed]
+    pub async fn update_role<'a>(&'a self, name: &str, update: RoleUpdate<'a>) -> Result<IamRole> {
         const UPDATE: &str = "iam:UpdateRole";
         let action = update
             .trust
@@ -144,6 +149,7 @@ impl Session {
     }
 
     /// Deletes a role that has no policies, and ends its sessions.
+    #[boxed]
     pub async fn delete_role(&self, name: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteRole";
         self.change(ACTION, name, || async {
@@ -155,6 +161,7 @@ impl Session {
     }
 
     /// The tags of a role, by key.
+    #[boxed]
     pub async fn list_role_tags(
         &self,
         name: &str,

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::{
     AccessPolicy, AccountId, Identity, PolicyKind, TrustedRole, arn, builtin, evaluate_assume_role,
 };
@@ -209,9 +210,10 @@ impl Iam {
 
 impl Session {
     /// A session of a role. A role that does not exist is refused like one that does not trust the caller.
-    pub async fn assume_role(
-        &self,
-        asked: &AssumeRole<'_>,
+    #[boxed]
+    pub async fn assume_role<'a>(
+        &'a self,
+        asked: &AssumeRole<'a>,
         external_id: Option<&str>,
     ) -> Result<TemporaryCredentials> {
         const ACTION: &str = "sts:AssumeRole";
@@ -252,6 +254,7 @@ impl Session {
     }
 
     /// A session with the rights of the caller's permanent key. As at AWS, it needs no right.
+    #[boxed]
     pub async fn get_session_token(&self, seconds: Option<u32>) -> Result<TemporaryCredentials> {
         if self.caller.session.is_some() {
             return Err(IamError::AccessDenied(
@@ -275,9 +278,10 @@ impl Session {
     }
 
     /// The sessions that have not expired, by access key.
-    pub async fn list_sessions(
-        &self,
-        selector: SessionSelector<'_>,
+    #[boxed]
+    pub async fn list_sessions<'a>(
+        &'a self,
+        selector: SessionSelector<'a>,
         page: &PageRequest,
     ) -> Result<Page<SessionRecord>> {
         let filter = self.session_filter("iam:ListSessions", selector).await?;
@@ -290,7 +294,8 @@ impl Session {
     }
 
     /// Ends sessions and those that were obtained with them, and returns their number.
-    pub async fn revoke_sessions(&self, selector: SessionSelector<'_>) -> Result<u64> {
+    #[boxed]
+    pub async fn revoke_sessions<'a>(&'a self, selector: SessionSelector<'a>) -> Result<u64> {
         let filter = self.session_filter("iam:RevokeSessions", selector).await?;
         let count = self.metadata().revoke_sessions(filter).await?;
         let named = [selector.access_key, selector.role, selector.subject]
@@ -314,6 +319,7 @@ impl Session {
     }
 
     /// The rights of a role, for an explanation.
+    #[boxed]
     pub async fn role_identity(&self, name: &str) -> Result<Arc<Identity>> {
         let identity = self
             .metadata()

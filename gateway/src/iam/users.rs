@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, IamUser};
 
 use super::error::{IamError, Result};
@@ -11,6 +12,7 @@ use super::{Page, PageRequest, Session, limits};
 
 impl Session {
     /// Creates a user without rights. Tags also need `iam:TagUser`.
+    #[boxed]
     pub async fn create_user(
         &self,
         name: &str,
@@ -41,16 +43,19 @@ impl Session {
     }
 
     /// One user.
+    #[boxed]
     pub async fn get_user(&self, name: &str) -> Result<IamUser> {
         self.find("iam:GetUser", name).await
     }
 
     /// The users, by name.
+    #[boxed]
     pub async fn list_users(&self, page: &PageRequest) -> Result<Page<IamUser>> {
         self.list("iam:ListUsers", page).await
     }
 
     /// Renames or moves a user. The action must be allowed on the old and on the new ARN.
+    #[boxed]
     pub async fn update_user(
         &self,
         name: &str,
@@ -77,6 +82,7 @@ impl Session {
     }
 
     /// Deletes a user that has no keys, policies or groups.
+    #[boxed]
     pub async fn delete_user(&self, name: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteUser";
         self.change(ACTION, name, || async {
@@ -99,16 +105,19 @@ impl Session {
     }
 
     /// Adds or replaces tags.
+    #[boxed]
     pub async fn tag_user(&self, name: &str, tags: &[(String, String)]) -> Result<()> {
         self.edit_user_tags("iam:TagUser", name, tags, &[]).await
     }
 
     /// Removes tags. Keys that the user does not have are ignored.
+    #[boxed]
     pub async fn untag_user(&self, name: &str, keys: &[String]) -> Result<()> {
         self.edit_user_tags("iam:UntagUser", name, &[], keys).await
     }
 
     /// The tags of a user, by key.
+    #[boxed]
     pub async fn list_user_tags(
         &self,
         name: &str,

@@ -1,5 +1,6 @@
 //! Versions of managed policies. Changing the default version changes the rights of all holders.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::identity::{IamChange, ManagedPolicy, PolicyVersion};
 
 use super::error::{IamError, Result};
@@ -35,6 +36,7 @@ impl VersionInfo {
 
 impl Session {
     /// Adds a version. Numbers are never reused.
+    #[boxed]
     pub async fn create_policy_version(
         &self,
         arn: &str,
@@ -71,6 +73,7 @@ impl Session {
     }
 
     /// One version with its document.
+    #[boxed]
     pub async fn get_policy_version(&self, arn: &str, number: u32) -> Result<VersionInfo> {
         let policy = self.find_policy("iam:GetPolicyVersion", arn).await?;
         Ok(VersionInfo::new(
@@ -80,6 +83,7 @@ impl Session {
     }
 
     /// The versions, newest first. Their documents are empty: those need `iam:GetPolicyVersion`.
+    #[boxed]
     pub async fn list_policy_versions(
         &self,
         arn: &str,
@@ -107,6 +111,7 @@ impl Session {
     }
 
     /// Puts a stored version in force.
+    #[boxed]
     pub async fn set_default_policy_version(&self, arn: &str, number: u32) -> Result<()> {
         const ACTION: &str = "iam:SetDefaultPolicyVersion";
         self.change(ACTION, arn, || async {
@@ -119,6 +124,7 @@ impl Session {
     }
 
     /// Deletes a version other than the default one.
+    #[boxed]
     pub async fn delete_policy_version(&self, arn: &str, number: u32) -> Result<()> {
         const ACTION: &str = "iam:DeletePolicyVersion";
         self.change(ACTION, arn, || async {

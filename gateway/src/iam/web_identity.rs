@@ -1,5 +1,6 @@
 //! Temporary credentials for callers that have a token of an OpenID Connect provider, and no key.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::{Account, AccountId, Identity, TrustedRole, evaluate_web_identity};
 use holdfast_metadata::identity::{OidcProvider, SessionRights, SessionSource};
 
@@ -17,9 +18,10 @@ impl Iam {
     ///
     /// # Errors
     /// Those of AssumeRoleWithWebIdentity.
-    pub async fn assume_role_with_web_identity(
-        &self,
-        asked: &AssumeRole<'_>,
+    #[boxed]
+    pub async fn assume_role_with_web_identity<'a>(
+        &'a self,
+        asked: &AssumeRole<'a>,
         token: &str,
         connection: &Connection,
     ) -> Result<(TemporaryCredentials, OidcProvider, Claims)> {
@@ -74,6 +76,7 @@ impl Iam {
     ///
     /// # Errors
     /// If the metadata fails.
+    #[boxed]
     pub async fn console_providers(&self) -> Result<Vec<String>> {
         let all = self.metadata.iam_list::<OidcProvider>(
             AccountId::FIRST,
@@ -92,6 +95,7 @@ impl Iam {
     ///
     /// # Errors
     /// If the provider does not exist or can't be reached.
+    #[boxed]
     pub async fn begin_sign_in(&self, provider: &str, redirect_uri: &str) -> Result<Authorization> {
         let provider = self.provider(AccountId::FIRST, provider).await?;
         Ok(self.issuers.authorization(&provider, redirect_uri).await?)
@@ -102,6 +106,7 @@ impl Iam {
     ///
     /// # Errors
     /// If the code or the ID token is not valid, or none of the person's groups has policies.
+    #[boxed]
     pub async fn finish_sign_in(
         &self,
         provider: &str,

@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_erasure::{Damage, DebtObserver, FragmentReport};
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
@@ -93,6 +94,7 @@ impl DebtObserver for DebtReporter {
 
 impl DebtWriter {
     /// Writes reports until all reporters are gone and the queue is empty.
+    #[boxed]
     pub async fn run(mut self, metadata: Metadata) {
         let mut batch = Vec::with_capacity(BATCH_LEN);
         while self.queue.recv_many(&mut batch, BATCH_LEN).await > 0 {

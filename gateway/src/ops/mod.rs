@@ -62,6 +62,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_erasure::Blobs;
 use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::Metadata;
@@ -185,6 +186,7 @@ impl Gateway {
 
     /// Waits until all writes and clean-ups that have begun are over. Call it after the last
     /// request has been taken and before the metadata is closed.
+    #[boxed]
     pub async fn drain(&self) {
         self.tasks.close();
         self.tasks.wait().await;

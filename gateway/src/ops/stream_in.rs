@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_identity::ObjectOwnership;
@@ -55,6 +56,7 @@ impl Gateway {
     ///
     /// # Errors
     /// `AccessDenied` if another account owns the bucket; those of CreateBucket.
+    #[boxed]
     pub async fn own_bucket(
         &self,
         request: &Request,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -39,6 +40,7 @@ impl RateLimitKeeper {
     ///
     /// # Errors
     /// Those of [`Metadata::all_rate_limits`]; the limits stay as they were.
+    #[boxed]
     pub async fn read(&self) -> Result<(), MetadataError> {
         let _reading = self.reading.lock().await;
         let all = self.metadata.all_rate_limits().await?;
@@ -47,6 +49,7 @@ impl RateLimitKeeper {
     }
 
     /// Reads them every few seconds, for ever: what another process set is held to here soon.
+    #[boxed]
     pub async fn run(self: Arc<Self>) {
         let mut is_away = false;
         loop {

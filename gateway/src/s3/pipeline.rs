@@ -14,7 +14,9 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
@@ -25,6 +27,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
+use http_body_util::combinators::UnsyncBoxBody;
 use percent_encoding::percent_decode;
 use tracing::Span;
 
@@ -43,8 +46,10 @@ use crate::iam::api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
 
-pub use self::console::InternalBody;
 pub use self::read_modes::LocalStore;
+
+/// The one body type inside the pipeline. With a type parameter, each kind of body would compile all of it again.
+pub type InternalBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// What a pipeline is made of.
 pub struct PipelineParts {
@@ -122,10 +127,16 @@ impl Pipeline {
     }
 
     /// Answers one request, under the id that the server gave it.
-    pub async fn serve<B>(&self, request: Request<B>) -> Response<ResponseBody>
+    pub fn serve<B>(&self, request: Request<B>) -> BoxFuture<'_, Response<ResponseBody>>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
     {
+        self.send(request.map(InternalBody::new))
+    }
+
+    /// [`Pipeline::serve`] for a body that is boxed already.
+    #[boxed]
+    pub async fn send(&self, request: Request<InternalBody>) -> Response<ResponseBody> {
         let (mut head, body) = request.into_parts();
         let id = head
             .extensions
@@ -158,16 +169,13 @@ impl Pipeline {
         response
     }
 
-    async fn respond<B>(
+    async fn respond(
         &self,
         head: &Parts,
-        body: B,
+        body: InternalBody,
         id: &str,
         trail: &Trail,
-    ) -> Response<ResponseBody>
-    where
-        B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
-    {
+    ) -> Response<ResponseBody> {
         if let Some(mut response) = self.website(head, id).await {
             self.identify(&mut response, id);
             return response;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::Identity;
 
 use super::{Metadata, Result};
@@ -46,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn user_identity(&self, user_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;
         query!(
@@ -59,6 +61,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, also if another bucket has its name by now; `Refused` if the block or the ownership controls
     /// forbid the change; `OlderProcess` during an upgrade; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn change_bucket_access(
         &self,
         bucket: BucketId,
@@ -72,6 +75,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`; `NoSuchKey` or `NoSuchVersion`, also for a delete marker; `SourceChanged` if it is not the
     /// expected version; `Refused`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn set_object_acl(&self, set: SetObjectAcl) -> Result<()> {
         self.run(set).await
     }

@@ -1,5 +1,6 @@
 //! What an audit asks: see [`crate::audit`].
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, DriveId, FragmentId};
 use uuid::Uuid;
 
@@ -19,6 +20,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_size(&self) -> Result<AuditSize> {
         self.audit_size_up_to(MOST_COUNTED).await
     }
@@ -27,6 +29,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_size_up_to(&self, most: u64) -> Result<AuditSize> {
         query!(self.reader, audit::size(most))
     }
@@ -35,6 +38,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_database(&self, limit: usize) -> Result<Vec<String>> {
         query!(self.reader, audit::database(limit))
     }
@@ -43,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_versions(
         &self,
         after: Option<&VersionCursor>,
@@ -73,6 +78,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_blobs(&self, after: Option<BlobId>, limit: usize) -> Result<BlobPage> {
         self.blob_page(&audit::Ids::After(after), limit.clamp(1, MAX_ROWS))
             .await
@@ -82,6 +88,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_blob(&self, blob: BlobId) -> Result<Option<BlobAudit>> {
         let mut page = self.blob_page(&audit::Ids::Only(blob), 2).await?;
         Ok(page.blobs.pop())
@@ -147,6 +154,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_found(&self, drive: DriveId, fragment: &FragmentId) -> Result<FoundAudit> {
         let number = match self.inner.drives.number(drive) {
             Some(number) => number,
@@ -169,6 +177,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_owners(&self, blob: BlobId, limit: usize) -> Result<Vec<OwnerName>> {
         query!(self.snapshot, audit::owners(&blob, limit))
     }
@@ -177,6 +186,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_locked_owners(
         &self,
         blob: BlobId,
@@ -191,6 +201,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_ownerless_slices(
         &self,
         after: Option<(Uuid, u64)>,
@@ -204,6 +215,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_ownerless_parts(
         &self,
         after: Option<(Uuid, u64)>,
@@ -218,6 +230,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_bad_parts(
         &self,
         after: Option<(Uuid, u64)>,
@@ -231,6 +244,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_usage(&self, after: BucketId, limit: usize) -> Result<Vec<UsageAudit>> {
         query!(self.reader, audit_rows::usage(after, limit.min(MAX_ROWS)))
     }
@@ -239,6 +253,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_usage_page(
         &self,
         bucket: BucketId,
@@ -256,6 +271,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_changes(&self, after: u64, limit: usize) -> Result<ChangePage> {
         let limit = limit.clamp(1, MAX_ROWS);
         query!(self.reader, audit_rows::contradicted(after, limit))
@@ -266,6 +282,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn audit_limits(&self, log: LogBounds, limit: usize) -> Result<Vec<LimitAudit>> {
         query!(self.snapshot, audit_rows::limits(log, limit))
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{Metadata, Result};
@@ -16,6 +17,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Exists` (there are too many), `Unavailable`, `Database`.
+    #[boxed]
     pub async fn begin_backup(&self, place: &str, keep: Duration) -> Result<Backup> {
         self.run(BeginBackup {
             id: Uuid::now_v7(),
@@ -29,6 +31,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `Database`.
+    #[boxed]
     pub async fn finish_backup(&self, id: Uuid, bytes: u64) -> Result<()> {
         self.run(FinishBackup { id, bytes }).await
     }
@@ -37,6 +40,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `Database`.
+    #[boxed]
     pub async fn forget_backup(&self, id: Uuid) -> Result<()> {
         self.run(ForgetBackup(id)).await
     }
@@ -45,6 +49,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn backups(&self) -> Result<Vec<Backup>> {
         query!(self.reader, horizon::backups())
     }
@@ -54,6 +59,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn held_by(&self, backups: &[Backup]) -> Result<Vec<u64>> {
         let mut held = Vec::with_capacity(backups.len());
         let (mut sum, mut until_ms) = (0, u64::MAX >> 1);
@@ -74,6 +80,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn reconcile_pending(&self) -> Result<Option<u64>> {
         query!(self.reader, horizon::reconcile_pending())
     }
@@ -82,6 +89,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn confirm_reconciled(&self) -> Result<bool> {
         self.run(ConfirmReconciled).await
     }

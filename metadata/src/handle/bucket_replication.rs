@@ -1,5 +1,6 @@
 //! Replication rules of buckets, and regions that are declared down.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 
 use super::{Metadata, Result};
@@ -21,6 +22,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `NoSuchBucket`, `OlderProcess`.
+    #[boxed]
     pub async fn set_replication_rules(
         &self,
         bucket: &str,
@@ -45,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn replication_document(&self, bucket: BucketId) -> Result<Option<String>> {
         self.bucket_setting(bucket, DOCUMENT).await
     }
@@ -53,6 +56,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn buckets_with_replication(&self) -> Result<Vec<Bucket>> {
         query!(self.reader, buckets::with_replication())
     }
@@ -61,6 +65,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn is_destination(&self) -> Result<bool> {
         if self
             .policies()
@@ -79,6 +84,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn regions_down(&self) -> Result<Vec<(Region, u64)>> {
         query!(self.reader, regions::down())
     }
@@ -87,6 +93,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn region_down(&self, region: &Region) -> Result<()> {
         self.run(SetRegionState(region.clone(), RegionState::Down))
             .await
@@ -96,6 +103,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `NoSuchBucket`; `SourceChanged`: the region is up.
+    #[boxed]
     pub async fn set_outage(&self, bucket: &str, region: &Region, outage: Outage) -> Result<()> {
         let (bucket, region) = (bucket.to_owned(), region.clone());
         let is_waived = !matches!(outage, Outage::Stop);
@@ -116,6 +124,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above, and `SourceChanged`: it is still down, and this may be repeated.
+    #[boxed]
     pub async fn region_up(&self, region: &Region) -> Result<()> {
         for bucket in self.buckets_with_replication().await? {
             if bucket.replication.waived.contains(region) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
 
 use super::{MAX_ROWS, Metadata, Result};
@@ -21,6 +22,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `BucketExists`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn create_bucket(
         &self,
         name: &str,
@@ -43,6 +45,7 @@ impl Metadata {
     /// # Errors
     /// As `create_bucket`; `Refused` if the access settings contradict each other; `NotFound` without the account;
     /// `OlderProcess`.
+    #[boxed]
     pub async fn make_bucket(&self, create: CreateBucket) -> Result<Bucket> {
         self.run(create).await
     }
@@ -51,6 +54,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `create_bucket`.
+    #[boxed]
     pub async fn create_lockable_bucket(
         &self,
         name: &str,
@@ -72,6 +76,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `VersioningNotEnabled`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn set_object_lock(
         &self,
         bucket: &str,
@@ -89,6 +94,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `BucketNotEmpty`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
         self.run(DeleteBucket {
             name: name.to_owned(),
@@ -100,6 +106,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
         let query = async { query!(self.reader(Lookup), buckets::bucket(name)).map(Some) };
         let found = self.cached(name, query).await?;
@@ -111,6 +118,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`; `PreconditionFailed` for `Unversioned` where it was ever on; `HasObjectLock`
     /// for all but `Enabled`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<()> {
         self.run(SetVersioning {
             name: name.to_owned(),
@@ -123,6 +131,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_quota(&self, bucket: &str, quota: Quota) -> Result<()> {
         self.run(SetQuota {
             bucket: bucket.to_owned(),
@@ -135,6 +144,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `OlderProcess` during an upgrade; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_account_quota(&self, account: AccountId, quota: Quota) -> Result<()> {
         self.run(SetAccountQuota { account, quota }).await
     }
@@ -143,6 +153,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn account_usage(&self, account: AccountId) -> Result<AccountUsage> {
         query!(self.reader, account_quota::usage(account))
     }
@@ -152,6 +163,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn bucket_stored(&self, bucket: BucketId) -> Result<Usage> {
         query!(self.reader, quota::stored(bucket))
     }
@@ -160,6 +172,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn bucket_setting(&self, bucket: BucketId, name: &str) -> Result<Option<String>> {
         query!(self.reader, buckets::setting(bucket, name))
     }
@@ -168,6 +181,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_bucket_setting(
         &self,
         bucket: &str,
@@ -186,6 +200,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn buckets(
         &self,
         prefix: &str,
@@ -202,6 +217,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn buckets_of(
         &self,
         owner: AccountId,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use tokio::time::Instant;
 
 use super::{Metadata, Result};
@@ -20,6 +21,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`; `StaleContext`; `Secret` if the key's secret can't be decrypted.
+    #[boxed]
     pub async fn request_context(
         &self,
         access_key: Option<&str>,
@@ -64,6 +66,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `StaleContext`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn confirm_context(&self) -> Result<()> {
         match self.context_status() {
             ContextStatus::Current => Ok(()),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::clock_guard::{ClockStatus, Recorded};
 use crate::commands::settings::PutSetting;
@@ -39,6 +41,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: it is recorded the next time.
+    #[boxed]
     pub async fn tend_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
         if let Some(clock) = guard.to_ask() {
@@ -58,6 +61,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: it is not trusted.
+    #[boxed]
     pub async fn confirm_clock(&self) -> Result<ClockStatus> {
         let guard = &self.inner.guard;
         let confirmed = Recorded::confirmed(guard.status());

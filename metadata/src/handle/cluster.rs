@@ -1,5 +1,6 @@
 //! Storage nodes, and processes that share the metadata: see [`crate::cluster`].
 
+use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{Metadata, Result};
@@ -18,6 +19,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn nodes(&self) -> Result<Vec<StorageNode>> {
         query!(self.reader, cluster::nodes())
     }
@@ -26,6 +28,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_node(&self, node: StorageNode) -> Result<()> {
         self.run(PutNode(node)).await
     }
@@ -34,6 +37,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn remove_node(&self, name: &str) -> Result<bool> {
         self.run(RemoveNode(name.to_owned())).await
     }
@@ -43,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `OlderProcess` while such a binary runs; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn require_release(&self, release: &'static str) -> Result<()> {
         let oldest = query!(self.reader, oldest_binary::current())?;
         if at_least(&oldest, release) {
@@ -56,6 +61,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn announce(&self, process: ClusterProcess) -> Result<MasterKeysInUse> {
         let (in_use, is_change_due) = self.run(Announce(process.clone())).await?;
         if !is_change_due {
@@ -70,6 +76,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn report_reads(&self, gateway: Uuid, report: ReadsReport) -> Result<()> {
         self.run(ReportReads(gateway, report)).await
     }
@@ -78,6 +85,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn gateway_reads(&self) -> Result<Vec<GatewayReads>> {
         query!(self.reader, cluster::gateway_reads())
     }
@@ -86,6 +94,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn leave(&self, process: Uuid) -> Result<()> {
         self.run(Leave(process)).await
     }
@@ -94,6 +103,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn processes(&self) -> Result<Vec<SeenProcess>> {
         query!(self.reader, cluster::processes())
     }

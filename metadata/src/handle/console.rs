@@ -1,5 +1,7 @@
 //! The records of the web console: see [`crate::console`].
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::console::{ConsoleRecord, RecordKind};
 use crate::tables::console::{self, AddRecord, SwapRecord};
@@ -13,6 +15,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn add_console_record(&self, record: ConsoleRecord) -> Result<()> {
         self.run(AddRecord(record)).await
     }
@@ -21,6 +24,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn console_record(
         &self,
         kind: RecordKind,
@@ -36,6 +40,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn console_records(
         &self,
         kind: RecordKind,
@@ -54,6 +59,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn update_console_record(
         &self,
         read: &ConsoleRecord,
@@ -67,6 +73,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn remove_console_record(&self, read: &ConsoleRecord) -> Result<bool> {
         let (read, detail) = (read.clone(), None);
         self.run(SwapRecord { read, detail }).await

@@ -1,5 +1,6 @@
 //! What a region's copy worker asks and tells, and the limits that it keeps to.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation, Region};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
@@ -18,6 +19,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn owed_lists(&self) -> Result<Vec<OwedList>> {
         query!(self.reader, copying::lists(&self.inner.region))
     }
@@ -26,6 +28,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn owed_copies(
         &self,
         pages: &[OwedPage],
@@ -52,6 +55,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn begin_copies(&self, copies: Vec<BeginCopy>) -> Result<Vec<Begun>> {
         let targets = copies.iter().flat_map(|copy| &copy.targets);
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
@@ -63,6 +67,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn renew_copy(&self, blob: BlobId, generation: Generation) -> Result<()> {
         let region = self.inner.region.clone();
         self.run(RenewCopy {
@@ -77,6 +82,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: it may have happened.
+    #[boxed]
     pub async fn settle_copies(&self, copies: Vec<SettleCopy>) -> Result<Vec<Switched>> {
         self.run(SettleCopies(copies)).await
     }
@@ -85,6 +91,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn bandwidth_limits(&self) -> Result<Vec<BandwidthLimit>> {
         query!(self.reader, copying::limits())
     }
@@ -93,6 +100,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn set_bandwidth_limit(&self, limit: BandwidthLimit) -> Result<()> {
         self.run(SetLimit(limit)).await
     }
@@ -101,6 +109,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn remove_bandwidth_limit(
         &self,
         from: Region,

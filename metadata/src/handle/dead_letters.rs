@@ -1,5 +1,7 @@
 //! Events that their targets refused.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::dead_letters::{LetterOrder, OrderLetters, PutLetter, SettleLetter};
 use crate::model::ChangeCursor;
@@ -12,6 +14,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_dead_letter(&self, letter: DeadLetter) -> Result<()> {
         self.run(PutLetter(letter)).await
     }
@@ -20,6 +23,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn dead_letters(&self, webhook: &str, limit: usize) -> Result<Vec<DeadLetter>> {
         query!(
             self.reader,
@@ -31,6 +35,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn dead_letters_after(
         &self,
         webhook: &str,
@@ -47,6 +52,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn dead_letter_count(&self, webhook: &str) -> Result<LetterCount> {
         query!(self.reader, dead_letters::count(webhook))
     }
@@ -56,6 +62,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound` if one of `These` is not there; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn retry_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, LetterOrder::Retry)
             .await
@@ -65,6 +72,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound` if one of `These` is not there; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn discard_dead_letters(&self, webhook: &str, letters: Letters) -> Result<u64> {
         self.order_letters(webhook, letters, LetterOrder::Discard)
             .await
@@ -96,6 +104,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn asked_dead_letter(
         &self,
         webhook: &str,
@@ -109,6 +118,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn settle_dead_letter(
         &self,
         webhook: &str,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Region};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
@@ -18,6 +19,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn report_blob_reads(&self, reports: Vec<ReadReport>) -> Result<()> {
         let region = self.region().clone();
         self.run(ReportReads { region, reports }).await
@@ -27,6 +29,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: the reports may be lost.
+    #[boxed]
     pub async fn take_read_reports(&self, limit: usize) -> Result<Vec<ReadReport>> {
         let region = self.region().clone();
         self.run(TakeReports { region, limit }).await
@@ -36,6 +39,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn release_ended_copies(&self, limit: usize) -> Result<usize> {
         let region = self.region().clone();
         self.run(ReleaseEnded { region, limit }).await
@@ -45,6 +49,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn demand_usage(&self) -> Result<Vec<DemandUsage>> {
         query!(self.reader, demand::usage())
     }
@@ -53,6 +58,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn absent_blobs(&self, blobs: &[BlobId]) -> Result<Vec<Option<u64>>> {
         query!(self.reader, demand::absent(self.region(), blobs))
     }
@@ -61,6 +67,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn coldest_copies(&self, policy: &str, limit: usize) -> Result<Vec<ColdCopy>> {
         let limit = limit.min(MAX_ROWS);
         let packed = query!(self.reader, demand::coldest(self.region(), policy, limit))?;
@@ -82,6 +89,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn record_copy_reads(&self, read_ms: BTreeMap<BlobId, u64>) -> Result<()> {
         if read_ms.is_empty() {
             return Ok(());
@@ -94,6 +102,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: it may be repeated.
+    #[boxed]
     pub async fn queue_demand_copies(
         &self,
         policy: &str,
@@ -116,6 +125,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: it may be repeated.
+    #[boxed]
     pub async fn drop_demand_copies(
         &self,
         policy: &str,

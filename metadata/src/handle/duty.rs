@@ -1,5 +1,6 @@
 //! What is wanted of drives and workers: see [`crate::drives`].
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::DriveId;
 
 use super::{Metadata, Result};
@@ -13,6 +14,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn drive_records(&self) -> Result<Vec<DriveRecord>> {
         query!(self.reader, duty::records())
     }
@@ -22,6 +24,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_drive_duty(
         &self,
         drive: DriveId,
@@ -53,6 +56,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: some may be left, and it may be repeated.
+    #[boxed]
     pub async fn forget_strays_of(&self, drive: DriveId) -> Result<()> {
         while self.run(ForgetStraysOf(drive)).await? {}
         Ok(())
@@ -62,6 +66,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn running(&self) -> Result<Running> {
         query!(self.reader, duty::running())
     }
@@ -70,6 +75,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_worker_orders(&self, orders: WorkerOrders) -> Result<()> {
         self.run(PutOrders(orders)).await
     }
@@ -78,6 +84,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn worker_orders(&self) -> Result<Vec<WorkerOrders>> {
         query!(self.reader, duty::orders())
     }

@@ -1,5 +1,7 @@
 //! Looking up many objects at once.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result, unpack_blob};
 use crate::model::{BucketId, LocatedSlice, Version};
 use crate::queries::found::many;
@@ -11,6 +13,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn find_many(
         &self,
         bucket: BucketId,

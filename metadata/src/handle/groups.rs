@@ -1,5 +1,6 @@
 //! Atomic groups: see [`crate::groups`].
 
+use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{Metadata, Result};
@@ -18,6 +19,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `OlderProcess`.
+    #[boxed]
     pub async fn open_group(&self, bucket: &str) -> Result<Uuid> {
         let (bucket, group) = (bucket.to_owned(), Uuid::now_v7());
         self.run(OpenGroup { bucket, group }).await?;
@@ -28,6 +30,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As that, and `NoSuchGroup`, `GroupFull`.
+    #[boxed]
     pub async fn stage_put(&self, group: Uuid, write: PutObject) -> Result<Published> {
         if let Some(blob) = &write.blob {
             self.number_drives(blob.drives()).await?;
@@ -39,6 +42,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As that, and `NoSuchGroup`, `GroupFull`.
+    #[boxed]
     pub async fn stage_copy(&self, group: Uuid, write: CopyObject) -> Result<Published> {
         self.run(Staged { group, write }).await
     }
@@ -47,6 +51,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As that, and `NoSuchGroup`, `GroupFull`.
+    #[boxed]
     pub async fn stage_complete(&self, group: Uuid, write: CompleteUpload) -> Result<Published> {
         self.run(Staged { group, write }).await
     }
@@ -55,6 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As that, and `NoSuchGroup`, `GroupFull`; `NoSuchVersion` if it names a version.
+    #[boxed]
     pub async fn stage_delete(&self, group: Uuid, write: DeleteObject) -> Result<DeleteOutcome> {
         self.run(Staged { group, write }).await
     }
@@ -64,6 +70,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `NoSuchGroup`, `OutcomeUnknown`. After `GroupWrite`, `OverQuota`, `SourceChanged` and `Fenced`
     /// nothing is published, and the group is still open.
+    #[boxed]
     pub async fn commit_group(&self, commit: CommitGroup) -> Result<Vec<GroupWrite>> {
         self.run(commit).await
     }
@@ -72,6 +79,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchGroup`.
+    #[boxed]
     pub async fn abort_group(&self, bucket: BucketId, group: Uuid) -> Result<()> {
         match self.abort_upload(bucket, GROUP_KEY, group).await {
             Err(MetadataError::NoSuchUpload) => Err(MetadataError::NoSuchGroup),
@@ -83,6 +91,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchGroup`.
+    #[boxed]
     pub async fn group_state(&self, bucket: &str, group: Uuid) -> Result<GroupState> {
         query!(self.reader, group_writes::state_of(bucket, &group))
     }
@@ -91,6 +100,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchGroup`, `Corrupt`.
+    #[boxed]
     pub async fn group(&self, bucket: &str, group: Uuid) -> Result<Group> {
         query!(self.reader, group_writes::group(bucket, &group))
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
@@ -26,6 +27,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn report_debts(&self, report: ReportDebts) -> Result<()> {
         self.number_drives(report.debts.iter().map(|debt| debt.drive))
             .await?;
@@ -36,6 +38,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn debts(&self, after: Option<&Debt>, limit: usize) -> Result<Vec<Debt>> {
         let numbered = query!(self.reader, debts::page(after, limit.min(MAX_ROWS)))?;
         self.named(|numbers| {
@@ -57,6 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_garbage(&self, after: Option<&Garbage>, limit: usize) -> Result<Vec<Garbage>> {
         let due = self.due_garbage_sooner(after, limit, 0).await?;
         let ours = due.into_iter().filter(|(_, is_ours)| *is_ours);
@@ -68,6 +72,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_garbage_sooner(
         &self,
         after: Option<&Garbage>,
@@ -85,6 +90,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn garbage_of_versions(
         &self,
         first: &Garbage,
@@ -103,6 +109,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn begin_sweep(&self, blob: BlobId, region: &Region) -> Result<SweepOutcome> {
         let begun = self.begin_sweeps([blob].into(), region, 0, Arc::default());
         Ok(begun.await?.remove(&blob).unwrap_or(SweepOutcome::Unknown))
@@ -114,6 +121,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn begin_sweeps(
         &self,
         blobs: BTreeSet<BlobId>,
@@ -151,6 +159,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn finish_sweep(&self, garbage: Garbage) -> Result<()> {
         self.finish_sweeps([garbage.blob].into()).await
     }
@@ -159,6 +168,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn finish_sweeps(&self, blobs: BTreeSet<BlobId>) -> Result<()> {
         let region = self.inner.region.clone();
         self.run(FinishSweeps { blobs, region }).await
@@ -168,6 +178,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn condemn(&self, blob: BlobId) -> Result<CondemnOutcome> {
         self.without_assumption().run(Condemn(blob)).await
     }
@@ -178,6 +189,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn expire_uploads(&self, limit: usize) -> Result<u64> {
         self.run(ExpireUploads { limit }).await
     }
@@ -186,6 +198,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn expire_outcomes(&self, limit: usize) -> Result<u64> {
         self.run(ExpireOutcomes { limit }).await
     }
@@ -194,6 +207,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn reclaim_heads(&self, limit: usize) -> Result<Reclaimed> {
         let limit = limit.clamp(1, MAX_ROWS);
         self.run(ReclaimHeads { limit }).await
@@ -203,6 +217,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn fold_usage(&self, limit: usize) -> Result<u64> {
         self.run(FoldUsage { limit }).await
     }
@@ -211,6 +226,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn totals(&self) -> Result<Totals> {
         self.totals_up_to(MOST_COUNTED).await
     }
@@ -219,6 +235,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn totals_up_to(&self, most: u64) -> Result<Totals> {
         query!(self.reader, totals::totals(most))
     }
@@ -227,6 +244,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn bucket_usage(&self, bucket: BucketId) -> Result<Usage> {
         query!(self.reader, housekeeping::bucket_usage(bucket))
     }
@@ -235,6 +253,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn usage_by_bucket(&self, limit: usize) -> Result<Vec<(String, Usage)>> {
         query!(self.reader, housekeeping::usage_by_bucket(limit))
     }
@@ -243,6 +262,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn changes(&self, after: ChangeCursor, limit: usize) -> Result<Vec<Change>> {
         query!(
             self.reader,
@@ -254,6 +274,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: nothing is known then, and it may be asked again.
+    #[boxed]
     pub async fn resolve(&self, op: OpId) -> Result<Resolved> {
         self.run(Resolve { op }).await
     }

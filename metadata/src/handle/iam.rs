@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::AccountId;
 
 use super::{MAX_ROWS, Metadata, Result};
@@ -21,6 +22,7 @@ use crate::model::AccessKey;
 #[allow(clippy::missing_errors_doc)]
 impl Metadata {
     /// The current state's version. Read it before the records that a change is validated against.
+    #[boxed]
     pub async fn iam_version(&self) -> Result<IamVersion> {
         query!(self.reader(Lookup), reads::version())
     }
@@ -30,6 +32,7 @@ impl Metadata {
     /// # Errors
     /// `IamConflict` if an account, IAM record or key has changed since `expected`; `Exists`, `NotFound`, `Refused`
     /// (see [`IamChange`]); `OlderProcess` during an upgrade; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn change_iam(&self, expected: IamVersion, changes: Vec<IamChange>) -> Result<()> {
         let expected = Some(expected);
         let secrets = Arc::clone(&self.inner.secrets);
@@ -42,16 +45,19 @@ impl Metadata {
     }
 
     /// The account with this id.
+    #[boxed]
     pub async fn account(&self, id: AccountId) -> Result<Option<AccountRecord>> {
         self.account_by(AccountBy::Id(id)).await
     }
 
     /// The account with this canonical id.
+    #[boxed]
     pub async fn account_by_canonical_id(&self, id: &str) -> Result<Option<AccountRecord>> {
         self.account_by(AccountBy::CanonicalId(id)).await
     }
 
     /// The account with this name.
+    #[boxed]
     pub async fn account_by_name(&self, name: &str) -> Result<Option<AccountRecord>> {
         self.account_by(AccountBy::Name(name)).await
     }
@@ -61,6 +67,7 @@ impl Metadata {
     }
 
     /// Accounts after the name `after`.
+    #[boxed]
     pub async fn accounts(&self, after: Option<&str>, limit: usize) -> Result<Vec<AccountRecord>> {
         query!(self.reader, reads::accounts(after, limit.min(MAX_ROWS)))
     }
@@ -116,16 +123,19 @@ impl Metadata {
     }
 
     /// The number of users and groups of an account that a policy is attached to.
+    #[boxed]
     pub async fn attachment_count(&self, account: AccountId, policy_arn: &str) -> Result<u64> {
         query!(self.reader, reads::attachment_count(account, policy_arn))
     }
 
     /// All groups of a user.
+    #[boxed]
     pub async fn groups_of_user(&self, user_id: &str) -> Result<Vec<IamGroup>> {
         parse(&query!(self.reader(Lookup), reads::groups_of(user_id))?)
     }
 
     /// The members of a group, after the name `after`.
+    #[boxed]
     pub async fn group_members(
         &self,
         group_id: &str,
@@ -139,21 +149,25 @@ impl Metadata {
     }
 
     /// All inline policies of a user or group.
+    #[boxed]
     pub async fn inline_policies(&self, holder_id: &str) -> Result<Vec<InlinePolicy>> {
         query!(self.reader(Lookup), reads::inline_policies(holder_id))
     }
 
     /// The ARNs of all policies that are attached to a user or group, sorted.
+    #[boxed]
     pub async fn attached_policies(&self, holder_id: &str) -> Result<Vec<String>> {
         query!(self.reader(Lookup), reads::attached(holder_id))
     }
 
     /// All versions of a managed policy, oldest first.
+    #[boxed]
     pub async fn policy_versions(&self, policy_id: &str) -> Result<Vec<PolicyVersion>> {
         query!(self.reader(Lookup), reads::policy_versions(policy_id))
     }
 
     /// All keys of a user, or with `None` all root keys of the account, by key id.
+    #[boxed]
     pub async fn keys_of(
         &self,
         account: AccountId,
@@ -163,6 +177,7 @@ impl Metadata {
     }
 
     /// The last recorded use of a key.
+    #[boxed]
     pub async fn key_use(&self, access_key: &str) -> Result<Option<KeyUse>> {
         query!(self.reader(Lookup), keys::last_use(access_key))
     }

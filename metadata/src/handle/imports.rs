@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::command::Published;
 use crate::commands::insert_foreign::InsertForeign;
@@ -17,6 +19,7 @@ use crate::model::{Bucket, BucketId, Version};
 /// Imports.
 impl Metadata {
     /// Publishes an imported version or a replica. Fails as `write` would, whose condition is ignored.
+    #[boxed]
     pub async fn insert_foreign(&self, foreign: Foreign, write: ForeignWrite) -> Result<Published> {
         if let ForeignWrite::Put(put) = &write
             && let Some(blob) = &put.blob
@@ -27,6 +30,7 @@ impl Metadata {
     }
 
     /// Fails with the reason why an import into this bucket can't start.
+    #[boxed]
     pub async fn check_importable(&self, bucket: &Bucket, mirrors_back: bool) -> Result<()> {
         if mirrors_back {
             routes::refuse_if_confined(bucket)?;
@@ -35,6 +39,7 @@ impl Metadata {
     }
 
     /// Makes an empty bucket an overlay of the bucket of the same name at `link`.
+    #[boxed]
     pub async fn start_import(
         &self,
         bucket: &str,
@@ -52,26 +57,31 @@ impl Metadata {
     }
 
     /// All imports, or that of one bucket.
+    #[boxed]
     pub async fn imports(&self, only: Option<BucketId>) -> Result<Vec<Import>> {
         query!(self.reader, jobs::list(only))
     }
 
     /// Saves the progress of the running phase.
+    #[boxed]
     pub async fn save_import(&self, import: &Import) -> Result<()> {
         self.run(SaveProgress(import.clone())).await
     }
 
     /// Begins the phase that the job names, and ends the running one.
+    #[boxed]
     pub async fn begin_import_phase(&self, import: &Import) -> Result<()> {
         self.run(BeginPhase(import.clone())).await
     }
 
     /// One step of the phases `Locking` and `Stopping`. Returns whether more remain.
+    #[boxed]
     pub async fn clean_up_import(&self, import: &Import) -> Result<bool> {
         self.run(CleanUp(import.clone())).await
     }
 
     /// The state of those `keys` that have one.
+    #[boxed]
     pub async fn import_states(
         &self,
         bucket: BucketId,
@@ -81,6 +91,7 @@ impl Metadata {
     }
 
     /// Those `keys` that are decided here, and those `prefixes` under which a key is.
+    #[boxed]
     pub async fn import_touched(
         &self,
         bucket: BucketId,
@@ -92,6 +103,7 @@ impl Metadata {
 
     /// The first `limit` keys in `(after, until]` that have an imported version, or one that was lost with a region or is
     /// only in a region that is declared down.
+    #[boxed]
     pub async fn imported_keys(
         &self,
         bucket: BucketId,
@@ -106,6 +118,7 @@ impl Metadata {
     }
 
     /// Keeps the import from comparing or replacing any version of a key.
+    #[boxed]
     pub async fn detach_imported_key(&self, bucket: BucketId, key: &[u8]) -> Result<()> {
         self.run(DetachKey {
             bucket,
@@ -115,11 +128,13 @@ impl Metadata {
     }
 
     /// Removes an imported version that the source has deleted.
+    #[boxed]
     pub async fn retract_imported(&self, version: &Version) -> Result<()> {
         self.run(Retract(version.clone())).await
     }
 
     /// Whether an imported version's retention becomes COMPLIANCE when the import finishes.
+    #[boxed]
     pub async fn has_deferred_lock(&self, version: &Version) -> Result<bool> {
         query!(self.reader, place::is_deferred(version))
     }

@@ -1,5 +1,7 @@
 //! What an inventory asks.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::inventory::{FoundVerdict, NoteFound};
 
@@ -9,6 +11,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn note_found(&self, note: NoteFound) -> Result<FoundVerdict> {
         self.number_drives([Some(note.found.drive), note.seen_on].into_iter())
             .await?;

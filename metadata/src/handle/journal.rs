@@ -1,5 +1,6 @@
 //! The journal on the drives, and images.
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use holdfast_types::{ClusterId, DriveId};
 use tokio::sync::mpsc;
@@ -29,6 +30,7 @@ impl Metadata {
     ///
     /// # Errors
     /// Why it can't, in words for an operator: then nothing must be served.
+    #[boxed]
     pub async fn keep_journal(&self, config: JournalConfig) -> Result<(), String> {
         self.inner.engine.keep_journal(config).await
     }
@@ -49,6 +51,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn image(
         &self,
         cluster: Option<ClusterId>,

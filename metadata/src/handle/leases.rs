@@ -1,5 +1,6 @@
 //! Leases of workers: see [`crate::lease`].
 
+use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
@@ -46,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn raise_lease(&self, name: &str, seen: u64) -> Result<()> {
         self.run(RaiseLease {
             name: name.to_owned(),
@@ -101,6 +103,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`; it may have been taken all the same, and can be asked for again.
+    #[boxed]
     pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
         self.inner.engine.run(take, self.pin, None, None).await
     }
@@ -110,6 +113,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn renew_leases(&self, holder: Uuid, term_ms: u64) -> Result<Vec<(String, u64)>> {
         self.inner
             .engine
@@ -121,6 +125,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: then they end by themselves.
+    #[boxed]
     pub async fn end_leases(&self, holder: Uuid) -> Result<()> {
         self.end_leases_of(Some(holder)).await
     }
@@ -139,6 +144,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn end_leases_of_the_dead(&self) -> Result<()> {
         if !self.is_embedded() {
             return Ok(());
@@ -150,6 +156,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn worker_leases(&self) -> Result<Vec<WorkerLease>> {
         query!(self.reader, leases::all())
     }

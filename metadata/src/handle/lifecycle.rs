@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result};
@@ -27,6 +28,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_lifecycle(&self, bucket: &str, change: Option<LifecycleChange>) -> Result<()> {
         self.run(SetLifecycle {
             bucket: bucket.to_owned(),
@@ -40,6 +42,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn lifecycle_document(&self, bucket: BucketId) -> Result<Option<String>> {
         query!(self.reader, buckets::setting(bucket, SETTING))
     }
@@ -49,6 +52,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn lifecycle_rules(&self, bucket: &Bucket) -> Result<Option<Arc<LifecycleRules>>> {
         match bucket.lifecycle_generation {
             0 => return Ok(None),
@@ -65,6 +69,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_versions(
         &self,
         after: Option<&DueLifecycle>,
@@ -80,6 +85,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_uploads(
         &self,
         after: Option<&DueLifecycle>,
@@ -95,6 +101,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`: it is still due, and may be asked again.
+    #[boxed]
     pub async fn examine_lifecycle(&self, due: DueLifecycle) -> Result<LifecycleTurn> {
         match due.subject {
             LifecycleSubject::Version => {
@@ -120,6 +127,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn walk_lifecycle(&self, limit: usize) -> Result<Option<LifecycleWalk>> {
         self.run(WalkLifecycle {
             limit: limit.clamp(1, MAX_ROWS),
@@ -131,6 +139,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn restart_lifecycle_walks(&self) -> Result<u64> {
         self.run(RestartWalks).await
     }
@@ -139,6 +148,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn lifecycle_backlog(&self) -> Result<LifecycleBacklog> {
         query!(self.snapshot, lifecycle::backlog(MAX_ROWS))
     }

@@ -1,5 +1,6 @@
 //! The epoch and the drives' marks: see [`crate::marks`].
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::mark::{Epoch, Mark};
 use holdfast_types::{BlobId, DriveId};
 
@@ -16,6 +17,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
         query!(self.snapshot, marks::records())
     }
@@ -24,6 +26,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn name_epoch(&self) -> Result<()> {
         self.run(NameEpoch).await
     }
@@ -33,6 +36,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn issue_marks(&self, epoch: Epoch, requests: Vec<MarkRequest>) -> Result<Vec<bool>> {
         self.run(IssueMarks { epoch, requests }).await
     }
@@ -41,6 +45,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn acknowledge_marks(
         &self,
         epoch: Epoch,
@@ -53,6 +58,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn note_rollback(&self, drive: DriveId, mark: Mark) -> Result<bool> {
         self.run(NoteRollback { drive, mark }).await
     }
@@ -61,6 +67,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn grant_claim(&self, seen: &MarkRecords, number: u64) -> Result<bool> {
         self.decide_claim(seen, Some(number)).await
     }
@@ -70,6 +77,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn refuse_claim(&self, seen: &MarkRecords) -> Result<bool> {
         self.decide_claim(seen, None).await
     }
@@ -87,6 +95,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn force_claim(&self) -> Result<()> {
         self.run(ForceClaim).await
     }
@@ -95,6 +104,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn note_compared(&self, drive: DriveId, behind_since_ms: u64) -> Result<()> {
         self.run(NoteCompared {
             drive,
@@ -108,6 +118,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn first_blob_before(&self, end: BlobId, count: usize) -> Result<Option<BlobId>> {
         query!(
             self.reader,

@@ -1,5 +1,7 @@
 //! Tasks that processes share: see [`crate::move_tasks`].
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::error::MetadataError;
 use crate::lease::Fence;
@@ -23,6 +25,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `LeaseLost`, `Unavailable`, `Database`; `NotFound` for a handle under no lease.
+    #[boxed]
     pub async fn post_tasks(&self, worker: &'static str, tasks: Vec<String>) -> Result<Vec<u64>> {
         self.run(PostTasks(self.poster(worker)?, tasks)).await
     }
@@ -32,6 +35,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As [`Metadata::post_tasks`].
+    #[boxed]
     pub async fn collect_tasks(&self, worker: &'static str) -> Result<CollectedTasks> {
         self.run(CollectTasks(self.poster(worker)?)).await
     }
@@ -40,6 +44,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn claim_task(&self) -> Result<Option<ClaimedTask>> {
         let region = &self.inner.region;
         if !query!(self.reader, move_tasks::any_waiting(region))? {
@@ -56,6 +61,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `LeaseLost` if the task was taken back, `Unavailable`, `Database`; `NotFound` for a handle under no claim.
+    #[boxed]
     pub async fn report_task(&self, outcome: Option<String>) -> Result<()> {
         let task = self.fence.as_ref().and_then(Fence::task);
         let task = task.ok_or(MetadataError::NotFound("task"))?;

@@ -1,5 +1,7 @@
 //! Webhooks, what buckets want to be told of, and readers of the change log.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::change_log::{PassChanges, TrimChanges};
 use crate::commands::notifications::{CreateWebhook, DeleteWebhook, DropMessage, SetNotifications};
@@ -16,6 +18,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Exists`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn create_webhook(&self, webhook: Webhook) -> Result<u64> {
         self.run(CreateWebhook(webhook)).await
     }
@@ -24,6 +27,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn webhooks(&self) -> Result<Vec<Webhook>> {
         query!(self.reader, notifications::webhooks())
     }
@@ -33,6 +37,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn delete_webhook(&self, name: &str) -> Result<Option<String>> {
         self.run(DeleteWebhook {
             name: name.to_owned(),
@@ -47,6 +52,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_notifications(
         &self,
         bucket: &str,
@@ -65,6 +71,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn notifications(&self, bucket: BucketId) -> Result<Vec<NotificationRule>> {
         query!(self.reader, notifications::of_bucket(bucket))
     }
@@ -73,6 +80,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn numbered_notifications(&self, number: u64) -> Result<Option<Notifications>> {
         query!(self.reader, notifications::numbered(number))
     }
@@ -81,6 +89,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn webhook_messages(&self, webhook: &str, limit: usize) -> Result<Vec<TestMessage>> {
         query!(
             self.reader,
@@ -92,6 +101,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn drop_webhook_message(&self, webhook: &str, number: u64) -> Result<()> {
         self.run(DropMessage {
             webhook: webhook.to_owned(),
@@ -107,6 +117,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn change_consumer(&self, name: &str) -> Result<Option<ChangeConsumer>> {
         query!(self.reader, notifications::consumer(name))
     }
@@ -115,6 +126,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn pass_changes(&self, consumer: &str, cursor: ChangeCursor) -> Result<()> {
         self.run(PassChanges {
             consumer: consumer.to_owned(),
@@ -127,6 +139,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn change_backlog(&self, after: ChangeCursor, limit: usize) -> Result<Backlog> {
         query!(
             self.reader,
@@ -139,6 +152,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn trim_changes(&self, bounds: LogBounds, limit: usize) -> Result<Trimmed> {
         self.run(TrimChanges { bounds, limit }).await
     }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -26,6 +27,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `NoObjectLock`, `Locked`, `Fenced`,
     /// `OutcomeUnknown`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_object(&self, put: PutObject) -> Result<Published> {
         if let Some(blob) = &put.blob {
             self.number_drives(blob.drives()).await?;
@@ -45,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `put_object`, and `SourceChanged`.
+    #[boxed]
     pub async fn copy_object(&self, copy: CopyObject) -> Result<Published> {
         self.run(copy).await
     }
@@ -53,6 +56,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `copy_object`, and `TokenReused`.
+    #[boxed]
     pub async fn rename_object(&self, rename: RenameObject) -> Result<()> {
         self.run(rename).await
     }
@@ -61,6 +65,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `TokenReused`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn was_renamed(&self, token: &ClientToken) -> Result<bool> {
         query!(self.reader, rename::was_done(token))
     }
@@ -70,6 +75,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`; `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`, of a delete marker
     /// too; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_tags(&self, put: PutTags) -> Result<()> {
         self.run(put).await
     }
@@ -79,6 +85,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `put_tags`; `NoObjectLock`; `Locked` where the version's retention can't be made weaker.
+    #[boxed]
     pub async fn put_retention(&self, put: PutRetention) -> Result<()> {
         self.run(put).await
     }
@@ -87,6 +94,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `put_tags`; `NoObjectLock`; `Locked` where the version's lock can't be read.
+    #[boxed]
     pub async fn put_legal_hold(&self, put: PutLegalHold) -> Result<()> {
         self.run(put).await
     }
@@ -96,6 +104,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `PreconditionFailed`, `Locked`, `Fenced`, `OutcomeUnknown`;
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn delete_object(&self, delete: DeleteObject) -> Result<DeleteOutcome> {
         self.run(delete).await
     }
@@ -108,6 +117,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchKey` for `Current`, `NoSuchVersion` for `Exact`; `Unavailable`, `Database`,
     /// `Corrupt`.
+    #[boxed]
     pub async fn version(
         &self,
         bucket: BucketId,
@@ -122,6 +132,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn find(
         &self,
         bucket: &str,
@@ -137,6 +148,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The same.
+    #[boxed]
     pub async fn find_with(
         &self,
         bucket: &str,
@@ -174,6 +186,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn slices(&self, version_uid: Uuid, range: Range<u64>) -> Result<Vec<LocatedSlice>> {
         let packed = query!(
             self.reader,
@@ -192,6 +205,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn object_parts(
         &self,
         version_uid: Uuid,
@@ -208,6 +222,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn object_part(
         &self,
         version_uid: Uuid,
@@ -223,6 +238,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn list_objects(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
             return query!(self.reader(Lookup), listing::objects(query));
@@ -234,6 +250,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn list_versions(&self, query: &ListQuery) -> Result<ListPage> {
         if listing::is_one_statement(query, self.inner.engine.dialect()) {
             return query!(self.reader(Lookup), listing::versions(query));

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 
 use super::{Metadata, Result};
@@ -32,6 +33,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn update_placement_index(&self) -> Result<bool> {
         let state = query!(self.reader, read::state())?;
         if state.queue.is_none() && state.backfill_after.is_none() {
@@ -49,6 +51,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn placement_index_built_up_to(&self) -> Result<Option<BlobId>> {
         Ok(query!(self.reader, read::state())?.backfill_after)
     }
@@ -57,6 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`. The walk can continue afterwards.
+    #[boxed]
     pub async fn next_sets(&self, walk: &mut SetWalk) -> Result<Vec<PlacementSet>> {
         loop {
             let before = walk.stage;
@@ -233,6 +237,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn placed_blobs(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
     }
@@ -262,6 +267,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`. Some members are skipped then.
+    #[boxed]
     pub async fn next_members(&self, walk: &mut MemberWalk, limit: usize) -> Result<Vec<OwedBlob>> {
         let Some(first) = walk.sets.front() else {
             return Ok(Vec::new());

@@ -1,5 +1,6 @@
 //! Where blobs are: one, a few, or all of them in a walk.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, BlobLocation, DriveId, Generation};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
@@ -15,6 +16,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn next_placements(
         &self,
         walk: &PlacementWalk,
@@ -58,6 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`; `Corrupt` if one can't be read.
+    #[boxed]
     pub async fn placements_page(
         &self,
         after: Option<BlobId>,
@@ -76,6 +79,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn placement(
         &self,
         blob: BlobId,
@@ -96,6 +100,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`; `Corrupt` if a placement can't be read: it may name the drive.
+    #[boxed]
     pub async fn placed_on(&self, drive: DriveId) -> Result<PlacedOn> {
         loop {
             let mut found = PlacedOn::default();

@@ -1,5 +1,7 @@
 //! Policies as operators make, change and delete them, and give them to buckets.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::commands::policies::{CreatePolicy, DeletePolicy, SetBucketPolicy, UpdatePolicy};
 use crate::model::{Policy, PolicyUse};
@@ -10,6 +12,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Exists`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn create_policy(&self, policy: Policy) -> Result<()> {
         self.run(CreatePolicy(policy)).await
     }
@@ -18,6 +21,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `SourceChanged` if it was changed since; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn update_policy(&self, policy: Policy) -> Result<()> {
         self.run(UpdatePolicy(policy)).await
     }
@@ -26,6 +30,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn delete_policy(&self, name: &str) -> Result<PolicyUse> {
         self.run(DeletePolicy {
             name: name.to_owned(),
@@ -37,6 +42,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `NotFound` if there is no such policy; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_bucket_policy(&self, bucket: &str, policy: &str) -> Result<()> {
         self.run(SetBucketPolicy {
             bucket: bucket.to_owned(),

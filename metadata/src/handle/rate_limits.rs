@@ -1,5 +1,7 @@
 //! Rate limits of accounts, buckets and access keys.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::rate_limits::SetRateLimit;
 use crate::model::{NamedRateLimit, RateLimit, RateLimited};
@@ -13,6 +15,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `NotFound` (no such key or account); `OlderProcess` for an account during an upgrade;
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_rate_limit(&self, limit: NamedRateLimit) -> Result<()> {
         self.run(SetRateLimit(limit)).await
     }
@@ -21,6 +24,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn rate_limit(&self, of: RateLimited, name: &str) -> Result<RateLimit> {
         query!(self.reader, rate_limits::one(of, name))
     }
@@ -30,6 +34,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn rate_limits(
         &self,
         after: Option<(RateLimited, &str)>,
@@ -42,6 +47,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn all_rate_limits(&self) -> Result<Vec<NamedRateLimit>> {
         let mut all: Vec<NamedRateLimit> = Vec::new();
         loop {

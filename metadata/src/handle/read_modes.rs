@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 
 use super::{Metadata, Result};
@@ -29,6 +30,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_read_mode(&self, bucket: &str, mode: ReadMode) -> Result<()> {
         let value = (mode != ReadMode::Strong).then(|| mode.to_string());
         self.set_bucket_setting(bucket, SETTING, value).await
@@ -38,6 +40,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn read_mode(&self, bucket: &str) -> Result<ReadMode> {
         let value = query!(self.reader, buckets::setting_by_name(bucket, SETTING))?;
         Ok(value.and_then(|text| text.parse().ok()).unwrap_or_default())

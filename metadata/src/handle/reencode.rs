@@ -1,5 +1,6 @@
 //! What a re-encode asks and tells: see [`crate::reencode`] for the order.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation};
 use uuid::Uuid;
 
@@ -23,6 +24,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn met_blobs(
         &self,
         bucket: BucketId,
@@ -64,6 +66,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn blob_owners(&self, blobs: &[BlobId]) -> Result<Vec<BlobOwners>> {
         if blobs.is_empty() {
             return Ok(Vec::new());
@@ -75,6 +78,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_layout_checks(&self, limit: usize) -> Result<Vec<LayoutCheck>> {
         let (region, limit) = (&self.inner.region, limit.min(MAX_ROWS));
         let due = query!(self.reader, layout_checks::due(region, limit))?;
@@ -96,6 +100,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn pending_layout_checks(&self) -> Result<u64> {
         let region = &self.inner.region;
         query!(self.reader, layout_checks::count(region, MAX_ROWS))
@@ -105,6 +110,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: they are still due.
+    #[boxed]
     pub async fn settle_layout_checks(&self, settle: SettleLayoutChecks) -> Result<()> {
         self.run(settle).await
     }
@@ -113,6 +119,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn begin_move(&self, begin: BeginMove) -> Result<Begun> {
         self.number_drives(begin.targets.iter().map(|target| Some(target.1)))
             .await?;
@@ -123,6 +130,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `OutcomeUnknown`: it may have happened; look at the placement.
+    #[boxed]
     pub async fn switch_placement(&self, switch: SwitchPlacement) -> Result<Switched> {
         match self.run(switch).await {
             Err(MetadataError::SourceChanged) => Ok(Switched::Not),
@@ -134,6 +142,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`: then what was written waits for its time.
+    #[boxed]
     pub async fn abandon_move(&self, blob: BlobId, generation: Generation) -> Result<()> {
         self.run(AbandonMove {
             blob,
@@ -147,6 +156,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Exists` while the bucket has an open one; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn start_reencode(
         &self,
         bucket: &str,
@@ -165,6 +175,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `NotFound` if none is open; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn tell_reencode(&self, bucket: &str, state: JobState) -> Result<ReencodeJob> {
         self.run(TellJob {
             bucket: bucket.to_owned(),
@@ -177,6 +188,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn reencode_of(&self, bucket: BucketId) -> Result<Option<ReencodeJob>> {
         query!(self.reader, reencode::job_of(bucket))
     }
@@ -185,6 +197,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn reencodes(&self, limit: usize) -> Result<Vec<ReencodeJob>> {
         query!(self.reader, reencode::jobs(limit.min(MAX_ROWS)))
     }
@@ -193,6 +206,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn take_reencode(&self, holder: Uuid, lease_ms: u64) -> Result<Option<ReencodeJob>> {
         let region = self.inner.region.clone();
         self.run(TakeJob {
@@ -208,6 +222,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn save_reencode(&self, save: SaveJob) -> Result<Option<JobState>> {
         self.run(save).await
     }

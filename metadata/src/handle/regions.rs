@@ -1,5 +1,6 @@
 //! Regions and what they are owed: see [`crate::regions`].
 
+use async_recursion::async_recursion as boxed;
 use futures::{TryStreamExt as _, stream};
 use holdfast_types::{BlobId, BlobLocation, Region};
 
@@ -35,6 +36,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn regions(&self) -> Result<Vec<KnownRegion>> {
         query!(self.reader, regions::all())
     }
@@ -43,6 +45,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Exists`.
+    #[boxed]
     pub async fn add_region(&self, region: Region) -> Result<()> {
         self.run(AddRegion(region)).await
     }
@@ -51,6 +54,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn remove_region(&self, region: Region) -> Result<bool> {
         self.run(RemoveRegion(region)).await
     }
@@ -59,6 +63,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn everywhere(&self, blob: BlobId) -> Result<Vec<BlobLocation>> {
         let packed = query!(self.reader, regions::everywhere(blob))?;
         self.named(|numbers| packed.iter().map(|one| unpack_blob(numbers, one)).collect())
@@ -69,6 +74,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn unkept(&self, promises: Vec<Promise>) -> Result<Vec<Promise>> {
         query!(self.reader, regions::unkept(&promises))
     }
@@ -77,6 +83,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn owe_early(&self, bucket: BucketId, promises: &[Promise]) -> Result<()> {
         let debt = |promise: &Promise| {
             let (policy, to) = (promise.policy.clone(), promise.destinations.clone());
@@ -90,6 +97,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn forget_owed(&self, blob: BlobId) -> Result<()> {
         let region = self.inner.region.clone();
         self.run(ForgetOwed { blob, region }).await
@@ -99,6 +107,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: some may be left, and it may be repeated.
+    #[boxed]
     pub async fn forget_unwanted(&self, policy: &str, region: &Region) -> Result<()> {
         let mut after = None;
         loop {
@@ -118,6 +127,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn lags(&self) -> Result<Lags> {
         self.lags_up_to(MOST_COUNTED).await
     }
@@ -126,6 +136,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn lags_up_to(&self, most: u64) -> Result<Lags> {
         // The time is read before the snapshot begins: what was acknowledged by then is in it.
         let as_of_ms = query!(self.reader, lag::as_of_ms())?;
@@ -136,6 +147,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn pending_versions(
         &self,
         region: &Region,
@@ -151,6 +163,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: it may be repeated.
+    #[boxed]
     pub async fn forget_region(&self, region: Region, after: Option<BlobId>) -> Result<Forgotten> {
         if after.is_none() {
             self.run(AwaitPublishers).await?;
@@ -162,6 +175,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn mark_forgotten(&self, region: &Region) -> Result<()> {
         let now_ms = self.now_ms().to_string();
         self.put_setting(&forgotten_setting(region), &now_ms).await
@@ -171,6 +185,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn forgotten_mark(&self, region: &Region) -> Result<Option<String>> {
         self.setting(&forgotten_setting(region)).await
     }
@@ -179,6 +194,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn count_lost_versions(&self) -> Result<u64> {
         query!(self.reader, lag::lost_versions())
     }
@@ -187,6 +203,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn lost_versions(
         &self,
         after: Option<&PendingPlace>,
@@ -200,6 +217,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `NoSuchBucket`; `BucketNotEmpty`: it may have bytes elsewhere.
+    #[boxed]
     pub async fn confine_bucket(&self, bucket: &str, mut regions: Vec<Region>) -> Result<()> {
         regions.sort();
         regions.dedup();
@@ -212,6 +230,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn review_fallbacks(&self, limit: usize) -> Result<u64> {
         let due = query!(self.reader, fallbacks::due(limit))?;
         let looked_at = due.len() as u64;
@@ -240,6 +259,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above: it may be repeated. `NoSuchBucket`.
+    #[boxed]
     pub async fn fall_back(&self, bucket: &str, key: &[u8]) -> Result<bool> {
         let (bucket, key) = (bucket.to_owned(), key.to_vec());
         self.run(FallBack { bucket, key }).await
@@ -249,6 +269,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn exposed_versions(
         &self,
         region: &Region,
@@ -262,6 +283,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn only_in(
         &self,
         region: &Region,
@@ -280,6 +302,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above.
+    #[boxed]
     pub async fn note_searches(&self) -> Result<()> {
         self.run(NoteSearches(self.inner.region.clone())).await
     }
@@ -289,6 +312,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See above; `Corrupt`.
+    #[boxed]
     pub async fn search_on(&self, limit: usize) -> Result<Option<BucketId>> {
         let region = self.inner.region.clone();
         self.run(SearchOn { region, limit }).await

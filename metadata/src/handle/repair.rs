@@ -1,5 +1,6 @@
 //! What a repair asks and tells: see [`crate::repair`] for the order.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::mark::Mark;
 use holdfast_types::{BlobId, DriveId, FragmentId};
 
@@ -24,6 +25,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn owed_page(&self, after: Option<BlobId>, limit: usize) -> Result<Vec<OwedBlob>> {
         let limit = limit.clamp(MIN_OWED_ROWS, MAX_ROWS);
         let numbered = query!(self.reader, debts::owed(&self.inner.region, after, limit))?;
@@ -51,6 +53,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn reserve_targets(&self, reserve: ReserveTargets) -> Result<Reservation> {
         let answer = self.reserve_all(vec![reserve]).await?.pop();
         Ok(answer.unwrap_or(Reservation::Gone))
@@ -60,6 +63,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn reserve_all(&self, all: Vec<ReserveTargets>) -> Result<Vec<Reservation>> {
         let targets = all.iter().flat_map(|it| &it.targets);
         let drives: Vec<_> = targets.map(|target| Some(target.1)).collect();
@@ -72,6 +76,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn settle_debts(&self, settle: SettleDebts) -> Result<Settlement> {
         let answer = self.settle_all(vec![settle]).await?.pop();
         Ok(answer.unwrap_or(Settlement::Gone))
@@ -81,6 +86,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn settle_all(&self, all: Vec<SettleDebts>) -> Result<Vec<Settlement>> {
         self.run(SettleAll(all)).await
     }
@@ -89,6 +95,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn drives_with_strays(&self) -> Result<Vec<DriveId>> {
         let drives = query!(self.reader, strays::drives())?;
         self.named(|numbers| {
@@ -102,6 +109,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_strays(
         &self,
         drive: DriveId,
@@ -121,6 +129,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn stray_count(&self) -> Result<u64> {
         query!(self.reader, strays::count())
     }
@@ -129,6 +138,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn homes_of(&self, fragments: &[FragmentId]) -> Result<Vec<Option<DriveId>>> {
         let homes = query!(self.reader, placements::homes(fragments))?;
         self.named(|numbers| homes.iter().map(|home| numbers.drive(*home)).collect())
@@ -139,6 +149,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
         let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment]);
         Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
@@ -149,6 +160,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn judge_strays(
         &self,
         drive: DriveId,
@@ -168,6 +180,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn doomed_strays(
         &self,
         drive: DriveId,
@@ -187,6 +200,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn forget_strays(&self, drive: DriveId, fragments: Vec<FragmentId>) -> Result<()> {
         self.run(ForgetStrays(drive, fragments)).await
     }

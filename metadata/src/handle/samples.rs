@@ -1,5 +1,7 @@
 //! Writes that are read again: see [`crate::samples`].
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::commands::samples::SettleSample;
 use crate::queries::samples;
@@ -11,6 +13,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn due_samples(&self, limit: usize) -> Result<Vec<Sample>> {
         query!(
             self.reader,
@@ -22,6 +25,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn pending_samples(&self) -> Result<u64> {
         query!(self.reader, samples::pending())
     }
@@ -30,6 +34,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn settle_sample(&self, sample: Sample) -> Result<()> {
         self.run(SettleSample(sample)).await
     }

@@ -1,5 +1,6 @@
 //! Master keys and what they wrap; a bucket's default encryption.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::BlobId;
 
 use super::{MAX_ROWS, Metadata, Result};
@@ -16,6 +17,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn admit_master_keys(&self, keys: Vec<String>) -> Result<()> {
         self.run(AdmitMasterKeys(keys)).await
     }
@@ -25,6 +27,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn retire_master_key(&self, key: &str) -> Result<bool> {
         self.retire(key, Retiring::Unused).await
     }
@@ -34,6 +37,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn give_up_master_key(&self, key: &str) -> Result<bool> {
         self.retire(key, Retiring::Lost).await
     }
@@ -47,6 +51,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn master_keys(&self) -> Result<Vec<MasterKeyUse>> {
         query!(self.reader, sealing::master_keys())
     }
@@ -55,6 +60,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn wrapped_by(
         &self,
         master_key: &str,
@@ -72,6 +78,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `KeyRetired`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn rewrap(&self, to: &str, keys: Vec<Rewrapped>) -> Result<u64> {
         let to = to.to_owned();
         self.run(Rewrap { to, keys }).await
@@ -82,6 +89,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_default_encryption(&self, bucket: &str, value: Option<String>) -> Result<()> {
         self.run(SetDefaultEncryption {
             bucket: bucket.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_sealing::Keyring;
 
 use super::{Metadata, Result};
@@ -31,6 +32,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `OlderProcess` while such a process runs; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn enable_secret_encryption(&self) -> Result<()> {
         self.require_release(OLDEST_WITH_IDENTITY).await?;
         if query!(self.reader, wrapping_key::was_unshared())? {
@@ -43,6 +45,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Secret` if it can't be decrypted; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn key_secret(&self, access_key: &str) -> Result<Option<String>> {
         let row = query!(self.reader(Lookup), keys::one(access_key))?;
         let secret = row.map(|row| self.inner.secrets.open(access_key, &row.secret));
@@ -54,6 +57,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `KeyRetired`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn reseal_secrets(&self) -> Result<u64> {
         let secrets = Arc::clone(&self.inner.secrets);
         let Ok(to) = secrets.wrapping() else {
@@ -71,6 +75,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn secrets_report(&self) -> Result<SecretsReport> {
         query!(self.reader, resealing::report(&self.inner.secrets))
     }

@@ -1,5 +1,6 @@
 //! Temporary credentials. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
 
+use async_recursion::async_recursion as boxed;
 use holdfast_identity::Identity;
 use holdfast_sealing::SessionSalt;
 
@@ -12,6 +13,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound` if the key or session that it was obtained with has been revoked; `OlderProcess` during an upgrade.
+    #[boxed]
     pub async fn create_session(&self, session: SessionRecord, salt: SessionSalt) -> Result<bool> {
         self.run(CreateSession(session, salt)).await
     }
@@ -20,6 +22,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn session(&self, access_key: &str) -> Result<Option<SessionRecord>> {
         query!(self.reader(Lookup), sessions::one(access_key))
     }
@@ -28,6 +31,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn sessions(
         &self,
         filter: &SessionFilter,
@@ -44,6 +48,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn revoke_sessions(&self, filter: SessionFilter) -> Result<u64> {
         self.run(RevokeSessions(filter)).await
     }
@@ -52,6 +57,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn role_identity(&self, role_id: &str) -> Result<Option<Identity>> {
         let parsed = &self.inner.parsed_policies;
         query!(

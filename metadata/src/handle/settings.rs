@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{Drive, DriveClass, DriveId};
 
 use super::{Metadata, Result};
@@ -22,6 +23,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn setting(&self, key: &str) -> Result<Option<String>> {
         query!(self.reader, access::setting(key))
     }
@@ -30,6 +32,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn fix_setting(&self, key: &str, value: &str) -> Result<String> {
         self.run(FixSetting {
             name: key.to_owned(),
@@ -42,6 +45,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_setting(&self, key: &str, value: &str) -> Result<()> {
         self.run(PutSetting {
             name: key.to_owned(),
@@ -54,6 +58,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_policy(&self, policy: Policy) -> Result<()> {
         self.run(PutPolicy(policy)).await
     }
@@ -62,6 +67,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn policy(&self, name: &str) -> Result<Option<Policy>> {
         let query = async { query!(self.reader(Lookup), access::policy(name)) };
         self.cached(name, query).await
@@ -71,6 +77,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn policies(&self) -> Result<Vec<Policy>> {
         query!(self.reader, access::policies())
     }
@@ -79,6 +86,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Exists`; `NotFound` without its account or user; `OlderProcess`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn create_key(&self, key: AccessKey) -> Result<()> {
         self.change_key(IamChange::CreateKey(key)).await
     }
@@ -98,6 +106,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn set_root_key(&self, key: AccessKey, may_revive: bool) -> Result<bool> {
         self.run(SetRootKey {
             key,
@@ -112,6 +121,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn key(&self, access_key: &str) -> Result<Option<AccessKey>> {
         let row = query!(self.reader(Lookup), keys::one(access_key))?;
         Ok(row.map(|row| row.key))
@@ -121,6 +131,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn keys(&self) -> Result<Vec<AccessKey>> {
         let rows = query!(self.reader, keys::rows())?;
         Ok(rows.into_iter().map(|row| row.key).collect())
@@ -130,6 +141,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn delete_key(&self, access_key: &str) -> Result<()> {
         self.change_key(IamChange::DeleteKey(access_key.to_owned()))
             .await
@@ -139,6 +151,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `OlderProcess` at the first use of a class; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn upsert_drives(&self, drives: Vec<Drive>) -> Result<()> {
         self.run(UpsertDrives(drives)).await?;
         self.learn_drives().await
@@ -148,6 +161,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound`, `OlderProcess`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn set_drive_class(&self, drive: DriveId, class: DriveClass) -> Result<()> {
         self.run(SetDriveClass(drive, class)).await
     }
@@ -156,6 +170,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn drives(&self) -> Result<Vec<Drive>> {
         query!(self.reader, access::drives())
     }

@@ -1,5 +1,7 @@
 //! Restores, forks, and the background work of history. Each method can also fail with `Unavailable`, `Database` or `Corrupt`.
 
+use async_recursion::async_recursion as boxed;
+
 use super::{MAX_ROWS, Metadata, Result};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
@@ -15,6 +17,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn start_restore(&self, request: RestoreRequest) -> Result<Restore> {
         let (undo, restore) = self.run(request).await?;
         self.confirm_cuts(vec![undo]).await.map(|()| restore)
@@ -24,6 +27,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn newest_restore(&self, bucket: BucketId) -> Result<Option<Restore>> {
         query!(self.reader(Lookup), restore::newest(bucket))
     }
@@ -32,6 +36,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn cancel_restore(&self, bucket: &str) -> Result<Restore> {
         self.run(CancelRestore(bucket.to_owned())).await
     }
@@ -40,6 +45,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `BucketExists`, `History`, `Refused`.
+    #[boxed]
     pub async fn create_fork(&self, name: &str, base: &str, point: Point) -> Result<()> {
         let (name, base) = (name.to_owned(), base.to_owned());
         self.run(CreateFork { name, base, point }).await
@@ -49,6 +55,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn detach_fork(&self, name: &str) -> Result<()> {
         self.run(EndFork {
             name: name.to_owned(),
@@ -61,6 +68,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn delete_fork(&self, name: &str) -> Result<()> {
         self.run(EndFork {
             name: name.to_owned(),
@@ -73,6 +81,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn fork(&self, name: &str) -> Result<Option<Fork>> {
         Ok(query!(self.reader, forks::page(Some(name), "", 1))?.pop())
     }
@@ -81,6 +90,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn forks(&self, after: &str, limit: usize) -> Result<Vec<Fork>> {
         query!(self.reader, forks::page(None, after, limit.min(MAX_ROWS)))
     }
@@ -90,6 +100,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys
             .chunks(OBJECTS_AT_ONCE)
@@ -112,6 +123,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The first one, if none made progress. So one damaged bucket does not stop the others.
+    #[boxed]
     pub async fn maintain_history(&self) -> Result<usize> {
         let (mut done, mut failure) = (0, None);
         for (work, bucket) in query!(self.reader, review::pending())? {

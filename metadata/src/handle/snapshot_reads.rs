@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
+
 use super::{Metadata, Result};
 use crate::error::MetadataError;
 use crate::model::{
@@ -18,6 +20,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn check_point(&self, bucket: &Bucket, point: &Point) -> Result<()> {
         query!(self.reader(Lookup), View::at(bucket, Some(point))).map(drop)
     }
@@ -29,6 +32,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchKey`, `History`, `Lost`.
+    #[boxed]
     pub async fn find_at(
         &self,
         bucket: &Bucket,
@@ -70,6 +74,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn objects_at(
         &self,
         bucket: &Bucket,
@@ -84,6 +89,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`; `SourceChanged` if the snapshot was replaced meanwhile.
+    #[boxed]
     pub async fn list_at(
         &self,
         bucket: &Bucket,
@@ -165,6 +171,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn diff(
         &self,
         bucket: &Bucket,
@@ -183,6 +190,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `History`.
+    #[boxed]
     pub async fn feed(
         &self,
         bucket: &Bucket,

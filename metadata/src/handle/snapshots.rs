@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
@@ -28,6 +29,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`, `OlderProcess`. After `Unavailable` the snapshot may still appear.
+    #[boxed]
     pub async fn create_snapshot(&self, new: NewSnapshot) -> Result<()> {
         if !(1..=NewSnapshot::MAX_BUCKETS).contains(&new.buckets.len()) {
             return Err(
@@ -89,6 +91,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn take_due_cuts(&self) -> Result<Option<usize>> {
         let (buckets, is_any_timed) = query!(self.reader, take::due())?;
         if buckets.is_empty() {
@@ -103,6 +106,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `History`.
+    #[boxed]
     pub async fn snapshot(&self, bucket: &Bucket, name: &SnapshotName) -> Result<Snapshot> {
         query!(self.snapshot(Lookup), named::one(bucket, name))
     }
@@ -111,6 +115,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn snapshots(
         &self,
         bucket: BucketId,
@@ -131,6 +136,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn newest_snapshot_in(
         &self,
         bucket: BucketId,
@@ -143,6 +149,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn protect_snapshot(
         &self,
         bucket: &str,
@@ -164,6 +171,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`.
+    #[boxed]
     pub async fn delete_snapshots(&self, bucket: &str, names: Vec<SnapshotName>) -> Result<()> {
         let (bucket, names) = (bucket.to_owned(), distinct(names)?);
         self.run(DeleteSnapshots { bucket, names }).await
@@ -174,6 +182,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `History`.
+    #[boxed]
     pub async fn freed_by_deleting(
         &self,
         bucket: &Bucket,
@@ -204,6 +213,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `History`, `OlderProcess`.
+    #[boxed]
     pub async fn set_history(
         &self,
         bucket: &str,
@@ -227,6 +237,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn history(&self, bucket: &Bucket) -> Result<History> {
         let found = query!(
             self.reader,
@@ -243,6 +254,7 @@ impl Metadata {
     ///
     /// # Errors
     /// See the module.
+    #[boxed]
     pub async fn histories(&self, after: &str, limit: usize) -> Result<Vec<History>> {
         query!(
             self.reader,

@@ -1,5 +1,6 @@
 //! The ends of a move to another database: see [`crate::transfer`].
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::Drive;
 
 use super::{Metadata, Result};
@@ -15,6 +16,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn count_rows(&self) -> Result<u64> {
         let mut snapshot = self.inner.engine.image_snapshot().await?;
         Ok(count_rows(&mut snapshot).await?)
@@ -24,6 +26,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn epoch(&self) -> Result<u64> {
         query!(self.reader, transfer::epoch())
     }
@@ -32,6 +35,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn is_copy(&self) -> Result<bool> {
         query!(self.reader, transfer::is_copy())
     }
@@ -40,6 +44,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NotFound` if it is not there; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn confirm_copy(&self) -> Result<()> {
         match self.run(ConfirmCopy).await? {
             true => Ok(()),
@@ -51,6 +56,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn admit_copy(&self) -> Result<bool> {
         self.run(AdmitCopy).await
     }
@@ -59,6 +65,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
+    #[boxed]
     pub async fn hand_to_node(
         &self,
         node: StorageNode,

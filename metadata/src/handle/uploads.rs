@@ -1,5 +1,6 @@
 //! Multipart uploads.
 
+use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, UploadEntry, UploadPage};
@@ -15,6 +16,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn create_upload(&self, create: CreateUpload) -> Result<Upload> {
         let id = Uuid::now_v7();
         self.run(BeginUpload { id, create }).await
@@ -24,6 +26,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<Upload> {
         query!(self.reader(Lookup), uploads::upload(bucket, key, &id))
     }
@@ -32,6 +35,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn upload_with_parts(
         &self,
         bucket: BucketId,
@@ -48,6 +52,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchBucket`, `NoSuchUpload`, `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn put_part(&self, put: PutPart) -> Result<Part> {
         if let Some(blob) = &put.blob {
             self.number_drives(blob.drives()).await?;
@@ -59,6 +64,7 @@ impl Metadata {
     ///
     /// # Errors
     /// As `put_part`, and `SourceChanged`.
+    #[boxed]
     pub async fn copy_part(&self, copy: CopyPart) -> Result<Part> {
         self.run(copy).await
     }
@@ -67,6 +73,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn parts(&self, upload: Uuid, after_part: u32, limit: usize) -> Result<Vec<Part>> {
         query!(
             self.reader,
@@ -79,6 +86,7 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `NoSuchUpload`, `NoSuchKey`, `PreconditionFailed`, `SourceChanged`,
     /// `Fenced`, `OutcomeUnknown`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn complete_upload(&self, complete: CompleteUpload) -> Result<Published> {
         self.run(complete).await
     }
@@ -88,6 +96,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `NoSuchUpload`; `Unavailable`, `Database`.
+    #[boxed]
     pub async fn abort_upload(&self, bucket: BucketId, key: &[u8], id: Uuid) -> Result<()> {
         self.run(AbortUpload {
             bucket,
@@ -101,6 +110,7 @@ impl Metadata {
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
     pub async fn list_uploads(
         &self,
         bucket: BucketId,

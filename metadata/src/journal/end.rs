@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
 use holdfast_types::{ClusterId, Shelf};
 
@@ -15,6 +16,7 @@ use super::notice::{Notice, post};
 
 /// Ends the journal on `shelves`, if there ever was one: from `epoch` on the metadata is elsewhere. Why
 /// drives could not be told, one line a drive; they are to be told again.
+#[boxed]
 pub async fn end(shelves: Vec<Arc<dyn Shelf>>, cluster: ClusterId, epoch: u64) -> Vec<String> {
     let listed = shelves.iter().map(|shelf| {
         let shelf = Arc::clone(shelf);

@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
 use holdfast_types::{DriveId, Shelf};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
@@ -363,6 +364,7 @@ async fn inspect(database: &Path) -> Result<(SqliteConnection, Position, u64), s
 
 /// A setting in an embedded database that nobody has open; `None` where it has none, or none that
 /// can be read.
+#[boxed]
 pub async fn setting_of(database: &Path, name: &str) -> Option<String> {
     let read = async {
         let mut connection = SqliteConnectOptions::new()

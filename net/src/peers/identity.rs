@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use async_recursion::async_recursion as boxed;
 use http::request::Parts;
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -150,6 +151,7 @@ impl PeerIdentity {
     }
 
     /// Looks at the files again and again, and takes what is new in them. Does not end.
+    #[boxed]
     pub async fn watch(self) {
         let mut ticks = interval(LOOK_AGAIN);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

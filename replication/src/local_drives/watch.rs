@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_storage_node::LocalStore;
 use holdfast_storage_node::folders::{FileSystems, Whereabouts};
@@ -20,6 +21,7 @@ pub struct DriveWatch {
 
 impl DriveWatch {
     /// Looks once, so that what is wrong at the start is said, and then every second.
+    #[boxed]
     pub async fn start(
         store: Arc<LocalStore>,
         metadata: Metadata,
@@ -44,6 +46,7 @@ impl DriveWatch {
     }
 
     /// Stops looking.
+    #[boxed]
     pub async fn stop(self) {
         self.stop.cancel();
         if tokio::time::timeout(STOP_DEADLINE, self.task)

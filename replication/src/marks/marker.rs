@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::marks::{Claim, MarkRecords, MarkRequest};
@@ -100,6 +101,7 @@ impl Marker {
     ///
     /// # Errors
     /// See [`MarkError`].
+    #[boxed]
     pub async fn start(mut self) -> Result<RunningMarker, MarkError> {
         let began = Instant::now();
         loop {
@@ -343,6 +345,7 @@ impl RunningMarker {
     ///
     /// # Errors
     /// `Refused` if another database has taken the drives.
+    #[boxed]
     pub async fn stop(mut self) -> Result<(), MarkError> {
         self.task.abort();
         let _cancelled = (&mut self.task).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use async_recursion::async_recursion as boxed;
 use holdfast_metadata::notification::{LetterCount, TestMessage, Webhook};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::Net;
@@ -199,6 +200,7 @@ impl WebhookBoard {
     ///
     /// # Errors
     /// If there is no such webhook, or the metadata can't be asked.
+    #[boxed]
     pub async fn test(&self, name: &str) -> Result<Result<(), String>, MetadataError> {
         let webhooks = self.metadata.webhooks().await?;
         let webhook = webhooks.iter().find(|webhook| webhook.name == name);

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -186,6 +187,7 @@ impl RemoteStore {
     }
 
     /// Asks each node how it is. To be called every second or so.
+    #[boxed]
     pub async fn look(&self) {
         let mut began = self.shared.looked.lock().await;
         *began = Some(Instant::now());
@@ -194,6 +196,7 @@ impl RemoteStore {
 
     /// Looks once more if other nodes and drives are members than at the last look: what is seen then is not
     /// older than what [`set_members`](Self::set_members) was told.
+    #[boxed]
     pub async fn look_at_new_members(&self) {
         let seen = Arc::clone(&read(&self.shared.seen));
         let members = Arc::clone(&read(&self.shared.members));
@@ -270,6 +273,7 @@ impl RemoteStore {
     ///
     /// # Errors
     /// If it does not answer, or is another one.
+    #[boxed]
     pub async fn ask(&self, node: &Member) -> Result<NodeView, Unreached> {
         Link::new(node, &self.shared.peers).ask_view().await
     }
@@ -278,6 +282,7 @@ impl RemoteStore {
     ///
     /// # Errors
     /// Why it did not.
+    #[boxed]
     pub async fn take_folders(
         &self,
         node: &Member,
@@ -291,6 +296,7 @@ impl RemoteStore {
     }
 
     /// What the nodes' scrubs found and nobody has noted, with the node that found it.
+    #[boxed]
     pub async fn findings(&self) -> Vec<(String, Vec<BadFragment>)> {
         let links: Vec<(String, Arc<Link>)> = read(&self.shared.links)
             .iter()
@@ -314,6 +320,7 @@ impl RemoteStore {
     ///
     /// # Errors
     /// If it does not answer; it is told again with the same finding.
+    #[boxed]
     pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
         let link = read(&self.shared.links).get(node).cloned();
         match link {

@@ -11,12 +11,17 @@ mod slips;
 
 use std::sync::Arc;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_net::peers::PeerIdentity;
-use holdfast_net::server::{HttpService, Refusal, RequestBody, RequestId};
+use holdfast_net::server::{
+    HttpService, Limits, Refusal, RequestBody, RequestId, Transport, serve,
+};
 use holdfast_types::{FragmentId, FragmentStore as _};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use self::answer::Answer;
@@ -43,6 +48,23 @@ impl NodeApi {
             peers,
             marks: Marks::default(),
         }
+    }
+
+    /// Serves until `stop`, over HTTPS if the node has a certificate.
+    #[boxed]
+    pub async fn serve(self, listener: TcpListener, limits: Limits, stop: CancellationToken) {
+        let transport = Transport {
+            tls: self.peers.server_tls(),
+            ..Transport::default()
+        };
+        serve(
+            listener,
+            transport,
+            Arc::new(self),
+            limits,
+            stop.cancelled_owned(),
+        )
+        .await;
     }
 
     async fn answer(&self, request: Request<RequestBody>) -> Result<Response<Answer>, Failure> {

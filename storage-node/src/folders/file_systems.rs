@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_types::{Drive, DriveId};
 
 use super::{DiskId, FoundDrive, disk_of};
@@ -25,6 +26,7 @@ struct Inner {
 
 impl FileSystems {
     /// Looks at the drives that there are at the start.
+    #[boxed]
     pub async fn of(drives: &[FoundDrive]) -> Self {
         let file_systems = Self::default();
         let places = drives.iter().map(|drive| (drive.id, drive.path.clone()));
@@ -34,6 +36,7 @@ impl FileSystems {
 
     /// Looks at drives that can be read and that nothing is known of: they came since the start. One
     /// that was away is looked at anew, because it may have come back on another file system.
+    #[boxed]
     pub async fn learn(&self, drives: &[Drive]) {
         let new: Vec<(DriveId, PathBuf)> = {
             let mut known = self.known();

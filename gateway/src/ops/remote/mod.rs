@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -62,6 +63,7 @@ pub(super) struct Remotes {
 
 impl Remote {
     /// Checks the settings. Sends nothing yet.
+    #[boxed]
     pub async fn open(settings: LinkSettings, secret_key: String) -> Result<Arc<Self>> {
         let open = move || {
             let transport = HttpTransport::new(&Endpoint {
@@ -98,6 +100,7 @@ impl Remote {
     }
 
     /// Its buckets. `None` if the key is valid but may not list them.
+    #[boxed]
     pub async fn buckets(&self) -> Result<Option<Vec<String>>> {
         match self.client.buckets().await {
             Err(error) if error.code() == "AccessDenied" => Ok(None),
@@ -169,6 +172,7 @@ impl Remote {
 
 impl Gateway {
     /// The link of this name, with its current settings.
+    #[boxed]
     pub async fn remote(&self, name: &str) -> Result<Arc<Remote>> {
         let link = self.metadata.links(Some(name)).await?.pop();
         let link =

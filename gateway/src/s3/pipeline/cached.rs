@@ -6,17 +6,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
-use holdfast_net::server::BodyError;
 use http::Response;
 use http::request::Parts;
 use http_body::Body;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::Pipeline;
 use super::read_modes::ReadPlan;
 use super::rewind::Recorder;
+use super::{InternalBody, Pipeline};
 use crate::audit::Trail;
 use crate::ops::metadata_failure;
 use crate::s3::address::Addressing;
@@ -81,18 +79,15 @@ struct Attempt<'p> {
 
 impl Pipeline {
     /// [`Pipeline::answer`] by the leader, on a cached context where the operation allows it.
-    pub(super) async fn answer_strongly<B>(
+    pub(super) async fn answer_strongly(
         &self,
         head: &Parts,
         addressing: &Addressing,
         route: Result<Route, S3Error>,
-        body: B,
+        body: InternalBody,
         id: &str,
         plan: &mut ReadPlan,
-    ) -> Result<Response<ResponseBody>, S3Error>
-    where
-        B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
-    {
+    ) -> Result<Response<ResponseBody>, S3Error> {
         let kind = route.as_ref().ok().map(|route| route.kind);
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
@@ -101,9 +96,10 @@ impl Pipeline {
         let metadata = attempt.metadata.clone();
         let is_needed = move || metadata.context_status() != ContextStatus::Current;
         let (recorder, body) = Recorder::new(body, attempt.copy.num_permits(), is_needed);
-        let first = attempt
-            .pipeline
-            .answer(head, addressing, route, body, id, plan);
+        let first =
+            attempt
+                .pipeline
+                .answer(head, addressing, route, InternalBody::new(body), id, plan);
         let first = Box::pin(first).await;
         // A 503 reveals nothing, and a confirmation would wait for an absent database a second time.
         let is_unavailable =
@@ -119,7 +115,7 @@ impl Pipeline {
         Trail::of(head).restart();
         match (error, recorder.rewind()) {
             (MetadataError::StaleContext, Some(body)) => {
-                let route = Route::of(head, addressing);
+                let (route, body) = (Route::of(head, addressing), InternalBody::new(body));
                 Box::pin(self.answer(head, addressing, route, body, id, plan)).await
             }
             (error, _) => Err(metadata_failure(error)),

@@ -2,14 +2,11 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use holdfast_metadata::console::RecordKind;
-use holdfast_net::server::{BodyError, Scheme};
+use holdfast_net::server::Scheme;
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::combinators::UnsyncBoxBody;
+use http::{HeaderValue, Method, Response, StatusCode};
 use quick_xml::escape::escape;
 
 use super::Pipeline;
@@ -19,21 +16,12 @@ use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::response::{ResponseBody, bare, full};
 use crate::s3::sigv4::is_signed;
 
-/// The body of a request from within the process.
-pub type InternalBody = UnsyncBoxBody<Bytes, BodyError>;
-
 impl Pipeline {
     /// Tells browsers that open the listener's root where the console is.
     #[must_use]
     pub const fn with_console(mut self, address: Option<(Scheme, SocketAddr)>) -> Self {
         self.console = address;
         self
-    }
-
-    /// [`Pipeline::serve`] for other crates, which would each compile all of it again.
-    #[must_use]
-    pub fn send(&self, request: Request<InternalBody>) -> BoxFuture<'_, Response<ResponseBody>> {
-        Box::pin(self.serve(request))
     }
 
     /// Refuses a share link that was revoked. Asks the leader whatever the read mode is, so that this holds at once.

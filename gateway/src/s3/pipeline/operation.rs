@@ -11,16 +11,15 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::{BucketContext, Context};
-use holdfast_net::server::{AbortReason, BodyError, Scheme};
+use holdfast_net::server::{AbortReason, Scheme};
 use http::Response;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use http_body::Body;
 use tokio::time::Instant;
 use tracing::Span;
 
 use super::read_modes::ReadPlan;
-use super::{Pipeline, metered};
+use super::{InternalBody, Pipeline, metered};
 use crate::access::{self, Facts};
 use crate::audit::Trail;
 use crate::credentials::usable;
@@ -56,18 +55,15 @@ struct Sender {
 }
 
 impl Pipeline {
-    pub(super) async fn answer<B>(
+    pub(super) async fn answer(
         &self,
         head: &Parts,
         addressing: &Addressing,
         mut route: Result<Route, S3Error>,
-        body: B,
+        body: InternalBody,
         id: &str,
         plan: &mut ReadPlan,
-    ) -> Result<Response<ResponseBody>, S3Error>
-    where
-        B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
-    {
+    ) -> Result<Response<ResponseBody>, S3Error> {
         if head.method == http::Method::OPTIONS {
             return self.preflight(head, addressing).await;
         }
@@ -246,17 +242,14 @@ impl Pipeline {
     }
 
     /// Takes a browser's form. Its signature, if it has one, is in its fields and covers its policy.
-    async fn post<B>(
+    async fn post(
         &self,
         head: &Parts,
         target: &Target,
-        body: B,
+        body: InternalBody,
         id: &str,
         plan: &mut ReadPlan,
-    ) -> Result<Response<ResponseBody>, S3Error>
-    where
-        B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
-    {
+    ) -> Result<Response<ResponseBody>, S3Error> {
         if head.headers.contains_key(AUTHORIZATION) {
             return Err(S3Error::from(AuthError::SeveralMechanisms).closing());
         }
@@ -387,16 +380,13 @@ fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> 
 }
 
 /// Parses the operation, its document read, and opens the body that the store will read.
-async fn take<B>(
+async fn take(
     head: &Parts,
     headers: &Headers,
     route: &Route,
     payload: Payload,
-    body: B,
-) -> Result<(Operation, Option<ObjectBody>), S3Error>
-where
-    B: Body<Data = Bytes, Error = BodyError> + Send + 'static,
-{
+    body: Metered<InternalBody>,
+) -> Result<(Operation, Option<ObjectBody>), S3Error> {
     match parse::body_use(route.kind) {
         BodyUse::None => Ok((parse::operation(route, headers, b"")?, None)),
         BodyUse::Object => {

@@ -111,7 +111,7 @@ impl ReadPlan {
     ) -> Option<Result<Response<ResponseBody>, S3Error>> {
         let local = self.local.clone()?;
         let (_, pipeline) = &*local;
-        let body = Empty::<Bytes>::new().map_err(no_error);
+        let body = Empty::<Bytes>::new().map_err(no_error).boxed_unsync();
         let route = Route::of(head, addressing);
         match Box::pin(pipeline.answer(head, addressing, route, body, id, self)).await {
             Err(error)

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
 use holdfast_storage_node::{DriveConfig, LocalStore, OpenError, ShelfFolder, StoreConfig};
 use holdfast_types::{
@@ -90,6 +91,7 @@ impl Node {
     ///
     /// # Errors
     /// See [`NodeError`]; never because of what a drive is like.
+    #[boxed]
     pub async fn start(mut config: NodeConfig) -> Result<Arc<Self>, NodeError> {
         // Without slashes at the end and the like: a folder has one name.
         for folder in &mut config.folders {
@@ -118,6 +120,7 @@ impl Node {
     }
 
     /// Stops looking after the drives. They are closed with their last user.
+    #[boxed]
     pub async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
