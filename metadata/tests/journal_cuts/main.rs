@@ -3,7 +3,7 @@
 //!
 //! A cut keeps any part of what was not synced, torn pages too. `HOLDFAST_JOURNAL_CUTS` says how
 //! many more of them are tried at each operation; without it, one in five of the later operations of long
-//! stories is cut, others after each change of the sources by `HOLDFAST_SEED` (F3, F42).
+//! stories is cut, chosen by `HOLDFAST_SEED` (F3, F42).
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,7 +1,7 @@
 //! Deliberately broken steps, to prove that the tests would notice.
 //!
 //! A test suite that cannot catch a missing fsync proves nothing. The places that matter ask
-//! [`active`] whether they are to be skipped; `tests/mutants` builds with the `mutants` feature,
+//! [`active`] whether they are to be skipped; `tests/run` builds with the `mutants` feature,
 //! names one in `HOLDFAST_MUTANT`, and expects the suite to fail. Without the feature the answer
 //! is a constant `false` and the question is compiled away.
 

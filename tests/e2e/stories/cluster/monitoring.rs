@@ -91,7 +91,7 @@ pub(super) fn is_understood(server: &mut Server) {
             .and_then(|it| it.parse().ok())
             .is_some_and(|it: u32| it > 1)
     });
-    let asked = Command::new("tests/queries.py")
+    let asked = Command::new("tests/support/queries.py")
         .args([&format!("http://{listen}"), "patroni_"])
         .output()
         .expect("Python runs");

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Asks a Prometheus everything that the dashboard and the alerts of docker/cluster/monitoring ask.
 
-usage: tests/queries.py URL [PREFIX...]
+usage: tests/support/queries.py URL [PREFIX...]
 
 Fails if one of them is not understood, or names a metric that nobody has. Metrics that begin with a PREFIX
 are of processes that this Prometheus does not look at. A query may have no result, such as the errors of a
@@ -15,7 +15,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-MONITORING = Path(__file__).parent.parent / "docker/cluster/monitoring"
+MONITORING = Path(__file__).resolve().parents[2] / "docker/cluster/monitoring"
 
 
 def ask(url, path, **query):

@@ -1,0 +1,93 @@
+"""Builds the Rust test programs, and finds every test in the repository."""
+
+import ast
+import json
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import ROOT, TARGET, RunError, cache
+
+# Huge pages in the allocator of rustc save a fifth of its time.
+COMPILER_ENV = {"MALLOC_CONF": "thp:always"}
+
+
+@dataclass
+class Program:
+    """Named `CRATE` for a crate's unit tests and `CRATE/TEST` for the others; those of the root package `TEST`."""
+
+    name: str
+    package: str
+    folder: Path
+    source: str
+    selector: tuple[str, ...]
+    executable: str = ""
+
+    def tests(self) -> list[str]:
+        lines = subprocess.check_output([self.executable, "--list", "--format=terse"], text=True).splitlines()
+        return [f"{self.name}::{line.removesuffix(': test')}" for line in lines if line.endswith(": test")]
+
+
+def program_of(test: str) -> str:
+    return test.partition("::")[0]
+
+
+def find() -> dict[str, Program]:
+    metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=ROOT))
+    programs = {}
+    for package in metadata["packages"]:
+        crate, folder = package["name"].removeprefix("holdfast-"), Path(package["manifest_path"]).parent
+        for target in (it for it in package["targets"] if it["test"]):
+            kind = target["kind"][0]
+            name = crate if kind == "lib" else f"{crate}/{target['name']}".removeprefix("holdfast/")
+            selector = ("--lib",) if kind == "lib" else (f"--{kind}", target["name"])
+            programs[name] = Program(name, package["name"], folder, target["src_path"], selector)
+    return programs
+
+
+def build(programs: list[Program], with_binary: bool) -> None:
+    """Builds these programs and sets their `executable`."""
+    # The root package enables every feature of a dependency that any test needs, so all selections share one build.
+    packages = {"holdfast"} | {program.package for program in programs}
+    selectors = {program.selector for program in programs}
+    if with_binary:
+        # `cargo build` would use other features. Cargo builds the binary for any test of its package, and this is the smallest.
+        selectors.add(("--test", "fault_rows"))
+    if not selectors:
+        return
+    command = ["cargo", "test", "--no-run", "--features=holdfast/mutants", "--message-format=json-render-diagnostics"]
+    command += [f"--target-dir={TARGET}", *(f"--package={it}" for it in packages), *(word for it in selectors for word in it)]
+    env = os.environ | COMPILER_ENV | {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "tests/support/rustc-wrapper")}
+    with cache.third_party_builds("test", TARGET / "debug"):
+        built = subprocess.run(command, cwd=ROOT, env=env, stdout=subprocess.PIPE, text=True, check=False)
+        if built.returncode:
+            raise RunError("the build failed")
+    messages = [json.loads(line) for line in built.stdout.splitlines()]
+    executables = {it["target"]["src_path"]: it["executable"] for it in messages if it.get("profile", {}).get("test")}
+    for program in programs:
+        program.executable = executables[program.source]
+
+
+def clippy() -> None:
+    """Has a target folder of its own, so that it can run beside a build."""
+    command = ["cargo", "clippy", "-q", f"--target-dir={TARGET}/clippy", "--workspace", "--all-targets", "--", "-Dwarnings"]
+    with cache.third_party_builds("clippy", TARGET / "clippy/debug"):
+        if subprocess.call(command, cwd=ROOT, env=os.environ | COMPILER_ENV | {"CARGO_PROFILE_DEV_OPT_LEVEL": "0"}):
+            raise RunError("clippy failed")
+
+
+def python_tests() -> list[str]:
+    """Reads the sources, so that no test's libraries need to be installed."""
+    return [
+        f"{file.relative_to(ROOT)}::{node.name}"
+        for file in sorted(ROOT.glob("tests/**/*.py"))
+        for node in ast.parse(file.read_bytes(), file).body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) and node.name.startswith(("test_", "Test"))
+    ]
+
+
+def scripts() -> list[str]:
+    files = [*ROOT.glob("tests/*"), *ROOT.glob("tests/*/run")]
+    names = [str(file.relative_to(ROOT)) for file in files if file.is_file() and os.access(file, os.X_OK)]
+    return [name for name in names if name != "tests/run"]

@@ -1,0 +1,159 @@
+"""Ways in which a test run could pass without showing anything."""
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from . import ROOT, RunError, cache, jobs, mutants, report, resume, schedule, tools
+from .jobs import CommandJob, Outcome, PythonJob, Result, RustJob
+from .programs import Program
+from .table import Part, Table
+
+PART = Part("part", "")
+RUST = """
+#[test] fn passes() {}
+#[test] fn skips() { println!("skipped: it needs root"); }
+#[test] fn loses() { panic!("an object is lost"); }
+#[test] fn has_no_port() { println!("an object is lost"); panic!("no port is free"); }
+#[test] fn exits() { std::process::exit(0); }
+#[test] #[ignore] fn is_ignored() {}
+"""
+PYTHON = """
+import pytest
+@pytest.fixture
+def verified():
+    yield
+    raise OSError
+@pytest.mark.parametrize("text", ["a::b", ""])
+def test_each(text): assert text
+def test_skips(): pytest.skip("no MinIO")
+def test_teardown(verified): pass
+"""
+
+
+@pytest.fixture(autouse=True)
+def own_folders(tmp_path, monkeypatch):
+    for module, name in [(jobs, "LOGS"), (report, "LOGS"), (tools, "LOGS"), (tools, "TARGET"), (schedule, "TARGET"), (schedule, "RAM_DISK")]:
+        monkeypatch.setattr(module, name, tmp_path)
+    monkeypatch.setenv("HOLDFAST_TEST_CACHE", str(tmp_path / "cache"))
+    monkeypatch.delenv("CI", raising=False)
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("rust")
+    subprocess.run(["rustc", "--test", "-o", folder / "p", "-"], input=RUST, text=True, check=True)
+    return Program("p", "p", folder, "", (), str(folder / "p"))
+
+
+def run(job, limit_seconds=600):
+    [(_, result)] = schedule.run([job], limit_seconds)
+    return result
+
+
+def statuses(job):
+    return {it.test.split("::", 1)[-1]: it.status for it in run(job).outcomes}
+
+
+def test_the_longest_entry_decides_and_gaps_are_named():
+    one = Part("one", "", default=["a::", "b::"], full=["a::slow", "a::renamed"])
+    two = Part("two", "", default=["a::slow_too"], full=["b::"])
+    again = Part("again", "", full=["a::fast", "c::"], repeats=True)
+    table = Table({it.name: it for it in [one, two, again]})
+    tests = ["a::fast", "a::slow", "a::slow_too", "b::x", "c::new"]
+    assert [[table.tier(part, test) for part in [one, two, again]] for test in tests[:3]] == [
+        ["default", None, "full"],
+        ["full", None, None],
+        [None, "default", None],
+    ]
+    assert table.unassigned(tests) == ["c::new has no tier"]
+    assert table.stale(tests) == ["b:: is listed twice", "a::renamed matches no test"]
+
+
+def test_a_rust_test_passes_only_if_it_ran(program):
+    expected = {"passes": "passed", "skips": "skipped", "loses": "failed", "is_ignored": "failed", "is_missing": "failed"}
+    assert statuses(RustJob(PART, "p", [f"p::{name}" for name in expected], program)) == expected
+    for name, status in (expected | {"exits": "failed"}).items():
+        assert statuses(RustJob(PART, "p", [f"p::{name}"], program)) == {name: status}
+
+
+def test_python_tests_are_counted_with_their_parameters_and_fixtures(tmp_path):
+    (tmp_path / "test_it.py").write_text(PYTHON)
+    job = PythonJob(PART, "it", [f"test_it.py::test_{name}" for name in ["each", "skips", "teardown"]], folder=tmp_path)
+    assert statuses(job) == {"test_each[a::b]": "passed", "test_each[]": "failed", "test_skips": "skipped", "test_teardown": "failed"}
+    (tmp_path / "test_it.py").write_text("import nothing_of_this_name")
+    assert set(statuses(job).values()) == {"failed"}
+
+
+@pytest.mark.parametrize("name", ["loses", "has_no_port", "passes", "skips", "exits", "is_missing"])
+def test_only_the_expected_panic_catches_a_mutant(program, name):
+    mutant = mutants.Mutant("m", f"p::{name}", "object is lost")
+    assert statuses(mutants.MutantJob(PART, "m", [mutant.test], program, mutant)) == {"m": "passed" if name == "loses" else "failed"}
+
+
+def test_every_mutant_has_a_test():
+    names = re.findall(r'=> "([a-z0-9-]+)"', (ROOT / "metadata/types/src/mutant.rs").read_text())
+    assert set(names) == {it.name for it in mutants.load()}
+
+
+def test_a_failed_installation_fails_in_ci_is_named_elsewhere_and_is_not_cached(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert tools.provide(["minio"]) == {"minio": "needs minio, but micromamba is not installed"}
+    installer = tmp_path / "micromamba"
+    installer.write_text('#!/bin/sh\n/bin/mkdir "$4"; echo disk full >&2; exit ${CODE:-1}')
+    installer.chmod(0o755)
+    monkeypatch.setenv("CI", "true")
+    for _ in range(2):
+        with pytest.raises(RunError, match="minio is required, but micromamba failed: disk full"):
+            tools.provide(["minio"])
+    monkeypatch.setenv("CODE", "0")
+    assert tools.provide(["minio"]) == {}
+    installer.unlink()
+    assert tools.provide(["minio"]) == {}
+    assert (tmp_path / "minio").resolve().parent == cache.folder()
+
+
+def test_a_skip_is_named_and_fails_in_ci(capsys):
+    result = Result("part", [Outcome("a::x", "skipped", "no Vault"), Outcome("b::y", "skipped", "no btrfs")])
+    assert report.summary([result], [])
+    assert "Skipped: no Vault\n    a::x" in capsys.readouterr().out
+    report.forbid_skips(result, {"b::": ""})
+    assert not report.summary([result], [])
+    assert capsys.readouterr().out.endswith("\n0 passed, 1 failed, 1 skipped\n")
+
+
+def test_a_job_ends_with_its_orphans_and_a_hanging_one_fails(tmp_path):
+    late = f"$ {sys.executable} -c \"import time; time.sleep(0.5); open('done', 'w')\" &"
+    assert run(CommandJob(PART, late, [late], folder=tmp_path)).has("passed")
+    assert (tmp_path / "done").exists()
+    assert run(CommandJob(PART, "$ sleep 1000", []), limit_seconds=1).outcomes[-1].detail == "stopped after 1 s"
+
+
+def test_a_full_run_resumes_only_what_passed_with_the_same_sources(tmp_path):
+    file = tmp_path / "full.json"
+    first = resume.Progress(file, "old", None, False)
+    planned = [CommandJob(PART, status, [status]) for status in ["passed", "failed", "skipped"]]
+    results = [Result("part", [Outcome(job.title, job.title)]) for job in planned]
+    for job, result in zip(planned, results, strict=True):
+        first.record(job, result)
+    for progress in [resume.Progress(file, "old", None, False), resume.Progress(file, "new", None, True)]:
+        assert progress.seed == first.seed
+        assert [progress.earlier(job) for job in planned] == [(results[0], "old"), None, None]
+        assert not progress.earlier(CommandJob(PART, "passed", ["passed", "added"]))
+    assert not resume.Progress(file, "new", None, False).earlier(planned[0])
+    assert not resume.Progress(file, "old", 1, False).earlier(planned[0])
+
+
+def test_the_cache_takes_no_crate_of_the_workspace(tmp_path):
+    theirs = [f".fingerprint/ring-{'a' * 16}/lib", f"build/ring-{'a' * 16}/output", f"deps/libring-{'a' * 16}.rlib"]
+    for name in [*theirs, f".fingerprint/holdfast-{'b' * 16}/test", f"deps/e2e-{'b' * 16}"]:
+        file = tmp_path / "from" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+        os.utime(file, (7, 7))
+    cache.copy_units(tmp_path / "from", tmp_path / "to")
+    copied = {str(it.relative_to(tmp_path / "to")): it.stat().st_mtime for it in (tmp_path / "to").rglob("*") if it.is_file()}
+    assert copied == dict.fromkeys(theirs, 7)
