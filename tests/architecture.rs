@@ -1,4 +1,4 @@
-//! The five sentences of `docs/architecture.md` about who imports whom, read out of the Cargo.toml
+//! The five sentences of `docs/internals/architecture.md` about who imports whom, read out of the Cargo.toml
 //! files, so that an import that breaks one does not get in unnoticed.
 //!
 //! 1. The gateway never talks to a storage node: it hands bytes to `erasure`.
@@ -184,7 +184,7 @@ fn each_room_imports_only_what_it_may() {
         for imported in imports(&packages[name]) {
             assert!(
                 may_import.contains(&imported.as_str()),
-                "{name} imports {imported}, which docs/architecture.md forbids"
+                "{name} imports {imported}, which docs/internals/architecture.md forbids"
             );
         }
     }

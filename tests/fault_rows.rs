@@ -1,4 +1,4 @@
-//! The fault matrix (`docs/faults.md`) is true: each row names tests, and each test that it names
+//! The fault matrix (`docs/internals/faults.md`) is true: each row names tests, and each test that it names
 //! is there.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -20,7 +20,7 @@ fn root() -> &'static Path {
 
 /// Each row by its name, with what it says of its tests.
 fn rows() -> Vec<(String, String)> {
-    let text = fs::read_to_string(root().join("docs/faults.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/internals/faults.md")).unwrap();
     text.lines()
         .filter_map(|line| {
             let cells: Vec<&str> = line.strip_prefix("| F")?.splitn(3, '|').collect();

@@ -2,7 +2,7 @@
 //!
 //! A cached context is only a guess. A request that takes one holds an [`Assumption`], and its first statement
 //! reads the generation too. Until that has confirmed the guess, the request gets no rows and commits nothing.
-//! See `docs/adr/0016-cached-request-contexts.md`.
+//! See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};

@@ -3,7 +3,7 @@
 //! An *image* is a consistent copy of all rows: what `admin metadata backup` makes, and what the
 //! journal on the drives starts from. It carries its format's version, the schema that it was
 //! taken under, where in the metadata's history it was taken, and checksums; it is valid only with
-//! its end. `docs/formats.md` describes every byte.
+//! its end. `docs/internals/formats.md` describes every byte.
 
 mod cell;
 mod dump;

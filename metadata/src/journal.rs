@@ -6,7 +6,7 @@
 //! drive and the records after it the database is made anew (`recover`).
 //!
 //! - [`Shelf`] is what a drive lends: a few files, no meaning. `storage-node` implements it.
-//! - `record`, `segment`, `notice` are the formats; `docs/formats.md` describes every byte.
+//! - `record`, `segment`, `notice` are the formats; `docs/internals/formats.md` describes every byte.
 //! - `capture` finds out which rows a group changed; `redo` changes them again elsewhere.
 //! - `keeper` decides which drives hold the journal, and says so in a *notice* on every drive, with
 //!   a *term* that rises with each change: a drive that was away can never be taken for current.

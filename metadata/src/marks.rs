@@ -1,4 +1,4 @@
-//! The database's side of the marks (`docs/adr/0014-marks.md`): its epoch, and what it knows of each drive.
+//! The database's side of the marks (`docs/internals/adr/0014-marks.md`): its epoch, and what it knows of each drive.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Notices when the database or a drive went back in time, and when two databases use the same drives
-//! (`docs/adr/0014-marks.md`).
+//! (`docs/internals/adr/0014-marks.md`).
 //!
 //! Every process runs the [`Marker`]. [`Marks`] is what the workers see of it: the census counts drives that are
 //! behind as at risk, the inventory compares them, and repair shows a drive's mark to the transaction that

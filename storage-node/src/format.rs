@@ -1,4 +1,4 @@
-//! The bytes on a drive, without any I/O. `docs/formats.md` describes them for people.
+//! The bytes on a drive, without any I/O. `docs/internals/formats.md` describes them for people.
 //!
 //! All numbers are little-endian. Everything carries a magic, a version, its length and a checksum;
 //! a version once released stays readable (its decoder keeps its module, `v1`, when `v2` comes).

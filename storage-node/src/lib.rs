@@ -7,7 +7,7 @@
 //! The disk is a seam ([`disk`]): everything runs on the operating system's and on a simulated one
 //! that does the worst. [`folders`] says which folders are drives and which may become one. [`memory`]
 //! is a store for other crates' tests, [`conformance`] is what all stores must pass. The formats are
-//! described in `docs/formats.md`.
+//! described in `docs/internals/formats.md`.
 
 #[cfg(feature = "testing")]
 pub mod conformance;

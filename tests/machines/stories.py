@@ -14,6 +14,7 @@ from lab import wait_until
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 THREE = ["m1", "m2", "m3"]
+RESTORE = "Commands for three machines"
 FENCE_OR_HEADING = re.compile(r"^#+ (.*?)$|^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
@@ -84,6 +85,7 @@ class Stories:
         self.lab = lab
         self.page = Page("three-machines.md", lab.ipv6)
         self.cluster_page = Page("cluster.md", lab.ipv6)
+        self.backup_page = Page("backup-and-restore.md", lab.ipv6)
         self.install = self.page.take("2. Install each machine")
 
     def in_order(self):
@@ -256,11 +258,11 @@ class Stories:
 
     def metadata_is_restored(self):
         lab = self.lab
-        lab.do(self.page.take("Restore the metadata"))
+        lab.do(self.backup_page.take(RESTORE))
         leader = self.wait_until_healthy("m1")
         lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl stop holdfast-cluster; done")
         lab.do(f"scp -r monday.image {leader}:")
-        lab.do(self.page.take("Restore the metadata"), leader)
+        lab.do(self.backup_page.take(RESTORE), leader)
         lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl start holdfast-cluster; done")
         for name in THREE:
             self.serves(name)
@@ -352,4 +354,5 @@ class Stories:
 
     def every_command_was_run(self):
         untested = self.page.untested() + self.cluster_page.untested()
+        untested += [it for it in self.backup_page.untested() if it[0] == RESTORE]
         assert not untested, untested

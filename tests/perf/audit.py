@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What the audit log adds to a GET of 4 KiB: the figures of docs/performance.md, "The audit log".
+"""What the audit log adds to a GET of 4 KiB.
 
 Three servers take turns: one without a log, one with a file, and one with a file in strict mode.
 

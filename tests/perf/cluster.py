@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a cluster costs beside `holdfast serve`: the figures of docs/performance.md, "A cluster".
+"""What a cluster costs beside `holdfast serve`.
 
 In one run, on one machine: a `holdfast serve` of six drives, and a cluster of storage nodes in three zones with
 a drive each, a gateway and a worker, certificates between them, and PostgreSQL with a synchronous standby. The

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The figures of docs/performance.md: `holdfast bench` against a fresh `holdfast serve`.
+"""Latencies and write amplification: `holdfast bench` against a fresh `holdfast serve`.
 
 Prints a Markdown table of operations a second, latencies, server CPU time for each operation and
 each GB, peak memory and write amplification. The server's CPU time is what to compare: it survives

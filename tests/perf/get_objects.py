@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""CPU time per 4 KiB object through a cluster, by single GETs and by GetObjects: docs/performance.md.
+"""CPU time per 4 KiB object through a cluster, by single GETs and by GetObjects.
 
 The cluster is that of cluster.py. The client's CPU time is not counted. Needs boto3, as tests/run installs it:
 

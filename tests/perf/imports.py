@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An import against `rclone copy`, both from one MinIO into one `serve`: docs/performance.md, "Imports".
+"""An import against `rclone copy`, both from one MinIO into one `serve`.
 
 `tests/run links` installs MinIO and rclone.
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""How long writes wait when a part of a cluster dies: for docs/performance.md, "A cluster".
+"""How long writes wait when a part of a cluster dies.
 
 A cluster as in cluster.py, of nine nodes in three zones, takes PUTs of 4 KiB in four streams. In the middle one
 part of it is killed, and the longest PUT is how long writes waited. Of the database it is counted from the moment

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What snapshots cost on `holdfast serve` and in a cluster: the figures of docs/performance.md, "Snapshots".
+"""What snapshots cost on `holdfast serve` and in a cluster.
 
 Each row compares two cases that take turns on the same servers. Large buckets hold empty objects that are inserted by
 SQL. Needs PostgreSQL and boto3, as tests/run installs them:

@@ -1,4 +1,4 @@
-//! Buckets that are being imported from another S3 service. See `docs/adr/0026-imports-are-overlays.md`.
+//! Buckets that are being imported from another S3 service. See `docs/internals/adr/0026-imports-are-overlays.md`.
 //!
 //! - **A key's versions arrive newest first,** at sequences below those of all writes here. So the versions that are
 //!   here are always the newest ones, and ordinary commands find the true current version.

@@ -1,6 +1,6 @@
 //! Marks: what a drive records of the database, so that either can tell when the other went back in time.
 //!
-//! The rules are in `docs/adr/0014-marks.md`.
+//! The rules are in `docs/internals/adr/0014-marks.md`.
 
 use std::fmt;
 use std::io;

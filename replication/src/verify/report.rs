@@ -31,7 +31,7 @@ impl Depth {
     }
 }
 
-/// What must hold, by the numbers of `docs/faults.md`.
+/// What must hold, by the numbers of `docs/internals/faults.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Invariant {
     /// What was acknowledged has enough whole fragments to be read.

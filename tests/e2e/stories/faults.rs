@@ -1,4 +1,4 @@
-//! Rows of the fault matrix (`docs/faults.md`) that no other story has: each ends with every
+//! Rows of the fault matrix (`docs/internals/faults.md`) that no other story has: each ends with every
 //! acknowledged object read back, full redundancy, and a verification of every byte.
 
 use std::fs;

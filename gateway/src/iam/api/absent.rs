@@ -51,7 +51,7 @@ fn refusal(action: &str) -> Fault {
     let reason = if action.contains("PermissionsBoundary") {
         NO_BOUNDARIES
     } else {
-        "docs/iam.md lists the supported calls."
+        "docs/access.md lists the supported calls."
     };
     unsupported(action, reason)
 }

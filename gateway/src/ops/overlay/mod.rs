@@ -1,7 +1,8 @@
 //! Buckets that show objects for which they have no rows: forks, imports and past states.
 //!
 //! A bucket's own rows decide about a key if it has any, and otherwise its [`Base`] does. Operations look up and list
-//! through `read`, and `write` copies an object up before a command changes it. See `docs/adr/0026-imports-are-overlays.md`.
+//! through `read`, and `write` copies an object up before a command changes it.
+//! See `docs/internals/adr/0026-imports-are-overlays.md`.
 
 mod read;
 mod write;

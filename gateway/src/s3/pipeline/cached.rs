@@ -2,7 +2,7 @@
 //!
 //! The metadata handle checks the context with the operation's first statement. This file confirms it before any
 //! other response leaves, and runs the request again on a fresh context if it was stale. An operation that
-//! [`Caching::of`] does not name loads a fresh context. See `docs/adr/0016-cached-request-contexts.md`.
+//! [`Caching::of`] does not name loads a fresh context. See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! Each fixture holds a dump of the database, the drives and the master keys. It has pending copies in both
 //! directions, a fallback, an open group and an open upload. These expire after a week, so the database's
-//! clock is set back to the day on which the fixture was made. `docs/formats.md` says how to make another.
+//! clock is set back to the day on which the fixture was made. `docs/internals/formats.md` says how to make another.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The folders of the manual. Each has an index.
+const FOLDERS: [&str; 3] = ["docs", "docs/internals", "docs/internals/adr"];
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
@@ -59,7 +62,7 @@ fn resolves(page: &Path, link: &str) -> bool {
 #[test]
 fn every_relative_link_resolves() {
     let mut broken = Vec::new();
-    for page in [".", "docs", "docs/adr"].into_iter().flat_map(pages_in) {
+    for page in ["."].into_iter().chain(FOLDERS).flat_map(pages_in) {
         let text = fs::read_to_string(&page).unwrap();
         let links = relative_links(&text).into_iter();
         let links = links.filter(|link| !resolves(&page, link));
@@ -80,7 +83,7 @@ fn a_broken_link_is_noticed() {
 
 #[test]
 fn the_indexes_list_every_page() {
-    for folder in ["docs", "docs/adr"] {
+    for folder in FOLDERS {
         let index = fs::read_to_string(root().join(folder).join("README.md")).unwrap();
         let links = relative_links(&index);
         for page in pages_in(folder) {

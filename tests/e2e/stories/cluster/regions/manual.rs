@@ -1,5 +1,5 @@
-//! One cluster of two regions is set up from a cluster file, and then runs every command of `docs/regions.md` and
-//! `docs/replication.md` as printed.
+//! One cluster of two regions is set up from a cluster file, and then runs every command of `docs/regions.md`
+//! as printed.
 
 use std::fs;
 
@@ -74,7 +74,7 @@ fn the_pages_on_regions_and_replication_work_as_printed() {
     server.wait_until("both regions are ready", DEADLINE, Server::is_ready);
     both_regions_export_the_file(&mut server, &shell, &file);
 
-    run_replication_page(&shell);
+    run_replication_commands(&shell, &mut page);
     server.wait_until("the west is online", DEADLINE, |server| {
         state_of_west(server) == "online"
     });
@@ -178,8 +178,7 @@ fn both_regions_export_the_file(server: &mut Server, shell: &Shell, file: &str) 
     }
 }
 
-fn run_replication_page(shell: &Shell) {
-    let mut page = Page::read("docs/replication.md");
+fn run_replication_commands(shell: &Shell, page: &mut Page) {
     let listed = shell.run(&page.commands("Copies by policy"));
     assert_eq!(
         row(&listed, "video")

@@ -1,4 +1,4 @@
-//! The figures on regions in `docs/performance.md`, which also describes the method. Run by `tests/perf/regions`.
+//! Measures latency, copying cost and lag between regions. Run by `tests/perf/regions`.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Write as _};
