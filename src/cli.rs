@@ -4,6 +4,8 @@
 //! flag wins over the variable, the variable over the file, the file over the default. Commands
 //! exist here only once they do something.
 
+mod examples;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -41,8 +43,13 @@ impl Cli {
     /// Reads the command line and the environment; ends the process where they are wrong. A variable
     /// that is set to nothing says nothing: so compose passes those that are not set.
     pub(crate) fn read() -> Self {
-        let matches = without_empty_variables(Self::command()).get_matches();
+        let matches = without_empty_variables(Self::with_examples()).get_matches();
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
+
+    /// The definition of all commands, with the examples for their help.
+    pub(crate) fn with_examples() -> Line {
+        examples::add(Self::command(), "holdfast")
     }
 }
 
@@ -272,6 +279,9 @@ pub(crate) struct AdminArgs {
     pub(crate) command: AdminCommand,
 }
 
+/// The heading of the flags that every `admin` command takes.
+const GLOBAL: &str = "Global options";
+
 /// The endpoint of the admin API and the key to sign with.
 #[derive(Debug, Args, Default)]
 pub(crate) struct ConnectionArgs {
@@ -279,28 +289,30 @@ pub(crate) struct ConnectionArgs {
     #[arg(
         long,
         global = true,
+        help_heading = GLOBAL,
         value_name = "URL",
         env = "HOLDFAST_ADMIN_ENDPOINT"
     )]
     pub(crate) endpoint: Option<String>,
     /// For https: trust only the certificates in this PEM file. The server's own certificate works,
     /// even if it is self-signed.
-    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// The server's data folder, which has its root key [default: from the server's configuration,
     /// or ./holdfast-data]. HOLDFAST_ACCESS_KEY and HOLDFAST_SECRET_KEY override that key;
     /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used if there is no other.
-    #[arg(long, global = true, value_name = "DIR", env = "HOLDFAST_DATA", value_parser = folder())]
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    #[arg(value_name = "DIR", env = "HOLDFAST_DATA", value_parser = folder())]
     pub(crate) data: Option<PathBuf>,
     /// The server's configuration file, from which the endpoint and the key are found
     /// [default: /etc/holdfast/holdfast.toml].
-    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     /// The region that requests are signed for [default: the server's].
-    #[arg(long, global = true, value_name = "REGION", env = "HOLDFAST_REGION")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "REGION", env = "HOLDFAST_REGION")]
     pub(crate) region: Option<String>,
     /// Print the API's response as JSON.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) json: bool,
 }
 

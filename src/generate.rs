@@ -31,7 +31,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> anyhow::Result<()> {
 }
 
 pub(crate) fn man(args: &ManArgs) -> anyhow::Result<()> {
-    let command = Cli::command().disable_help_subcommand(true);
+    let command = Cli::with_examples().disable_help_subcommand(true);
     let Some(folder) = &args.out else {
         let mut page = Vec::new();
         clap_mangen::Man::new(command).render(&mut page)?;

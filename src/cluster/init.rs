@@ -33,7 +33,6 @@ use self::secrets::Secrets;
 use crate::cli::folder as folder_value;
 
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct InitArgs {
     /// A machine, as NAME=IP. Append `,zone=ZONE` for its rack or room, and `,drive=FOLDER` for each
     /// drive if its drives differ from --drive.
@@ -65,11 +64,6 @@ pub(crate) struct InitArgs {
     #[arg(long)]
     dry_run: bool,
 }
-
-const EXAMPLES: &str = "\
-Examples:
-  holdfast cluster init m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 --drive /srv/disk1 --drive /srv/disk2
-  holdfast cluster init m4=10.0.0.4,drive=/srv/big,drive=/srv/small    (adds a machine)";
 
 pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let text = plan_and_write(args)?;
