@@ -14,7 +14,7 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Shows the quota and the rate limit of an account, given by name or id.
+    /// Shows the quota, rate limit and usage of an account, given by name or id.
     GetAccountLimits(account): GET "/admin/v1/accounts/{account}/limits",
         () => AccountLimitsView, show;
     /// Replaces the quota of an account.

@@ -29,7 +29,8 @@ endpoints! {
     /// Writes a backup of the metadata, with all secrets, to a file or an object.
     TakeBackup: POST "/admin/v1/metadata/backups",
         TakeBackup => BackupView, take, created(), all_rights(), slow();
-    /// Forgets a backup. Its object is no longer protected from readers of the bucket.
+    /// Forgets a backup, so that the data it kept may be deleted. Its object is no longer protected from readers of
+    /// the bucket.
     ForgetBackup(id): DELETE "/admin/v1/metadata/backups/{id}",
         () => DoneView, forget, all_rights();
     /// Confirms that restored metadata was compared with the drives.

@@ -14,10 +14,10 @@ endpoints! {
     /// Lists the bandwidth limits between regions.
     ListBandwidthLimits: GET "/admin/v1/replication/limits",
         () => BandwidthLimitsView, list;
-    /// Sets a bandwidth limit.
+    /// Sets a bandwidth limit, and returns all limits.
     SetBandwidthLimit(from, to): PUT "/admin/v1/replication/limits/{from}/{to}",
         SetBandwidthLimit => BandwidthLimitsView, set;
-    /// Removes a bandwidth limit.
+    /// Removes the all-day limit, or that of a period such as `during=08:00-18:00`.
     RemoveBandwidthLimit(from, to; during): DELETE "/admin/v1/replication/limits/{from}/{to}",
         () => BandwidthLimitsView, remove;
 }

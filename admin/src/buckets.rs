@@ -20,10 +20,10 @@ use crate::{Catalog, DEFAULT_POLICY, account_limits, api};
 
 endpoints! {
     on Catalog;
-    /// Lists one page of buckets.
+    /// Lists buckets by name, 100 a page.
     ListBuckets(; after, limit, prefix): GET "/admin/v1/buckets",
         () => BucketsView, list;
-    /// Creates a bucket.
+    /// Creates a bucket. In another `account`, this also needs `admin:ManageAccount`.
     CreateBucket: POST "/admin/v1/buckets",
         BucketChange => DoneView, create, created();
     /// Gives a bucket another storage policy.

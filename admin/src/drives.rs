@@ -28,16 +28,17 @@ endpoints! {
     /// Lists the drives.
     ListDrives: GET "/admin/v1/drives",
         () => DrivesView, list;
-    /// Makes a drive of a folder.
+    /// Adds an empty folder as a drive.
     AddDrive: POST "/admin/v1/drives",
         AddDrive => AddedView, add, created(), all_rights(), slow();
-    /// Removes a drained drive, or with `lost` a dead one.
+    /// Removes a drained drive. For a dead drive, `lost=tell` reports the effect of its loss and `lost=accept`
+    /// removes it.
     RemoveDrive(id; lost): DELETE "/admin/v1/drives/{id}",
         () => RemovedView, remove, slow();
     /// Starts to empty a drive.
     DrainDrive(id): POST "/admin/v1/drives/{id}/drain",
         () => DoneView, drain;
-    /// Takes a drive back into use.
+    /// Cancels the drain of a drive.
     UndrainDrive(id): POST "/admin/v1/drives/{id}/undrain",
         () => DoneView, undrain;
     /// Changes the class of a drive that holds no fragments.

@@ -1,7 +1,7 @@
 //! One type per route of the admin API.
 //!
 //! A topic declares its routes with `endpoints!`. The router, authorization, a gateway's choice of worker, the
-//! command line's requests and `docs/openapi.json` are all derived from that declaration.
+//! command line's requests, `docs/admin-routes.md` and `docs/openapi.json` are all derived from that declaration.
 
 mod declare;
 

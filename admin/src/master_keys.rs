@@ -25,13 +25,14 @@ endpoints! {
     /// Lists the master keys, without their secrets.
     ListMasterKeys: GET "/admin/v1/master-keys",
         () => MasterKeysView, list, all_rights();
-    /// Creates a new master key.
+    /// Creates a master key and uses it from now on. Refused in a cluster.
     RotateMasterKey: POST "/admin/v1/master-keys",
         () => MasterKeyView, rotate, created(), all_rights();
     /// Retires an unused master key, or with `lost=accept` a lost one.
     RetireMasterKey(id; lost): DELETE "/admin/v1/master-keys/{id}",
         () => DeletedView, retire, all_rights();
-    /// Encrypts the secrets of access keys from now on. Earlier releases no longer start afterwards.
+    /// Encrypts the secrets of access keys, and lists the master keys. Releases without this feature no longer start
+    /// afterwards.
     EncryptSecrets: POST "/admin/v1/encrypt-secrets",
         () => MasterKeysView, encrypt_secrets, all_rights();
 }

@@ -26,7 +26,7 @@ endpoints! {
     /// Lists the storage nodes.
     ListNodes: GET "/admin/v1/nodes",
         () => NodesView, list;
-    /// Adds a storage node and makes drives of its folders.
+    /// Adds a storage node, with its new folders as drives.
     AddNode: POST "/admin/v1/nodes",
         AddNode => AddedNodeView, add, created(), all_rights(), slow();
     /// Removes a node whose drives are empty.
@@ -35,7 +35,7 @@ endpoints! {
     /// Starts to empty all drives of a node.
     DrainNode(name): POST "/admin/v1/nodes/{name}/drain",
         () => DoneView, drain, slow();
-    /// Takes the drives of a node back into use.
+    /// Cancels the drain of a node.
     UndrainNode(name): POST "/admin/v1/nodes/{name}/undrain",
         () => DoneView, undrain, slow();
 }

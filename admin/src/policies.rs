@@ -34,7 +34,7 @@ endpoints! {
     /// Shows a storage policy.
     GetStoragePolicy(policy): GET "/admin/v1/policies/{policy}",
         () => PolicyView, show;
-    /// Changes a storage policy.
+    /// Changes the given fields of a storage policy.
     UpdateStoragePolicy(policy): PATCH "/admin/v1/policies/{policy}",
         PolicyChange => PolicyView, update;
     /// Deletes an unused storage policy.

@@ -30,13 +30,15 @@ endpoints! {
     /// Removes a region that never had drives.
     RemoveRegion(name): DELETE "/admin/v1/regions/{name}",
         () => DoneView, remove;
-    /// Lists one page of the versions that would be lost with a region.
+    /// Lists one page of the versions that would be lost with a region. Those that only history holds have the
+    /// `version_id` `in-history`.
     ListVersionsOnlyInRegion(name; bucket, after): GET "/admin/v1/regions/{name}/alone",
         () => AloneView, alone;
     /// Gives up a lost region, one page at a time.
     ForgetRegion(name; after): POST "/admin/v1/regions/{name}/forget",
         () => ForgottenView, forget;
-    /// Shows the replication backlog of each region; with `limit` only its most urgent part.
+    /// Shows the backlog by region and bucket, and the budgets for copies on demand; with `limit`, the most urgent
+    /// rows and totals.
     GetReplication(; limit): GET "/admin/v1/replication",
         () => ReplicationView, replication;
     /// Lists one page of the versions that a region lacks.
@@ -48,7 +50,7 @@ endpoints! {
     /// Restores the previous versions of lost objects, one page at a time.
     RestoreLostObjects(; bucket, after): POST "/admin/v1/replication/restore",
         () => RestoredView, restore, all_rights();
-    /// Confines the bytes of an empty bucket to some regions.
+    /// Confines the data of an empty bucket to some regions. An empty list allows all.
     SetBucketRegions(bucket): PUT "/admin/v1/buckets/{bucket}/regions",
         BucketRegions => DoneView, confine;
 }

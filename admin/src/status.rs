@@ -27,7 +27,7 @@ use crate::workers::WorkerView;
 use crate::{Admin, api};
 
 endpoints! {
-    /// Shows the state of the store; with `brief` without the lists of drives, nodes and processes.
+    /// Shows the verdict, findings and state of the store. `brief` omits drives, nodes and processes.
     GetStatus(; brief): GET "/admin/v1/status",
         () => StatusView, status;
 }

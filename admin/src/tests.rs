@@ -9,11 +9,17 @@ pub(crate) mod openapi;
 mod probes;
 mod rights;
 mod server;
+mod tables;
 
 use serde_json::json;
 
 use self::server::{Server, Signing, default_policy, drives, signed};
 use crate::api;
+
+/// Whether the tests of generated files should rewrite them.
+fn is_update() -> bool {
+    std::env::var("HOLDFAST_UPDATE").is_ok_and(|value| value == "1")
+}
 
 /// A request for each route: its method, and its path with something at each placeholder.
 fn samples() -> impl Iterator<Item = (&'static str, String)> {

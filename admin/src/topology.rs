@@ -26,10 +26,11 @@ use crate::status::node_statuses;
 use crate::{Admin, api};
 
 endpoints! {
-    /// Lists the drives of all regions, or with `limit` one page of their nodes.
+    /// Lists the drives of all regions; with `limit`, totals and one page of nodes; with `node` too, that node's
+    /// drives.
     GetTopology(; limit, after, node): GET "/admin/v1/topology",
         () => TopologyView, topology;
-    /// Shows what the loss of a drive, a node or a zone would cost.
+    /// Shows the effect of losing a drive, node or zone, by default in this region.
     CheckLoss(; region, zone, node, drive): GET "/admin/v1/topology/loss",
         () => LossView, loss;
 }

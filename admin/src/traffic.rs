@@ -19,7 +19,8 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Shows the requests, errors and bytes of the last minutes. A gateway adds those of the other gateways.
+    /// Shows requests, errors and bytes of the last `minutes` (default 15, at most 360), in up to 120 periods. A
+    /// gateway sums all gateways.
     GetTraffic(; minutes): GET "/admin/v1/traffic",
         () => TrafficView, show;
 }

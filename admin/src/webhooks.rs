@@ -25,7 +25,7 @@ endpoints! {
     /// Creates a webhook.
     CreateWebhook: POST "/admin/v1/webhooks",
         CreateWebhook => WebhookView, create, created(), worker(WorkerChoice::Notifier);
-    /// Shows a webhook and its newest dead letters.
+    /// Shows a webhook and its newest 100 dead letters.
     GetWebhook(webhook): GET "/admin/v1/webhooks/{webhook}",
         () => WebhookStatusView, show, worker(WorkerChoice::Notifier);
     /// Deletes a webhook that no bucket uses.

@@ -18,7 +18,7 @@ endpoints! {
     /// Sets the share of the time that a worker works.
     SetWorkerPace(name): POST "/admin/v1/workers/{name}/pace",
         SetPace => DoneView, pace;
-    /// Pauses a worker.
+    /// Pauses a worker, also across restarts.
     PauseWorker(name): POST "/admin/v1/workers/{name}/pause",
         () => DoneView, pause;
     /// Resumes a worker.

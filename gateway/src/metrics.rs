@@ -70,23 +70,23 @@ impl Metrics {
         Self(Arc::new(Counters {
             requests: counters(
                 "holdfast_s3_requests_total",
-                "S3 requests completed, by operation and status.",
+                "Completed requests, by `operation` and `status`; `cancelled` means that the client disconnected first.",
                 &["operation", "status"],
             ),
             errors: counters(
                 "holdfast_s3_errors_total",
-                "S3 requests that returned an error, by operation and S3 error code.",
+                "Error responses, by `operation` and S3 error `code`.",
                 &["operation", "code"],
             ),
             aborted: counters(
                 "holdfast_s3_requests_aborted_total",
-                "S3 requests that were refused or aborted, by reason.",
+                "Requests that were refused or cut off, by `reason`.",
                 &["reason"],
             ),
             seconds: HistogramVec::new(
                 HistogramOpts::new(
                     "holdfast_s3_request_seconds",
-                    "Time from request headers to response headers, by operation.",
+                    "Time from request headers to response headers, by `operation`.",
                 )
                 .buckets(LATENCY_BUCKETS.to_vec()),
                 &["operation"],
@@ -107,22 +107,22 @@ impl Metrics {
             ),
             put_failures: counters(
                 "holdfast_put_failures_total",
-                "Writes of object data that were not acknowledged, by reason.",
+                "Unacknowledged writes, by `reason`: `body` (truncated or wrong data), `quorum` (too few drives), `busy` (too many writes), `refused` (failed condition, deleted bucket or upload), `metadata`, `internal`.",
                 &["reason"],
             ),
             debts_reported: counters(
                 "holdfast_debts_reported_total",
-                "Missing or damaged fragments reported by reads and writes, by kind.",
+                "Bad fragments that reads and writes reported for repair, by `kind`: `unwritten`, `missing`, `corrupt`.",
                 &["kind"],
             ),
             rate_limited: counters(
                 "holdfast_s3_rate_limited_total",
-                "S3 requests refused by a rate limit, by scope (bucket or key) and limit.",
+                "Requests refused by a rate limit, by `of` (`account`, `bucket`, `key`) and `limit` (`requests`, `bytes`).",
                 &["of", "limit"],
             ),
             debts_dropped: counter(
                 "holdfast_debts_dropped_total",
-                "Reports of missing or corrupt fragments dropped because the queue was full.",
+                "Reports of bad fragments dropped because the queue was full. The scrub finds them again.",
             ),
             audit: AuditMetrics {
                 written: counter(
@@ -141,7 +141,7 @@ impl Metrics {
             },
             kms_requests: counters(
                 "holdfast_kms_requests_total",
-                "Calls to the key service, by outcome.",
+                "Calls to the key service; `outcome` is `ok` or `error`.",
                 &["outcome"],
             ),
         }))

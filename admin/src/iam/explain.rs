@@ -14,7 +14,7 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Evaluates an S3 request without running it.
+    /// Explains why an S3 request would be allowed or denied.
     ExplainAccess(; account): POST "/admin/v1/iam/explain",
         ExplainRequest => ExplanationView, explain;
 }

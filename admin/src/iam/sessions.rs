@@ -14,7 +14,7 @@ endpoints! {
     /// Lists one page of the sessions that have not expired.
     ListSessions(; account, access_key, role, subject, after): GET "/admin/v1/iam/sessions",
         () => SessionsView, list;
-    /// Ends sessions, and those that were obtained with them.
+    /// Ends the matching sessions, and those obtained through them.
     RevokeSessions(; account): POST "/admin/v1/iam/sessions/revoke",
         RevokeRequest => RevokedView, revoke;
 }

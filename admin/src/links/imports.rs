@@ -34,7 +34,7 @@ endpoints! {
     /// Lists the imports with their progress.
     ListImports: GET "/admin/v1/imports",
         () => ImportsView, list;
-    /// Starts another copy, a verification or the end of an import.
+    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`.
     AdvanceImport(name): POST "/admin/v1/imports/{name}",
         ImportOrder => ImportView, advance, accepted(), all_rights(), slow();
 }

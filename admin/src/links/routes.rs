@@ -16,16 +16,16 @@ const LISTED_FAILURES: usize = 50;
 
 endpoints! {
     on Catalog;
-    /// Shows the backlog of each bucket for each of its destinations.
+    /// Shows lag, pending keys and failed keys by bucket and destination.
     GetLinkStatus(; bucket): GET "/admin/v1/link-status",
         () => RoutesView, status;
-    /// Retries the keys of a bucket that are set aside.
+    /// Retries a bucket's failed keys now.
     RetryLinks(name): POST "/admin/v1/buckets/{name}/links/retry",
         () => DoneView, retry, accepted();
-    /// Starts to compare a bucket with its destinations, and to send what they lack.
+    /// Starts to compare a bucket with its destinations and send missing objects; with `replicas=true`, replicas too.
     CompareLinks(name; replicas): POST "/admin/v1/buckets/{name}/links/compare",
         () => DoneView, compare, accepted();
-    /// Lists one page of the replicas that lost against a concurrent write here.
+    /// Lists the replicas that lost against a concurrent local write, 500 a page.
     ListConflicts(name; after, limit): GET "/admin/v1/buckets/{name}/conflicts",
         () => ConflictsView, conflicts;
 }

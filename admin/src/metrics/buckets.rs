@@ -9,12 +9,12 @@ use crate::findings::QUERY_LIMIT;
 const BUCKETS: [Row<Usage>; 2] = [
     gauge(
         "holdfast_bucket_objects",
-        "Object versions in each bucket, without delete markers; the first 1,000 buckets by name.",
+        "Object versions in each `bucket`, without delete markers; the first 1,000 buckets by name.",
         |usage| usage.versions,
     ),
     gauge(
         "holdfast_bucket_bytes",
-        "Size of the object versions in each bucket, before redundancy.",
+        "Size of the object versions in each `bucket`, before redundancy.",
         |usage| usage.bytes,
     ),
 ];

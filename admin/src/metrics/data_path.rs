@@ -51,19 +51,19 @@ const DONE: [Row<Counters>; 8] = [
 const MEMORY: [Row<(u64, u64)>; 2] = [
     gauge(
         "holdfast_memory_used_bytes",
-        "Object data that requests hold in memory; for is reads or writes.",
+        "Object data that requests hold in memory; `for` is `reads` or `writes`.",
         |(used_bytes, _)| *used_bytes,
     ),
     gauge(
         "holdfast_memory_limit_bytes",
-        "Memory budget for object data; for is reads or writes.",
+        "Memory budget for object data; `for` is `reads` or `writes`.",
         |(_, limit_bytes)| *limit_bytes,
     ),
 ];
 
 const TRAFFIC: [Row<u64>; 1] = [counter(
     "holdfast_zone_traffic_bytes_total",
-    "Bytes of fragments between this process and storage nodes, by zones and direction.",
+    "Fragment bytes between this process in `zone` (empty without `[cluster] zone`) and storage nodes in `node_zone`; `direction` is `read` or `write`.",
     |bytes| *bytes,
 )];
 

@@ -8,13 +8,13 @@ use crate::Admin;
 
 const STATES: [Row<bool>; 1] = [gauge(
     "holdfast_drive_state",
-    "1 for the current state of the drive, 0 for the other states.",
+    "1 for the drive's current `state`, 0 for the others.",
     |is_so| u64::from(*is_so),
 )];
 
 const INFO: [Row<()>; 1] = [gauge(
     "holdfast_drive_info",
-    "Always 1. The labels give the region, zone, node, folder and class of the drive.",
+    "Always 1; gives the drive's `region`, `zone`, `node`, `folder` and `class`.",
     |()| 1,
 )];
 

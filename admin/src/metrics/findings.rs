@@ -18,30 +18,30 @@ const VERDICT: [Row<Verdict>; 1] = [gauge(
 
 const FINDINGS: [Row<()>; 1] = [gauge(
     "holdfast_finding",
-    "1 for each current finding, by code, severity and subject.",
+    "1 for each current finding, by `code`, `level` (its severity) and, where they apply, `region`, `zone`, `node`, `folder`, `process`, `server` and `worker`.",
     |()| 1,
 )];
 
 const NODES: [Row<bool>; 1] = [gauge(
     "holdfast_node_up",
-    "1 if the storage node responds, else 0.",
+    "1 if the storage `node` responds; with its `region` and `zone`.",
     |is_online| u64::from(*is_online),
 )];
 
 const SERVERS: [Row<DatabaseStatus>; 3] = [
     gauge(
         "holdfast_database_server_up",
-        "1 if the PostgreSQL server responds, else 0.",
+        "1 if the PostgreSQL `server` responds. Each scrape opens one connection to each server.",
         |server| u64::from(server.role != DatabaseRole::Offline),
     ),
     gauge(
         "holdfast_database_server_leader",
-        "1 if the PostgreSQL server is the leader, else 0.",
+        "1 if the `server` is the leader.",
         |server| u64::from(server.role == DatabaseRole::Leader),
     ),
     gauge_if_known(
         "holdfast_database_server_lag_bytes",
-        "Bytes of the leader's log that the standby has not replayed.",
+        "Bytes of the leader's log that the standby `server` has not replayed.",
         |server| server.lag_bytes.map(|bytes| bytes as f64),
     ),
 ];

@@ -10,7 +10,7 @@ pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
     let buckets: [Row<&History>; 3] = [
         gauge(
             "holdfast_history_bytes",
-            "Size of the versions that only history holds, before redundancy; the first 1,000 buckets with history.",
+            "Size of the versions that only history holds, before redundancy. Copies that share bytes each count in full.",
             |history| history.kept.bytes,
         ),
         gauge_if_known(
@@ -38,6 +38,6 @@ pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
 
 const COPIES: [Row<u64>; 1] = [gauge(
     "holdfast_snapshot_copy_wait_seconds",
-    "How long snapshots of the bucket have waited at least for their copy to the region.",
+    "Minimum time that snapshots have waited for their copy to the `region`; absent if none of the newest 100 waits.",
     |waited_ms| waited_ms / 1000,
 )];

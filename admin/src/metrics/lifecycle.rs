@@ -8,7 +8,7 @@ use crate::Admin;
 
 const DONE: [Row<u64>; 1] = [counter(
     "holdfast_lifecycle_actions_total",
-    "Lifecycle checks of versions and uploads, by the action taken.",
+    "Lifecycle checks of versions and uploads, by `action`: `expire`, `put_marker`, `remove_marker`, `remove_noncurrent`, `transition`, `abort_upload`, `held_by_lock`, `none`.",
     |count| *count,
 )];
 

@@ -10,7 +10,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
     let rows: [Row<&RouteView>; 4] = [
         gauge(
             "holdfast_link_pending_keys",
-            "Keys that wait to be sent to the destination.",
+            "Keys that wait to be sent, including failed ones; counted up to about 100,000.",
             |it| it.pending,
         ),
         gauge(
@@ -25,7 +25,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
         ),
         gauge(
             "holdfast_link_comparing",
-            "1 while a comparison may find more to send.",
+            "1 while a backfill or comparison may find more to send.",
             |it| it.is_comparing.into(),
         ),
     ];
@@ -51,12 +51,12 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
         ),
         gauge(
             "holdfast_import_done_bytes",
-            "Bytes that the running or last pass has handled.",
+            "Bytes processed by the running or last copy or verification.",
             |it| it.bytes_done,
         ),
         gauge(
             "holdfast_import_problem_keys",
-            "Keys that this pass found missing or different.",
+            "Keys that the running or last pass found missing or different.",
             |it| it.problems,
         ),
     ];

@@ -4,7 +4,7 @@ use super::{Page, Row, gauge, label};
 
 const CERTIFICATES: [Row<u64>; 1] = [gauge(
     "holdfast_peer_certificate_seconds",
-    "Time until the peer certificate expires: this process's, or with the label node a storage node's.",
+    "Time until the peer certificate of this process, or of a storage `node`, expires.",
     |left| *left,
 )];
 

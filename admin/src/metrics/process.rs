@@ -9,7 +9,7 @@ use crate::AdminFacts;
 
 const BUILD: [Row<()>; 1] = [gauge(
     "holdfast_build_info",
-    "Always 1; the label version gives the version.",
+    "Always 1; gives the `version`.",
     |()| 1,
 )];
 

@@ -14,12 +14,12 @@ use crate::Admin;
 const LAG: [Row<(Lag, u64)>; 5] = [
     gauge(
         "holdfast_replication_missing_blobs",
-        "Objects or parts that wait to be copied, by region and bucket.",
+        "Objects or parts that wait to be copied, by `region` and `bucket`.",
         |(lag, _)| lag.blobs,
     ),
     gauge(
         "holdfast_replication_missing_bytes",
-        "Bytes that wait to be copied, by region and bucket.",
+        "Bytes that wait to be copied, by `region` and `bucket`.",
         |(lag, _)| lag.bytes,
     ),
     gauge(
@@ -60,7 +60,7 @@ const MISSED: [Row<u64>; 1] = [counter(
 const ON_DEMAND: [Row<DemandUsage>; 5] = [
     gauge(
         "holdfast_on_demand_budget_bytes",
-        "The budget for copies on demand, by region and policy.",
+        "The budget for copies on demand, by `region` and `policy`.",
         DemandUsage::budget_bytes,
     ),
     gauge(

@@ -27,22 +27,22 @@ const RISK: [Row<Risk>; 3] = [
 const OWED: [Row<(Owed, u64)>; 4] = [
     gauge(
         "holdfast_repair_owed_blobs",
-        "Blobs that wait for repair, by spares.",
+        "Blobs that wait for repair, by `spares`.",
         |(owed, _)| owed.blobs,
     ),
     gauge(
         "holdfast_repair_owed_fragments",
-        "Fragments that wait for repair, by spares.",
+        "Fragments that wait for repair, by `spares`.",
         |(owed, _)| owed.fragments,
     ),
     gauge(
         "holdfast_repair_owed_bytes",
-        "Bytes of fragments that wait for repair, by spares.",
+        "Bytes of fragments that wait for repair, by `spares`.",
         |(owed, _)| owed.bytes,
     ),
     gauge(
         "holdfast_repair_at_risk_seconds",
-        "Age of the oldest pending repair, by spares.",
+        "Age of the oldest pending repair, by `spares`.",
         |(owed, now_ms)| seconds_since(owed.oldest_ms, *now_ms),
     ),
 ];

@@ -16,13 +16,13 @@ use crate::route::{Call, DoneView, Reply, done};
 use crate::{Admin, api};
 
 endpoints! {
-    /// Shows the buckets whose writes wait for a region.
+    /// Shows the buckets whose writes may wait for a region, and whether they stop or continue while it is down.
     GetRegionOutage(name): GET "/admin/v1/regions/{name}/outage",
         () => OutageView, show;
-    /// Declares a region down.
+    /// Declares a region down. The writes of each named bucket `stop` or `continue`; other buckets are unchanged.
     DeclareRegionDown(name): POST "/admin/v1/regions/{name}/down",
         RegionDown => OutageView, down;
-    /// Declares a region up.
+    /// Declares a region up, so that writes wait for it again.
     DeclareRegionUp(name): POST "/admin/v1/regions/{name}/up",
         () => DoneView, up;
 }

@@ -15,10 +15,10 @@ use crate::{Catalog, api, buckets};
 
 endpoints! {
     on Catalog;
-    /// Creates a private bucket that starts as another bucket was at a point.
+    /// Creates a private bucket from a past point of another bucket.
     CreateFork: POST "/admin/v1/forks",
         NewFork => ForkView, create, created(), all_rights();
-    /// Lists one page of forks.
+    /// Lists forks by name, 500 a page.
     ListForks(; after, limit): GET "/admin/v1/forks",
         () => ForksView, list;
     /// Shows a fork. The status is 404 once it has been detached or deleted.

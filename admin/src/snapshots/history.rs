@@ -14,14 +14,14 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Lists one page of the buckets that have history.
+    /// Lists the buckets that have history, 500 a page.
     ListHistories(; after, limit): GET "/admin/v1/history",
         () => HistoriesView, list;
-    /// Shows the history of a bucket, also if it has none.
+    /// Shows a bucket's history settings, and the space that only history holds.
     GetHistory(bucket): GET "/admin/v1/buckets/{bucket}/history",
         () => HistoryView, show;
-    /// Replaces the settings of a bucket's history. A shorter window or a lower `keep` destroys history.
-    /// With `if_settings`, a JSON document of the settings that were read, it fails if they have changed since.
+    /// Replaces all history settings. An omitted setting, a shorter window or a lower `keep` deletes history. Returns
+    /// 409 if the current settings differ from the JSON in `if_settings`.
     SetHistory(bucket; if_settings): PUT "/admin/v1/buckets/{bucket}/history",
         HistorySettingsView => HistoryView, set, slow();
 }

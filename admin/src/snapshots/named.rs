@@ -14,25 +14,25 @@ use crate::{Catalog, api};
 
 endpoints! {
     on Catalog;
-    /// Takes a snapshot of one or several buckets at one consistent point.
+    /// Takes a snapshot of 1 to 100 buckets at one consistent point.
     CreateSnapshot: POST "/admin/v1/snapshots",
         SnapshotRequest => SnapshotsView, create, created(), slow();
-    /// Lists one page of a bucket's snapshots, the newest first.
+    /// Lists a bucket's snapshots, newest first, 500 a page.
     ListSnapshots(bucket; after, limit): GET "/admin/v1/buckets/{bucket}/snapshots",
         () => SnapshotsView, list;
     /// Shows a snapshot.
     GetSnapshot(bucket, name): GET "/admin/v1/buckets/{bucket}/snapshots/{name}",
         () => SnapshotView, show;
-    /// Shows the newest snapshot of which a region has all bytes.
+    /// Shows the newest snapshot that is complete in a region.
     GetNewestSnapshotInRegion(bucket, region): GET "/admin/v1/buckets/{bucket}/newest-snapshot/{region}",
         () => SnapshotView, newest_in;
     /// Locks a snapshot, or extends its lock. Nothing can shorten a lock.
     LockSnapshot(bucket, name): POST "/admin/v1/buckets/{bucket}/snapshots/{name}/lock",
         LockRequest => SnapshotView, lock;
-    /// Has all bytes of a snapshot copied to regions.
+    /// Starts to copy a snapshot's data to regions.
     CopySnapshot(bucket, name): POST "/admin/v1/buckets/{bucket}/snapshots/{name}/copy",
         CopyRequest => SnapshotView, copy;
-    /// Computes the space that deleting snapshots would free. It changes nothing.
+    /// Computes the space that deleting snapshots would free. Returns 409 if one is locked.
     PreviewSnapshotDeletion(bucket): POST "/admin/v1/buckets/{bucket}/preview-snapshot-deletion",
         SnapshotNames => FreedView, preview_deletion, slow();
     /// Deletes up to 1,000 snapshots, all or none.

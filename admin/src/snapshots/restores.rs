@@ -21,7 +21,7 @@ endpoints! {
     /// Shows the newest restore of a bucket.
     GetRestore(bucket): GET "/admin/v1/buckets/{bucket}/restore",
         () => RestoreView, show;
-    /// Stops the running restore of a bucket. The keys that it has restored stay so.
+    /// Stops the running restore, without undoing its changes.
     CancelRestore(bucket): DELETE "/admin/v1/buckets/{bucket}/restore",
         () => RestoreView, cancel;
 }

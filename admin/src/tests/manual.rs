@@ -29,7 +29,7 @@ fn bare(route: &str) -> String {
 #[test]
 fn each_route_of_the_admin_api_is_in_the_manual_and_the_other_way_round() {
     let is_api = |route: &String| route.contains(" /admin/v1/");
-    let documented = rows("admin-api.md").into_iter();
+    let documented = rows("admin-routes.md").into_iter();
     let mut documented: Vec<String> = documented
         .map(|row| {
             format!(
@@ -64,7 +64,7 @@ fn each_route_of_the_admin_api_is_in_the_manual_and_the_other_way_round() {
 #[tokio::test]
 async fn each_metric_is_in_the_manual_with_its_type_and_the_other_way_round() {
     let kinds = ["counter", "gauge", "histogram"];
-    let documented = rows("monitoring.md").into_iter();
+    let documented = rows("metrics.md").into_iter();
     let documented: BTreeMap<String, String> = documented
         .filter(|row| kinds.contains(&row[1].as_str()))
         .map(|row| (row[0].clone(), row[1].clone()))
@@ -108,7 +108,7 @@ fn the_alert_rules_and_the_manual_are_one_list() {
 /// A misspelt name would make a rule that never fires.
 #[test]
 fn the_alert_rules_use_only_metrics_and_finding_codes_that_exist() {
-    let (rules, rows) = (alert_rules().join(" "), rows("monitoring.md"));
+    let (rules, rows) = (alert_rules().join(" "), rows("metrics.md"));
     let words = rules.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
     for metric in words.filter(|word| word.starts_with("holdfast_")) {
         assert!(rows.iter().any(|row| row[0] == metric), "{metric}");

@@ -1,5 +1,7 @@
 //! Generates `docs/openapi.json` from the endpoints, and checks that the file is current.
 
+mod compatibility;
+
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
@@ -13,13 +15,13 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
 #[test]
 fn the_openapi_file_is_current() {
     let document = document();
-    if std::env::var("HOLDFAST_UPDATE").is_ok_and(|value| value == "1") {
+    if super::is_update() {
         std::fs::write(FILE, format!("{document:#}\n")).unwrap();
     }
     let stored = std::fs::read(FILE).unwrap_or_default();
     assert!(
         serde_json::from_slice::<Value>(&stored).is_ok_and(|stored| stored == document),
-        "docs/openapi.json is out of date: run `HOLDFAST_UPDATE=1 cargo test -p holdfast-admin openapi`"
+        "docs/openapi.json is out of date: run `HOLDFAST_UPDATE=1 cargo test -p holdfast-admin is_current`"
     );
 }
 

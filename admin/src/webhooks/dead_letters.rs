@@ -13,13 +13,13 @@ use crate::route::{Call, Reply, page_limit};
 use crate::{Admin, api};
 
 endpoints! {
-    /// Lists one page of the events that a webhook refused.
+    /// Lists one page of a webhook's dead letters, oldest first.
     ListDeadLetters(webhook; after, limit): GET "/admin/v1/webhooks/{webhook}/dead-letters",
         () => DeadLettersView, list, worker(WorkerChoice::Notifier);
-    /// Posts dead letters again.
+    /// Sends 1 to 1,000 dead `letters` again, or `all`.
     RetryDeadLetters(webhook): POST "/admin/v1/webhooks/{webhook}/dead-letters/retry",
         LettersAsked => LettersDoneView, retry, worker(WorkerChoice::Notifier);
-    /// Discards dead letters.
+    /// Deletes 1 to 1,000 dead `letters`, or `all`.
     DiscardDeadLetters(webhook): POST "/admin/v1/webhooks/{webhook}/dead-letters/discard",
         LettersAsked => LettersDoneView, discard, worker(WorkerChoice::Notifier);
 }

@@ -279,7 +279,7 @@ fn a_refused_method_is_told_which_are_allowed() {
     assert_eq!(error.extra("ResourceType"), Some("OBJECT"));
 }
 
-/// The rows of the compatibility page: name -> what it says.
+/// Maps each operation on the compatibility page to the rest of its row. Operations may share a row.
 fn documented() -> BTreeMap<String, String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/s3-compat.md");
     let page = std::fs::read_to_string(path).unwrap();
@@ -287,6 +287,7 @@ fn documented() -> BTreeMap<String, String> {
         .filter_map(|line| line.strip_prefix("| `"))
         .filter_map(|row| row.split_once("` | "))
         .filter(|(name, _)| name.starts_with(|c: char| c.is_ascii_uppercase()))
+        .flat_map(|(names, rest)| names.split("`, `").map(move |name| (name, rest)))
         .map(|(name, rest)| (name.to_owned(), rest.to_owned()))
         .collect()
 }
