@@ -143,11 +143,11 @@ fn a_test_that_is_not_there_would_be_noticed() {
         "`stories::faults::f99_nothing`",
         "`stories::nothing`",
         "`storage-node/tests/nothing.rs`",
-        "`storage-node/tests/crash.rs`: `no_such_story_…`",
+        "`storage-node/tests/store/crash.rs`: `no_such_story_…`",
         "in words only",
     ] {
         assert_eq!(wrong(named, &text).len(), 1, "{named}");
     }
-    let named = "`stories::faults`, `storage-node/tests/crash.rs`: `opening_after_a_crash_…`";
+    let named = "`stories::faults`, `storage-node/tests/store/crash.rs`: `opening_after_a_crash_…`";
     assert!(wrong(named, &text).is_empty());
 }

@@ -32,7 +32,7 @@ fn the_commands_of_the_readme_work() {
         assert_tested_in(&page.commands("Containers and Kubernetes"), tested);
     }
     // They run this test.
-    page.skip("Test", &["tests/run quick ", "tests/run "]);
+    page.skip("Test", &["tests/run ", "tests/run full "]);
 }
 
 fn one_machine(page: &mut Page) {
