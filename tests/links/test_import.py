@@ -280,7 +280,7 @@ def test_the_way_back(store, other, name, versioned):
 
 
 def test_nothing_is_lost_under_writes_faults_and_kills(store, other, proxy, name):
-    seed = int(os.environ.get("HOLDFAST_SEED_SHARE", "1"))
+    seed = int(os.environ.get("HOLDFAST_SEED", "1"))
     print("seed", seed)
     dice, folders = random.Random(seed), OBJECTS // 50
     sizes = dice.choices([0, 100, 5000, 70_000, 1_200_000, 20_000_000], [50, 400, 500, 48, 2, 0.1], k=OBJECTS)

@@ -30,7 +30,7 @@ from stores import (
     with_key,
 )
 
-FIRST_SEED = int(os.environ.get("HOLDFAST_SEED_SHARE", "1"))
+FIRST_SEED = int(os.environ.get("HOLDFAST_SEED", "1"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("HOLDFAST_LINK_SEEDS", "1")))
 
 

@@ -1,6 +1,5 @@
 # shellcheck shell=bash
-# Sourced by what runs tests: the one selection of packages and features that all of them build, so
-# that nothing is built twice. The mutants are in it, and off unless HOLDFAST_MUTANT names one.
+# Source it to call Cargo by hand with the features and the wrapper of tests/run, so that nothing is built twice.
 # shellcheck disable=SC2034
 BUILD=(--workspace --features holdfast/mutants)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/support/rustc-wrapper
