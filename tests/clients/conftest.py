@@ -9,14 +9,9 @@ import contextlib
 import json
 import os
 import pathlib
-import random
 import shutil
-import signal
-import socket
-import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 import uuid
@@ -25,9 +20,8 @@ import boto3
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from lab import BINARY, ROOT, BareServe
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-BINARY = pathlib.Path(os.environ.get("HOLDFAST_BINARY", ROOT / "target/debug/holdfast"))
 RUNNING = os.environ.get("HOLDFAST_TEST_ENDPOINT")
 ACCESS_KEY = os.environ["AWS_ACCESS_KEY_ID"] if RUNNING else "HOLDFASTTESTKEY"
 SECRET_KEY = os.environ["AWS_SECRET_ACCESS_KEY"] if RUNNING else "a-secret-that-only-the-tests-know"
@@ -74,42 +68,14 @@ class Holdfast(Store):
     """A server that the tests start and stop."""
 
     def __init__(self, folder, *arguments):
-        super().__init__(folder, f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}")
-        self.log = (self.folder / "log").open("wb")
-        self.process = subprocess.Popen(
-            [BINARY, "serve", "--data", self.folder / "data", "--listen", self.s3,
-             "--admin-listen", self.admin, *arguments],
-            env={**os.environ, "HOLDFAST_ACCESS_KEY": ACCESS_KEY, "HOLDFAST_SECRET_KEY": SECRET_KEY},
-            stdout=self.log, stderr=subprocess.STDOUT)
-
-    def wait_until_ready(self):
-        for _ in range(600):
-            try:
-                if urllib.request.urlopen(f"http://{self.admin}/readyz", timeout=5).status == 200:
-                    return
-            except OSError:
-                pass
-            assert self.process.poll() is None, self.log_text()
-            time.sleep(0.1)
-        raise AssertionError("not ready after 60 s:\n" + self.log_text())
+        server = BareServe(binary=BINARY, key=ROOT_KEY, parent=folder, environment=os.environ)
+        server.start(*arguments)
+        super().__init__(folder, *(url.partition("//")[2] for url in [server.s3_url, server.admin_url]))
+        self.process, self.log = server.process, server.folder / "serve.log"
+        self.wait_until_ready, self.stop = server.wait_until_ready, server.stop
 
     def log_text(self):
-        return (self.folder / "log").read_text(errors="replace")[-4000:]
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        code = self.process.wait(60)
-        self.log.close()
-        return code
-
-
-def free_port():
-    # Below those that the kernel gives to whoever connects, before the server has taken it.
-    while True:
-        port = random.randrange(15_000, 32_000)
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)):
-                return port
+        return self.log.read_text(errors="replace")[-4000:]
 
 
 def new_folder():

@@ -156,7 +156,7 @@ def test_rules_are_followed_where_a_day_lasts_a_second(tmp_path, monkeypatch):
 
         wait_until("only what no rule is about is left", only_what_stays)
         assert s3.get_object(Bucket="short-days", Key="stay")["Body"].read() == b"y"
-        assert "A LIFECYCLE DAY LASTS 1 SECONDS" in (tmp_path / "log").read_text(errors="replace")
+        assert "A LIFECYCLE DAY LASTS 1 SECONDS" in server.log.read_text(errors="replace")
     finally:
         assert server.stop() == 0
 

@@ -5,22 +5,18 @@ import glob
 import json
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
 from xml.etree import ElementTree
 
-import boto3
 import botocore.auth
 import pytest
 from botocore.exceptions import ClientError
 from conftest import BINARY, ROOT, needs_own_server
+from released.make_store import KEY, Served, client_of, get
 
 RELEASED = ROOT / "tests/released"
-sys.path.insert(0, str(RELEASED))
-from make_store import KEY, SECRET, Served, client_of, get
-
 NEW = {"Bucket": "plain", "Key": "written-later"}
 
 pytestmark = needs_own_server
@@ -77,11 +73,8 @@ def check_links(store, ids):
 def check_roles(store, role, provider):
     stored = json.loads(store.admin("iam", "oidc-provider", "show", "id.example/a", "--json"))
     assert provider.items() <= stored["provider"].items()
-    options = {"endpoint_url": store.s3.meta.endpoint_url, "region_name": "us-east-1"}
-    sts = boto3.client("sts", **options, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
-    key = sts.assume_role(RoleArn=role, RoleSessionName="later")["Credentials"]
-    s3 = boto3.client("s3", **options, aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
-                      aws_session_token=key["SessionToken"])
+    key = store.client("sts").assume_role(RoleArn=role, RoleSessionName="later")["Credentials"]
+    s3 = store.client("s3", (key["AccessKeyId"], key["SecretAccessKey"], key["SessionToken"]))
     assert len(s3.get_object(Bucket="plain", Key="sizes/1")["Body"].read()) == 1
 
 
@@ -101,8 +94,7 @@ def check_access(store, user, account, policy):
 
 def check_reader(store, key, secret):
     """A key that may only read the bucket `plain` keeps that right, and gains no other."""
-    s3 = boto3.client("s3", endpoint_url=store.s3.meta.endpoint_url, region_name="us-east-1",
-                      aws_access_key_id=key, aws_secret_access_key=secret)
+    s3 = store.client("s3", (key, secret))
     assert len(s3.get_object(Bucket="plain", Key="sizes/1")["Body"].read()) == 1
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.put_object(Bucket="plain", Key="refused")

@@ -5,7 +5,8 @@ import shutil
 import uuid
 
 import pytest
-from lab import ROOT, Cluster, Serve, Tab, launch
+from lab import ROOT, Cluster, Serve
+from lab.browser import Tab, launch
 from playwright.sync_api import sync_playwright
 
 

@@ -12,9 +12,13 @@ import fcntl
 import os
 import pathlib
 import statistics
+import sys
 import time
 
-from lab import Cluster, Tab, fetch, launch, wait
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+
+from lab import Cluster, cpu_seconds, fetch, wait
+from lab.browser import Tab, launch
 from playwright.sync_api import sync_playwright
 
 LOADS = 15
@@ -83,26 +87,12 @@ def is_added(store, name, port):
     return store.shell(f"holdfast admin node add {name} --address 127.0.0.1:{port} >&2 && echo yes || true")
 
 
-def cpu_seconds(store):
-    """Of the Holdfast processes and PostgreSQL, with the children of each."""
-    own = {it.pid for it in store.processes} | store.database.pids
-    ticks = 0
-    for path in pathlib.Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = path.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        if own & {int(path.parent.name), int(fields[1])}:
-            ticks += sum(map(int, fields[11:15]))
-    return ticks / os.sysconf("SC_CLK_TCK")
-
-
 def measure(browser, store, lock):
     with open(lock, "a") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        before = cpu_seconds(store)
+        before = cpu_seconds({it.pid for it in store.processes} | store.database.pids)
         time.sleep(IDLE_SECONDS)
-        idle = (cpu_seconds(store) - before) / IDLE_SECONDS
+        idle = (cpu_seconds({it.pid for it in store.processes} | store.database.pids) - before) / IDLE_SECONDS
         tab = Tab(browser, store).sign_in()
         figures = {f"{name}, ms": statistics.median(tab.page.evaluate(LOAD, page) for _ in range(LOADS))
                    for name, page in PAGES.items()}

@@ -13,7 +13,10 @@ import shutil
 import sys
 import time
 
-from lab import ROOT, Cluster, Tab, launch
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+
+from lab import ROOT, Cluster
+from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
 
 OUTPUT = ROOT / "target/screenshots"

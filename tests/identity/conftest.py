@@ -1,16 +1,8 @@
 """One `serve` and one cluster, both with an audit file and a key file. `store` is `serve` unless a test asks for both."""
 
-import os
-import pathlib
-import sys
 import uuid
 
 import pytest
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "console"))
-# The console's tests may run at the same time.
-os.environ["HOLDFAST_TEST_PORTS"] = "14000-15000"
-
 from calls import new_key_line
 from issuers import Provider
 from lab import Cluster, Serve

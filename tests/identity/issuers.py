@@ -10,7 +10,7 @@ import urllib.parse
 import warnings
 
 from joserfc import jwk, jwt
-from lab import PORTS, fetch
+from lab import fetch, free_port
 from werkzeug.serving import make_server
 
 with warnings.catch_warnings(record=True):
@@ -21,7 +21,7 @@ logging.getLogger("werkzeug").setLevel(logging.ERROR)
 
 class Background:
     def __init__(self):
-        self.port = next(PORTS)
+        self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
 
     def __enter__(self):

@@ -7,7 +7,7 @@ import shlex
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from lab import PORTS, ROOT, ROOT_KEY, Store, fetch, wait
+from lab import ROOT, ROOT_KEY, Store, fetch, free_port, wait
 
 PROGRAMS = ROOT / "target/minio/bin"
 TAGS = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -27,7 +27,7 @@ REQUESTS = [
 
 class Minio(Store):
     def start(self):
-        address = f"127.0.0.1:{next(PORTS)}"
+        address = f"127.0.0.1:{free_port()}"
         self.s3_url = f"http://{address}"
         self.environment |= {
             "MINIO_ROOT_USER": ROOT_KEY[0], "MINIO_ROOT_PASSWORD": ROOT_KEY[1], "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",

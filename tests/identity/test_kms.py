@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 from calls import ACCOUNT, client, error_of, everywhere, gateways, new_key_line, refusal
-from lab import BINARY, PORTS, ROOT, Serve, fetch, wait
+from lab import BINARY, ROOT, Serve, fetch, free_port, wait
 
 KMS = {"ServerSideEncryption": "aws:kms"}
 SECRET_TEXT = b"plain text that no drive may hold. " * 9000
@@ -81,7 +81,7 @@ def test_a_copy_to_another_region_needs_no_key(cluster, name, key_file):
     cluster.s3.put_object(Bucket=name, Key="a", Body=SECRET_TEXT, **KMS)
     hidden = key_file.rename(key_file.with_name("hidden"))
     try:
-        worker = cluster.run("w2", BINARY, "worker", "--config", "w2.toml", "--data", "w2", "--admin-listen", f"127.0.0.1:{next(PORTS)}")
+        worker = cluster.run("w2", BINARY, "worker", "--config", "w2.toml", "--data", "w2", "--admin-listen", f"127.0.0.1:{free_port()}")
         wait("the copy", lambda: cluster.s3.head_object(Bucket=name, Key="a")["ReplicationStatus"] == "COMPLETED")
         worker.terminate()
         worker.wait()
@@ -107,9 +107,9 @@ class Vault:
     BINARY = ROOT / "target/vault/bin/vault"
 
     def __init__(self, folder):
-        self.folder, self.url, self.root = folder, f"http://127.0.0.1:{next(PORTS)}", ""
+        self.folder, self.url, self.root = folder, f"http://127.0.0.1:{free_port()}", ""
         # Vault also takes the next port.
-        next(PORTS)
+        free_port()
         listener = {"tcp": {"address": self.url.removeprefix("http://"), "tls_disable": True}}
         (folder / "vault.json").write_text(json.dumps({"storage": {"file": {"path": "data"}}, "listener": listener, "disable_mlock": True}))
         self.start()

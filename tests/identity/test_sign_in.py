@@ -15,7 +15,8 @@ from calls import (
     refusal,
     role_arn,
 )
-from lab import Tab, fetch, launch, wait
+from lab import fetch, wait
+from lab.browser import Tab, launch
 from playwright.sync_api import expect, sync_playwright
 
 

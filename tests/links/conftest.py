@@ -1,19 +1,15 @@
 """Real stores on both ends. `store` is `serve` and `other` is MinIO, unless a test asks for others."""
 
-import os
 import pathlib
 import sys
 import uuid
 
 import pytest
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ["console", "identity"]]
-# The other suites may run at the same time.
-os.environ.setdefault("HOLDFAST_TEST_PORTS", "7000-8000")
+sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ["identity", "perf"]]
 
-from lab import PORTS, Cluster, Serve
+from lab import Cluster, Serve, ThreeServers
 from minio_lab import PROGRAMS
-from outages import ThreeServers
 from stores import EncryptingMinio, Proxy, Seaweed
 
 KMS = '[kms]\nkey_file = "kms-keys"'
@@ -33,9 +29,7 @@ def serve():
 
 @pytest.fixture(scope="session")
 def cluster():
-    store = Cluster(KMS)
-    store.database_kind = lambda folder: ThreeServers(folder, lambda: next(PORTS))
-    yield from verified(store)
+    yield from verified(Cluster(KMS, database=ThreeServers))
 
 
 @pytest.fixture(scope="session")

@@ -9,7 +9,7 @@ import random
 import threading
 
 from botocore.exceptions import ClientError
-from lab import PORTS, ROOT_KEY, Store, fetch, wait
+from lab import ROOT_KEY, Store, fetch, free_port, wait
 from minio_lab import Minio
 from peers import weed
 
@@ -36,7 +36,7 @@ class Seaweed(Store):
     def start(self):
         key = dict(zip(["accessKey", "secretKey"], ROOT_KEY))
         (self.folder / "s3.json").write_text(json.dumps({"identities": [{"name": "root", "credentials": [key], "actions": ["Admin"]}]}))
-        ports = {f"{role}.port{kind}": next(PORTS) for role in ["master", "volume", "filer", "s3"] for kind in ["", ".grpc"]}
+        ports = {f"{role}.port{kind}": free_port() for role in ["master", "volume", "filer", "s3"] for kind in ["", ".grpc"]}
         self.s3_url = f"http://127.0.0.1:{ports['s3.port']}"
         self.run("weed", weed(), "server", "-dir=.", "-filer", "-s3", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3.config=s3.json",
                  "-master.telemetry=false", "-volume.max=200", "-master.volumeSizeLimitMB=64", "-s3.port.iceberg=0",
@@ -50,7 +50,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     request_queue_size = 256
 
     def __init__(self, store, tls=None):
-        super().__init__(("127.0.0.1", next(PORTS)), Forward)
+        super().__init__(("127.0.0.1", free_port()), Forward)
         self.target, self.s3_url = store.s3_url.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
         if tls:
             self.socket, self.s3_url = tls.wrap_socket(self.socket, server_side=True), self.s3_url.replace("http", "https")

@@ -5,7 +5,7 @@ import copy
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from lab import PORTS, wait
+from lab import free_port, wait
 from stores import (
     TAGS,
     code,
@@ -29,8 +29,8 @@ from stores import (
 @pytest.fixture(scope="module")
 def west(cluster):
     """The cluster as clients in its region `west` see it."""
-    west, region, s3, admin = copy.copy(cluster), '[cluster]\nregion = "west"\n', next(PORTS), next(PORTS)
-    west.worker = cluster.start_role("worker", "w3", next(PORTS), region)
+    west, region, s3, admin = copy.copy(cluster), '[cluster]\nregion = "west"\n', free_port(), free_port()
+    west.worker = cluster.start_role("worker", "w3", free_port(), region)
     gateway = cluster.start_role("gateway", "g3", admin, f'{region}[gateway]\nlisten = "127.0.0.1:{s3}"')
     west.s3_url, west.admin_url = f"http://127.0.0.1:{s3}", f"http://127.0.0.1:{admin}"
     west.s3 = west.client("s3")

@@ -23,9 +23,16 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from figures import KEYS, ROOT, Server, free_port, self_signed
-
-from cluster import Cluster, cpu_seconds, wait
+from servers import (
+    KEYS,
+    ROOT,
+    Cluster,
+    Server,
+    cpu_seconds,
+    free_port,
+    self_signed,
+    wait,
+)
 
 # In a container MinIO's nodes refuse loopback addresses, so everything runs in a network namespace that has this one.
 ADDRESS = "192.0.2.1"
@@ -107,20 +114,10 @@ class Load:
 
 @contextlib.contextmanager
 def holdfast(binary: str, folder: pathlib.Path, is_cluster: bool, tls: bool) -> Iterator[Store]:
-    scheme = "https" if tls else "http"
-    if not is_cluster:
-        server = Server(binary, folder, tls)
-        try:
-            yield Store(f"{scheme}://{server.host}", server.environment.get("SSL_CERT_FILE"), {"serve": {server.process.pid}})
-        finally:
-            server.stop()
-        return
-    pair = self_signed(folder) if tls else None
-    cluster = Cluster(binary, folder, 6, peers="certs" if tls else "secret", s3_tls=pair)
-    try:
-        yield Store(f"{scheme}://{cluster.host}", pair and pair[0], cluster.pids())
-    finally:
-        cluster.stop()
+    peers = "certs" if tls else "secret"
+    with Cluster(binary, tls=tls, peers=peers, parent=folder) if is_cluster else Server(binary, folder, tls) as store:
+        pids = store.pids() if is_cluster else {"serve": {store.process.pid}}
+        yield Store(store.s3_url, store.environment.get("HOLDFAST_TLS_CERT"), pids)
 
 
 @contextlib.contextmanager

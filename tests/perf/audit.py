@@ -11,7 +11,10 @@ import contextlib
 import statistics
 import tempfile
 
-from figures import ROOT, Server
+from servers import (
+    ROOT,
+    Server,
+)
 
 OBJECTS = "--size 4KiB --objects 500 --concurrency 16 --prefix small"
 
@@ -32,8 +35,7 @@ def main() -> None:
         configs = {"no log": "", "file": f'audit.target = "{folder}/a"', "file, strict": f'audit = {{target = "{folder}/b", strict = true}}'}
         servers = []
         for config in configs.values():
-            servers.append(Server(options.binary, None, config=config))
-            stack.callback(servers[-1].stop)
+            servers.append(stack.enter_context(Server(options.binary, config=config)))
             servers[-1].bench("PUT", f"put --prepare --count 500 {OBJECTS}")
         turns = [[measure(server) for server in servers] for _ in range(options.repeat)]
     print("| | CPU-ms | against no log | GETs per second | against no log |\n|---|---|---|---|---|")

@@ -11,8 +11,11 @@ import argparse
 import json
 from typing import Any
 
-import boto3
-from figures import KEYS, ROOT, Server
+from servers import (
+    KEYS,
+    ROOT,
+    Server,
+)
 
 LOAD = "get --objects 1000 --size 4KiB --concurrency 16 --count 20000"
 
@@ -23,8 +26,7 @@ def document(statements: list[dict[str, Any]]) -> str:
 
 def create_user(server: Server) -> dict[str, str]:
     """Stores the policies, and returns the user's key as the environment of `holdfast bench`."""
-    session = boto3.Session(KEYS["HOLDFAST_ACCESS_KEY"], KEYS["HOLDFAST_SECRET_KEY"], region_name="us-east-1")
-    iam, s3 = (session.client(service, endpoint_url=f"http://{server.host}") for service in ["iam", "s3"])
+    iam, s3 = server.client("iam"), server.s3
     iam.create_user(UserName="reader")
     for policy in range(5):
         buckets = [f"other-{policy}-{statement}" for statement in range(4)]
@@ -46,8 +48,7 @@ def main() -> None:
     parser.add_argument("--binary", default=str(ROOT / "target/dist/holdfast"))
     parser.add_argument("--repeat", type=int, default=5, help="runs of each caller (default: 5)")
     options = parser.parse_args()
-    server = Server(options.binary, None)
-    try:
+    with Server(options.binary) as server:
         for bucket in ["plain", "guarded"]:
             server.bench("prepare", f"{LOAD} --bucket {bucket} --prepare")
         callers = {"plain": KEYS, "guarded": create_user(server)}
@@ -56,8 +57,6 @@ def main() -> None:
             server.environment = callers[bucket]
             run = server.bench(bucket, f"{LOAD} --bucket {bucket}")
             least[bucket] = min(least[bucket], run["server"]["cpu_ms_per_operation"])
-    finally:
-        server.stop()
     root, user = least["plain"], least["guarded"]
     print(f"CPU-ms per GET: root key {root:.4f}, user {user:.4f}, ratio {user / root:.3f}")
 

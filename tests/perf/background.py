@@ -15,7 +15,11 @@ import sys
 import time
 import urllib.request
 
-from figures import KEYS, ROOT, Server
+from servers import (
+    ROOT,
+    Server,
+    cpu_seconds,
+)
 
 CONGESTION_CONTROL = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control")
 OBJECTS = 192
@@ -25,46 +29,36 @@ FRAGMENT_BYTES = OBJECTS * (32 << 20) // 4
 READS = "get --objects 100 --size 1MiB --concurrency 16 --prefix read"
 
 
-def admin(server, line):
-    command = [server.binary, "admin", *line.split(), "--endpoint", server.admin]
-    subprocess.run(command, env={**os.environ, **KEYS}, check=True, stdout=subprocess.DEVNULL)
-
-
 def repaired_bytes(server):
-    with urllib.request.urlopen(f"{server.admin}/metrics") as answer:
+    with urllib.request.urlopen(f"{server.admin_url}/metrics") as answer:
         lines = answer.read().decode().splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith("holdfast_repair_repaired_bytes_total"))
 
 
-def cpu_seconds(server):
-    fields = pathlib.Path(f"/proc/{server.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def replace_drive(server, drive):
     """Loses a drive and puts an empty one in its place. The repair is left paused."""
-    admin(server, "repair pause")
+    server.admin("repair pause")
     server.take_away(drive)
     folder = f"{server.folder}/data/drives/{drive}"
     os.mkdir(folder)
-    admin(server, f"drive replace {folder} {folder} --shared-disk")
+    server.admin(f"drive replace {folder} {folder} --shared-disk")
     time.sleep(2)
 
 
 def resume(server):
-    admin(server, "repair resume")
-    admin(server, "repair run")
+    server.admin("repair resume")
+    server.admin("repair run")
 
 
 def repair_cost(server):
     replace_drive(server, "02")
-    before, deadline = cpu_seconds(server), time.monotonic() + 300
+    before, deadline = cpu_seconds({server.process.pid}), time.monotonic() + 300
     resume(server)
     while repaired_bytes(server) < FRAGMENT_BYTES:
         if time.monotonic() > deadline:
             raise SystemExit("the repair did not end")
         time.sleep(0.5)
-    return (cpu_seconds(server) - before) * 1e9 / FRAGMENT_BYTES
+    return (cpu_seconds({server.process.pid}) - before) * 1e9 / FRAGMENT_BYTES
 
 
 def latency_beside_repair(server):
@@ -83,7 +77,7 @@ def latency_beside_repair(server):
         alone, before, began = p99(), repaired_bytes(server), time.monotonic()
         resume(server)
         beside = p99()
-        admin(server, "repair pause")
+        server.admin("repair pause")
         if repaired_bytes(server) >= 2 * FRAGMENT_BYTES:
             raise SystemExit("the repair ended before the clients did: raise OBJECTS")
         speeds.append((repaired_bytes(server) - before) / (time.monotonic() - began) / 1e6)
@@ -95,15 +89,12 @@ def latency_beside_repair(server):
 
 
 def measure_here(binary, folder):
-    server = Server(binary, folder)
-    try:
+    with Server(binary, folder) as server:
         server.bench("objects", f"put --prepare --count {OBJECTS} --size 32MiB --prefix lost")
         yield "repair, CPU-s per GB of fragments", repair_cost(server), "at most 1.49"
         ratio, speed = latency_beside_repair(server)
         yield "clients' p99 beside a repair, against without", ratio, "at most 1.24"
         yield "that repair, MB/s of fragments", speed, ""
-    finally:
-        server.stop()
 
 
 def measure(binary, folder=None):

@@ -14,192 +14,28 @@ Needs Python's standard library, PostgreSQL, openssl and curl; root, or a user t
 import argparse
 import json
 import os
-import pathlib
-import shutil
-import signal
-import ssl
 import subprocess
-import tempfile
 import time
-import urllib.request
 
-from figures import KEYS, ROOT, Server, free_port, self_signed
-
-TICKS = os.sysconf("SC_CLK_TCK")
-NODE = """[storage_node]
-node = "{name}"
-zone = "{zone}"
-listen = "127.0.0.1:{port}"
-drives = ["{drive}"]
-shared_disk = true
-"""
-DATABASE = """listen_addresses = ''
-synchronous_standby_names = '*'
-max_connections = 200
-shared_buffers = 512MB
-wal_compression = on
-max_wal_size = 4GB
-checkpoint_timeout = 15min
-"""
+from servers import (
+    KEYS,
+    ROOT,
+    Cluster,
+    Server,
+    cpu_seconds,
+    free_port,
+    self_signed,
+    wait,
+)
 
 
-def wait(what, is_so, seconds=120):
-    deadline = time.monotonic() + seconds
-    while not is_so():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"not after {seconds} s: {what}")
-        time.sleep(0.2)
-
-
-def cpu_seconds(pids):
-    """Of processes and of all that they have started, ended or not."""
-    total = 0
-    for stat in pathlib.Path("/proc").glob("[0-9]*/stat"):
-        try:
-            fields = stat.read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        if int(stat.parent.name) in pids or int(fields[1]) in pids:
-            total += sum(int(ticks) for ticks in fields[11:15])
-    return total / TICKS
-
-
-class Database:
-    """PostgreSQL with a synchronous standby."""
-
-    def __init__(self, folder, ports=(5430, 5431)):
-        self.folder = folder
-        self.ports = {str(which): port for which, port in enumerate(ports)}
-        self.bin = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
-        self.user = ["runuser", "-u", "postgres", "--"] if os.getuid() == 0 else []
-        folder.mkdir()
-        if self.user:
-            shutil.chown(folder, "postgres")
-        self.run("initdb", "-U", "holdfast", "-A", "trust", "-E", "UTF8", "--locale=C", "-D", folder / "0")
-        (folder / "0/postgresql.auto.conf").write_text(DATABASE)
-        self.start("0")
-        self.add_standby("1")
-        self.run("createdb", *self.leader(), "holdfast")
-        self.url = f"postgres://holdfast@localhost:5430/holdfast?host={folder}"
-        self.pids = {int((folder / one / "postmaster.pid").read_text().split()[0]) for one in "01"}
-
-    def leader(self):
-        return ["-h", self.folder, "-p", str(self.ports["0"]), "-U", "holdfast"]
-
-    def add_standby(self, which):
-        self.run("pg_basebackup", *self.leader(), "-R", "-c", "fast", "-D", self.folder / which)
-        self.start(which)
-
-    def run(self, program, *arguments):
-        command = [*self.user, self.bin / program, *arguments]
-        subprocess.run(command, check=True, cwd="/", stdout=subprocess.DEVNULL)
-
-    def start(self, which):
-        options = f"-k {self.folder} -p {self.ports[which]}"
-        self.run("pg_ctl", "-D", self.folder / which, "-l", self.folder / f"log{which}", "-o", options, "-w", "start")
-
-    def stop(self):
-        for one in "10":
-            self.run("pg_ctl", "-D", self.folder / one, "-m", "immediate", "stop")
-
-
-class Cluster:
-    """Its processes by kind, and where its gateway and its worker are.
-
-    `peers` is "certs", or "secret" for no TLS between the processes. `s3_tls` is the gateway's certificate and key.
-    """
-
-    def __init__(self, binary, folder, nodes, database=Database, *, peers="certs", s3_tls=None):
-        self.binary, self.folder, self.peers, self.s3_tls = binary, folder, peers, s3_tls
-        self.database = database(folder / "database")
-        self.environment = {**os.environ, **KEYS, "HOLDFAST_LOG": "warn", "HOLDFAST_METADATA_URL": self.database.url,
-                            "HOLDFAST_MASTER_KEYS": "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE="}
-        self.processes = {"gateway": [], "nodes": [], "worker": []}
-        self.admin("certs", "init" if peers == "certs" else "secret")
-        self.nodes = 0
-        for _ in range(nodes):
-            self.start_node()
-        self.worker_port = self.start_role("worker")
-        self.host = self.start_gateway()
-        self.environment["HOLDFAST_ADMIN_ENDPOINT"] = f"http://127.0.0.1:{self.worker_port}"
-        for number in range(nodes):
-            self.join(number + 1)
-        self.admin("policy", "update", "default", "--protect", "node")
-        time.sleep(3)
-
-    def admin(self, *words):
-        command = [self.binary, "admin", *words]
-        done = subprocess.run(command, env=self.environment, cwd=self.folder, stdout=subprocess.PIPE, check=True)
-        return done.stdout.decode()
-
-    def start(self, kind, name, role, config, *options):
-        self.admin("certs", "node" if kind == "nodes" else kind, name)
-        certificates = self.folder / "holdfast-certs" / f"{'node' if kind == 'nodes' else kind}-{name}"
-        file = self.folder / f"{name}.toml"
-        proof = certificates if self.peers == "certs" else certificates / "secret"
-        file.write_text(f'{config}[peers]\n{self.peers} = "{proof}"\n')
-        with (self.folder / f"{name}.log").open("w") as log:
-            process = subprocess.Popen([self.binary, role, "--config", file, *options], env=self.environment,
-                                       stdout=log, stderr=log)
-        self.processes[kind].append(process)
-
-    def start_node(self):
-        self.nodes += 1
-        name, drive, port = f"n{self.nodes}", self.folder / f"drive{self.nodes}", free_port()
-        drive.mkdir()
-        config = NODE.format(name=name, zone="abc"[self.nodes % 3], port=port, drive=drive)
-        self.start("nodes", name, "storage-node", config)
-        (self.folder / f"{name}.port").write_text(str(port))
-
-    def join(self, number):
-        port = (self.folder / f"n{number}.port").read_text()
-        self.admin("node", "add", f"n{number}", "--address", f"127.0.0.1:{port}")
-
-    def start_gateway(self):
-        host = f"127.0.0.1:{free_port()}"
-        self.start_role("gateway", "--listen", host)
-        return host
-
-    def start_role(self, role, *options):
-        port = free_port()
-        name = f"{role}{len(self.processes[role]) + 1}"
-        options = ["--data", self.folder / name, "--admin-listen", f"127.0.0.1:{port}", *options]
-        config = "[worker]\nrebalance_least_bytes = 1000000\n" if role == "worker" else ""
-        scheme, trust = "http", None
-        if role == "gateway" and self.s3_tls:
-            certificate, key = self.s3_tls
-            config += f'[tls]\ncert = "{certificate}"\nkey = "{key}"\n'
-            scheme, trust = "https", ssl.create_default_context(cafile=certificate)
-        self.start(role, name, role, config, *options)
-
-        def answers():
-            try:
-                with urllib.request.urlopen(f"{scheme}://127.0.0.1:{port}/healthz", context=trust) as answer:
-                    return answer.status == 200
-            except OSError:
-                return False
-
-        wait(f"the {role} answers", answers)
-        return port
-
-    def pids(self):
-        kinds = {kind: {it.pid for it in processes} for kind, processes in self.processes.items()}
-        return {**kinds, "PostgreSQL": self.database.pids}
-
-    def stop(self):
-        for process in [it for kind in self.processes.values() for it in kind]:
-            process.send_signal(signal.SIGKILL)
-            process.wait()
-        self.database.stop()
-
-
-def measure(binary, host, line, pids, repeat):
+def measure(binary, url, line, pids, repeat):
     """CPU seconds of each kind of process for one operation, and for a GB; of several runs the cheapest."""
     runs = []
     for turn in range(repeat):
         prefix = f"-{turn}" if line.startswith("put") else "-0"
         before = {kind: cpu_seconds(of) for kind, of in pids.items()}
-        command = [binary, "bench", *(line + prefix).split(), "--endpoint", f"http://{host}", "--json"]
+        command = [binary, "bench", *(line + prefix).split(), "--endpoint", url, "--json"]
         done = json.loads(subprocess.run(command, env={**os.environ, **KEYS}, stdout=subprocess.PIPE, check=True).stdout)
         # The unit: a GB where objects are large, else an operation in milliseconds.
         is_large = done["bytes"] > 100e6 * done["operations"] / 50
@@ -226,11 +62,10 @@ def plain_tls(folder):
     return spent
 
 
-def compare(options, folder, cluster):
-    serve = Server(options.binary, folder)
+def compare(options, serve, cluster):
     scale = 10 if options.quick else 1
     small, large = 10_000 // scale, max(32 // scale, 8)
-    tls = min(plain_tls(folder) for _ in range(options.repeat))
+    tls = min(plain_tls(cluster.folder) for _ in range(options.repeat))
     print(f"1 GB over plain TLS, both sides: {tls:.2f} CPU-s\n")
     kinds = list(cluster.pids())
     print(f"| work | serve | {' | '.join(kinds)} | together | against serve |\n|{'---|' * (len(kinds) + 4)}")
@@ -242,8 +77,8 @@ def compare(options, folder, cluster):
         ("PUT 64 MiB, 4 streams", f"put --count {large} --concurrency 4 --size 64MiB --objects {large} --prefix l"),
         ("GET 64 MiB, 4 streams", f"get --count {large} --concurrency 4 --size 64MiB --objects {large} --prefix l"),
     ]:
-        alone, is_large = measure(options.binary, serve.host, line, {"serve": {serve.process.pid}}, options.repeat)
-        shared, _ = measure(options.binary, cluster.host, line, cluster.pids(), options.repeat)
+        alone, is_large = measure(options.binary, serve.s3_url, line, {"serve": {serve.process.pid}}, options.repeat)
+        shared, _ = measure(options.binary, cluster.s3_url, line, cluster.pids(), options.repeat)
         together = sum(shared.values())
         unit = "CPU-s/GB" if is_large else "CPU-ms"
         cells = [f"{name}, {unit}", *(f"{it:.2f}" for it in [alone["serve"], *shared.values(), together])]
@@ -251,7 +86,6 @@ def compare(options, folder, cluster):
         if is_large:
             crossed = 1.5 if line.startswith("put") else 1.0
             print(f"|   its limit: serve + 1.2 x {crossed} GB over TLS | {alone['serve'] + 1.2 * crossed * tls:.2f} |")
-    serve.stop()
 
 
 def used_bytes(folder):
@@ -261,11 +95,10 @@ def used_bytes(folder):
 
 def grow(cluster):
     """A node joins, and gets what it should have."""
-    before = {number: used_bytes(cluster.folder / f"drive{number}") for number in range(1, cluster.nodes + 1)}
-    cluster.start_node()
-    time.sleep(1)
-    cluster.join(cluster.nodes)
-    new = cluster.folder / f"drive{cluster.nodes}"
+    before = {number: used_bytes(cluster.folder / f"n{number}") for number in range(1, cluster.nodes + 1)}
+    cluster.nodes += 1
+    cluster.add_node(f"n{cluster.nodes}", "abc"[cluster.nodes % 3])
+    new = cluster.folder / f"n{cluster.nodes}"
     seen = []
 
     def is_at_rest():
@@ -287,15 +120,10 @@ def main():
     options.add_argument("--repeat", type=int, default=3, help="runs of each row (default: 3)")
     options.add_argument("--quick", action="store_true", help="a tenth of the operations")
     options = options.parse_args()
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-cluster-"))
-    folder.chmod(0o755)
-    cluster = Cluster(options.binary, folder, options.nodes)
-    try:
-        compare(options, folder, cluster)
+    with Cluster(options.binary, options.nodes) as cluster:
+        with Server(options.binary) as serve:
+            compare(options, serve, cluster)
         grow(cluster)
-    finally:
-        cluster.stop()
-        shutil.rmtree(folder)
 
 
 if __name__ == "__main__":

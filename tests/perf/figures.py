@@ -10,85 +10,23 @@ printed. Every byte that is read is checked. Needs only Python's standard librar
 """
 
 import argparse
-import json
-import os
-import pathlib
-import shutil
-import signal
-import socket
-import ssl
-import subprocess
-import tempfile
-import time
-import urllib.request
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-KEYS = {"HOLDFAST_ACCESS_KEY": "PERFKEY", "HOLDFAST_SECRET_KEY": "perf-secret-perf-secret"}
+from servers import (
+    ROOT,
+    Server,
+)
+
 HEAD = ["work", "streams", "op/s", "MB/s", "CPU-ms/op", "CPU-s/GB", "p50 ms", "p99 ms",
         "peak RSS MiB", "written/put", "client/server CPU"]
 
 
-class Server:
-    """A `holdfast serve` of its own, on free ports, in a folder that is removed again."""
-
-    scheme = "http"
-    environment = KEYS
-
-    def __init__(self, binary, folder, tls=False, config=""):
-        self.binary = binary
-        self.folder = tempfile.mkdtemp(prefix="holdfast-perf-", dir=folder)
-        trust = None
-        if tls:
-            certificate, key = self_signed(self.folder)
-            trust = ssl.create_default_context(cafile=certificate)
-            self.scheme = "https"
-            self.environment = KEYS | {"HOLDFAST_TLS_CERT": certificate, "HOLDFAST_TLS_KEY": key,
-                                       "SSL_CERT_FILE": certificate}
-        self.host, admin = f"127.0.0.1:{free_port()}", free_port()
-        self.admin = f"{self.scheme}://127.0.0.1:{admin}"
-        command = [binary, "serve", "--data", self.folder + "/data", "--listen", self.host]
-        command += ["--admin-listen", f"127.0.0.1:{admin}"]
-        if config:
-            pathlib.Path(self.folder, "holdfast.toml").write_text(config)
-            command += ["--config", f"{self.folder}/holdfast.toml"]
-        self.process = subprocess.Popen(command, env={**os.environ, **self.environment, "HOLDFAST_LOG": "error"},
-                                        stdout=subprocess.DEVNULL)
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                urllib.request.urlopen(f"{self.admin}/readyz", timeout=1, context=trust).close()
-                return
-            except OSError:
-                pass
-            if time.monotonic() > deadline or self.process.poll() is not None:
-                raise SystemExit("the server did not become ready")
-            time.sleep(0.1)
-
-    def measure(self, name, line, repeat):
-        """Runs a bench `repeat` times and prints the row of the one that took the least CPU."""
-        # Each time new objects are put; what is read is what was put first.
-        writes = line.startswith(("put", "multipart", "mixed"))
-        lines = [f"{line}-{turn if writes else 0}" for turn in range(repeat)]
-        runs = [self.bench(name, line) for line in lines]
-        print(row(name, min(runs, key=lambda run: run["server"]["cpu_ms_per_operation"])), flush=True)
-
-    def bench(self, name, line):
-        command = [self.binary, "bench", *line.split(), "--endpoint", f"{self.scheme}://{self.host}"]
-        command += ["--json", "--server-pid", str(self.process.pid)]
-        done = subprocess.run(command, env={**os.environ, **self.environment}, stdout=subprocess.PIPE, check=False)
-        if done.returncode != 0:
-            raise SystemExit(f"{name}: {done.stdout.decode()}")
-        return json.loads(done.stdout)
-
-    def take_away(self, *drives):
-        for drive in drives:
-            os.rename(f"{self.folder}/data/drives/{drive}", f"{self.folder}/gone-{drive}")
-        time.sleep(3)
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait(60)
-        shutil.rmtree(self.folder)
+def measure(server, name, line, repeat):
+    """Runs a bench `repeat` times and prints the row of the one that took the least CPU."""
+    # Each time new objects are put; what is read is what was put first.
+    writes = line.startswith(("put", "multipart", "mixed"))
+    lines = [f"{line}-{turn if writes else 0}" for turn in range(repeat)]
+    runs = [server.bench(name, line) for line in lines]
+    print(row(name, min(runs, key=lambda run: run["server"]["cpu_ms_per_operation"])), flush=True)
 
 
 def row(name, figures):
@@ -106,22 +44,6 @@ def row(name, figures):
              f"{server['write_amplification']:.2f}" if server.get("write_amplification") else "",
              f"{figures['client_cpu_seconds'] / max(server['cpu_seconds'], 0.01):.2f}"]
     return f"| {' | '.join(map(str, cells))} |"
-
-
-def self_signed(folder, address="127.0.0.1"):
-    """The paths of a new certificate for this machine, and of its key."""
-    certificate, key = f"{folder}/tls.crt", f"{folder}/tls.key"
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-               "-subj", "/CN=localhost", "-addext", f"subjectAltName=IP:{address}",
-               "-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate]
-    subprocess.run(command, check=True, stderr=subprocess.DEVNULL)
-    return certificate, key
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def run(server, scale, repeat):
@@ -150,14 +72,14 @@ def run(server, scale, repeat):
         ("multipart PUT 256 MiB, parts of 16 MiB",
          "multipart --count 4 --concurrency 4 --size 256MiB --part-size 16MiB --prefix parts"),
     ]:
-        server.measure(name, line, repeat)
+        measure(server, name, line, repeat)
     server.take_away("02", "05")
     for name, line in [
         ("GET 4 KiB, 2 of 6 drives gone", f"get --count {small} --concurrency 64 {of_4k}"),
         ("GET 1 MiB, 2 of 6 drives gone", f"get --count {middle} {of_1m}"),
         ("GET 64 MiB, 2 of 6 drives gone", f"get --count {large} --concurrency 4 {of_64m}"),
     ]:
-        server.measure(name, line, repeat)
+        measure(server, name, line, repeat)
 
 
 def main():
@@ -168,11 +90,8 @@ def main():
     options.add_argument("--quick", action="store_true", help="a tenth of the operations")
     options.add_argument("--tls", action="store_true", help="over HTTPS")
     options = options.parse_args()
-    server = Server(options.binary, options.data, options.tls)
-    try:
+    with Server(options.binary, options.data, options.tls) as server:
         run(server, 10 if options.quick else 1, options.repeat)
-    finally:
-        server.stop()
 
 
 if __name__ == "__main__":

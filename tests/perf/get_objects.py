@@ -10,13 +10,16 @@ import argparse
 import pathlib
 import random
 import re
-import shutil
-import tempfile
 
 import boto3
-from figures import KEYS, ROOT
+from servers import (
+    KEYS,
+    ROOT,
+    Cluster,
+    cpu_seconds,
+)
 
-from cluster import Cluster, cpu_seconds, measure
+from cluster import measure
 
 MANUAL: dict = {}
 exec(re.findall(r"```python\n(.*?)```", (ROOT / "docs/get-objects.md").read_text(), re.DOTALL)[0], MANUAL)  # noqa: S102
@@ -25,8 +28,7 @@ exec(re.findall(r"```python\n(.*?)```", (ROOT / "docs/get-objects.md").read_text
 def batched(cluster: Cluster, size: int, count: int) -> dict[str, float]:
     """CPU-ms per object of each kind of process, for `count` random objects in requests of `size` keys."""
     session = boto3.Session(KEYS["HOLDFAST_ACCESS_KEY"], KEYS["HOLDFAST_SECRET_KEY"], region_name="us-east-1")
-    endpoint = f"http://{cluster.host}"
-    s3 = session.client("s3", endpoint_url=endpoint)
+    endpoint, s3 = cluster.s3_url, cluster.s3
     bucket = s3.list_buckets()["Buckets"][0]["Name"]
     pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
     keys = [item["Key"] for page in pages for item in page["Contents"]]
@@ -45,18 +47,12 @@ def main() -> None:
     parser.add_argument("--objects", type=int, default=10_000, help="at least 1,000 (default: 10,000)")
     options = parser.parse_args()
     binary, count = str(pathlib.Path(options.binary).resolve()), options.objects
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-get-objects-", dir="/var/tmp"))
-    folder.chmod(0o755)
-    cluster = Cluster(binary, folder, 6)
-    try:
+    with Cluster(binary, parent="/var/tmp") as cluster:
         load = f"--count {count} --concurrency 16 --size 4KiB --objects {count} --prefix s"
-        measure(binary, cluster.host, f"put --prepare {load}", cluster.pids(), 1)
-        single, _ = measure(binary, cluster.host, f"get {load}", cluster.pids(), 3)
+        measure(binary, cluster.s3_url, f"put --prepare {load}", cluster.pids(), 1)
+        single, _ = measure(binary, cluster.s3_url, f"get {load}", cluster.pids(), 3)
         rows = {"GET, 16 streams": single}
         rows |= {f"GetObjects, {size:,} keys": batched(cluster, size, 5 * count) for size in (100, 1000)}
-    finally:
-        cluster.stop()
-        shutil.rmtree(folder)
     print(f"| CPU-ms per object | {' | '.join(single)} | together | against GET |\n|{'---|' * (len(single) + 3)}")
     for name, row in rows.items():
         cells = " | ".join(f"{it:.3f}" for it in [*row.values(), sum(row.values())])

@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ["console", "identity", "links"]]
+sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in [".", "identity", "links"]]
 
 from lab import ROOT_KEY, Serve
 from minio_lab import Minio

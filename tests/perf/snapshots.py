@@ -13,13 +13,11 @@ import contextlib
 import itertools
 import json
 import os
-import pathlib
 import random
 import re
 import sqlite3
 import statistics
 import subprocess
-import tempfile
 import time
 import urllib.request
 import uuid
@@ -29,9 +27,13 @@ from dataclasses import dataclass
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from figures import KEYS, ROOT, Server
-
-from cluster import Cluster, cpu_seconds
+from servers import (
+    KEYS,
+    ROOT,
+    Cluster,
+    Server,
+    cpu_seconds,
+)
 
 PAGE = 1000
 PUTS = "put --size 4KiB --concurrency 16 --count 1000"
@@ -87,33 +89,23 @@ class Store:
 
 @contextlib.contextmanager
 def serve(binary: str) -> Iterator[Store]:
-    server = Server(binary, None)
-
     def sql(text: str) -> None:
         with contextlib.closing(sqlite3.connect(f"{server.folder}/data/metadata/holdfast.db", 60)) as database, database:
             database.execute(text)
 
-    try:
-        yield Store(binary, f"http://{server.host}", server.admin, {server.process.pid}, sql, "CAST({} AS BLOB)")
-    finally:
-        server.stop()
+    with Server(binary) as server:
+        yield Store(binary, server.s3_url, server.admin_url, {server.process.pid}, sql, "CAST({} AS BLOB)")
 
 
 @contextlib.contextmanager
 def cluster(binary: str) -> Iterator[Store]:
-    with tempfile.TemporaryDirectory(prefix="holdfast-perf-") as folder:
-        os.chmod(folder, 0o755)
-        servers = Cluster(binary, pathlib.Path(folder), 6)
+    with Cluster(binary) as servers:
         database = servers.database
 
         def sql(text: str) -> None:
             database.run("psql", *database.leader(), "-v", "ON_ERROR_STOP=1", "-c", text, "-c", "VACUUM ANALYZE", "holdfast")
 
-        try:
-            yield Store(binary, f"http://{servers.host}", f"http://127.0.0.1:{servers.worker_port}",
-                        set().union(*servers.pids().values()), sql, "convert_to({}, 'UTF8')")
-        finally:
-            servers.stop()
+        yield Store(binary, servers.s3_url, servers.admin_url, set().union(*servers.pids().values()), sql, "convert_to({}, 'UTF8')")
 
 
 def compare(name: str, cases: list[Callable[[], float]], repeat: int) -> None:

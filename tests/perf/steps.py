@@ -10,7 +10,9 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from figures import ROOT
+from servers import (
+    ROOT,
+)
 
 MIB = 1 << 20
 PIECE = 512 << 10

@@ -16,7 +16,6 @@ import functools
 import json
 import os
 import pathlib
-import socket
 import subprocess
 import tempfile
 import time
@@ -24,9 +23,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from figures import KEYS, ROOT, Server, free_port, self_signed
-
-from cluster import Cluster, wait
+from servers import (
+    KEYS,
+    ROOT,
+    Cluster,
+    Server,
+    free_port,
+    listens,
+    self_signed,
+    wait,
+)
 
 
 @dataclass
@@ -57,29 +63,14 @@ def figures(bench: subprocess.Popen[bytes]) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def serve(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
-    server = Server(binary, folder, tls)
-    try:
-        yield Endpoint(binary, f"{server.scheme}://{server.host}", server.environment, server.process.pid)
-    finally:
-        server.stop()
+    with Server(binary, folder, tls) as server:
+        yield Endpoint(binary, server.s3_url, server.environment, server.process.pid)
 
 
 @contextlib.contextmanager
 def gateway(binary: str, folder: pathlib.Path, tls: bool) -> Iterator[Endpoint]:
-    cluster = Cluster(binary, folder, 6)
-    try:
-        config, environment, port = "", KEYS, free_port()
-        if tls:
-            certificate, key = self_signed(folder)
-            config = f'[tls]\ncert = "{certificate}"\nkey = "{key}"\n'
-            environment = KEYS | {"SSL_CERT_FILE": certificate}
-        cluster.start("gateway", "streams", "gateway", config, "--data", folder / "streams",
-                      "--listen", f"127.0.0.1:{port}", "--admin-listen", f"127.0.0.1:{free_port()}")
-        wait("the gateway listens", lambda: listens(port))
-        url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
-        yield Endpoint(binary, url, environment, cluster.processes["gateway"][-1].pid)
-    finally:
-        cluster.stop()
+    with Cluster(binary, tls=tls, parent=folder) as cluster:
+        yield Endpoint(binary, cluster.s3_url, cluster.environment, cluster.of_role("gateway")[0].pid)
 
 
 @contextlib.contextmanager
@@ -104,11 +95,6 @@ def minio(program: str, binary: str, folder: pathlib.Path, tls: bool) -> Iterato
     finally:
         process.kill()
         process.wait()
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def show(work: str, run: dict[str, Any], peak_mib: int | None = None) -> None:

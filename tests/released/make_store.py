@@ -10,12 +10,9 @@ whole: `tests/clients/test_released_stores.py` compares it with FOLDER/expected.
 
 import hashlib
 import json
-import os
 import pathlib
 import random
-import signal
-import socket
-import subprocess
+import shlex
 import sys
 import tempfile
 import time
@@ -23,11 +20,13 @@ import urllib.request
 from typing import Any
 from xml.etree import ElementTree
 
-import boto3
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
-from botocore.config import Config
 from botocore.credentials import Credentials
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+
+from lab import BareServe
 
 KEY, SECRET = "RELEASEDSTORE0000001", "releasedsecretreleasedsecretreleased0001"
 CUSTOMER_KEY = b"0123456789abcdef0123456789abcdef"
@@ -36,44 +35,19 @@ ODD_KEYS = ["a b+c", "näh/ö", "//two", "dot/../dot", "emoji-🎬", "tab\tkey",
             "a" * 1000]
 
 
-class Served:
-    """A store that is being served, and clients for it."""
+class Served(BareServe):
+    """A running `serve` on the folder `data`, with the KMS keys beside that folder."""
 
-    def __init__(self, binary, data, environment=None, arguments=()):
-        self.binary, self.data = binary, data
-        self.admin_port = free_port()
-        s3_port = free_port()
-        self.environment = {**os.environ, "HOLDFAST_ACCESS_KEY": KEY, "HOLDFAST_SECRET_KEY": SECRET}
-        self.environment |= environment or {}
-        if (keys := pathlib.Path(data).parent / "kms-keys").exists() and not arguments:
-            arguments = ["--config", keys.with_suffix(".toml")]
-            arguments[1].write_text(f'[kms]\nkey_file = "{keys}"\n')
-        self.log = pathlib.Path(f"{data}.log")
-        self.process = subprocess.Popen(
-            [binary, "serve", "--data", data, "--listen", f"127.0.0.1:{s3_port}",
-             "--admin-listen", f"127.0.0.1:{self.admin_port}", *arguments],
-            env=self.environment, stdout=self.log.open("ab"), stderr=subprocess.STDOUT)
-        for _ in range(600):
-            if self.process.poll() is not None:
-                raise RuntimeError(f"it does not start:\n{self.log.read_text()[-3000:]}")
-            try:
-                socket.create_connection(("127.0.0.1", s3_port), 0.2).close()
-                break
-            except OSError:
-                time.sleep(0.1)
-        self.s3 = boto3.client(
-            "s3", endpoint_url=f"http://127.0.0.1:{s3_port}", aws_access_key_id=KEY,
-            aws_secret_access_key=SECRET, region_name="us-east-1",
-            config=Config(retries={"max_attempts": 2}, s3={"addressing_style": "path"}))
+    def __init__(self, binary, data, environment=(), config=""):
+        data = pathlib.Path(data).absolute()
+        if (keys := data.parent / "kms-keys").exists():
+            config += f'[kms]\nkey_file = "{keys}"\n'
+        super().__init__(config, binary=binary, key=(KEY, SECRET), environment=environment)
+        self.start(data=data)
+        self.s3 = self.client("s3", retries={"max_attempts": 2})
 
     def admin(self, *words):
-        done = subprocess.run(
-            [self.binary, "admin", "--endpoint", f"http://127.0.0.1:{self.admin_port}",
-             "--data", self.data, *words],
-            env=self.environment, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise RuntimeError(f"admin {words}: {done.stderr}")
-        return done.stdout
+        return super().admin(shlex.join(words))
 
     def send(self, method, target, content=b"", headers=None):
         """A request that boto3 has no call for; the body of its answer."""
@@ -84,10 +58,6 @@ class Served:
         with urllib.request.urlopen(request) as answer:
             return answer.read()
 
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(60)
-
     def listed(self, bucket):
         """All versions and markers of a bucket, in order."""
         found = self.s3.list_object_versions(Bucket=bucket)
@@ -96,12 +66,6 @@ class Served:
         markers = [[one["Key"], one["VersionId"], one["IsLatest"]]
                    for one in found.get("DeleteMarkers", [])]
         return {"versions": versions, "markers": markers}
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def sha256(content):
@@ -115,8 +79,7 @@ def body(length, seed):
 
 
 def client_of(store: Served, key: dict[str, str]) -> Any:
-    return boto3.client("s3", endpoint_url=store.s3.meta.endpoint_url, region_name="us-east-1",
-                        aws_access_key_id=key["access_key"], aws_secret_access_key=key["secret_key"])
+    return store.client("s3", (key["access_key"], key["secret_key"]))
 
 
 def fill_access(store: Served) -> dict[str, Any]:
@@ -307,12 +270,9 @@ def get(store, expected):
 def main():
     binary, folder = sys.argv[1], pathlib.Path(sys.argv[2])
     folder.mkdir(parents=True)
-    # So that some segments are full.
-    config = folder / "config.toml"
     (folder / "kms-keys").write_text("main:MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=\n")
-    config.write_text(f'[storage_node]\nsegment_bytes = 524288\n[kms]\nkey_file = "{folder}/kms-keys"\n')
-    store = Served(binary, folder / "data", arguments=["--config", config])
-    config.unlink()
+    # So that some segments are full.
+    store = Served(binary, folder / "data", config="[storage_node]\nsegment_bytes = 524288\n")
     expected = fill(store)
     store.stop()
     (folder / "expected.json").write_text(json.dumps(expected, ensure_ascii=False, indent=1))
