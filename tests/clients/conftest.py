@@ -79,8 +79,7 @@ class Holdfast(Store):
 
 
 def new_folder():
-    # On a disk: /tmp may be memory, where fsync means nothing.
-    base = ROOT / "target/tmp"
+    base = ROOT / os.environ.get("HOLDFAST_TEST_FOLDER", "target/tmp")
     base.mkdir(parents=True, exist_ok=True)
     return pathlib.Path(tempfile.mkdtemp(prefix="clients-", dir=base))
 

@@ -3,6 +3,7 @@
 import datetime
 import glob
 import json
+import os
 import shutil
 import subprocess
 import tempfile
@@ -29,7 +30,7 @@ FORKED = [RELEASED / "forked-1a8ea65.tar.xz"]
 
 @pytest.fixture(params=STORES, ids=lambda packed: packed.name)
 def unpacked(request):
-    base = ROOT / "target/tmp"
+    base = ROOT / os.environ.get("HOLDFAST_TEST_FOLDER", "target/tmp")
     base.mkdir(parents=True, exist_ok=True)
     top = tempfile.mkdtemp(prefix="released-", dir=base)
     subprocess.run(["tar", "-xJf", request.param, "-C", top, "--strip-components=1"], check=True)
