@@ -5,7 +5,6 @@ The test runs in mount, network and PID namespaces of its own, so it reaches no 
 
 import inspect
 import os
-import shutil
 import signal
 import subprocess
 import time
@@ -49,7 +48,8 @@ def build_image(cache, install_packages):
     source = install_packages.read_text() + inspect.getsource(build_image)
     if stamp.exists() and stamp.read_text() == source:
         return image
-    shutil.rmtree(cache, ignore_errors=True)
+    # An interrupted mmdebstrap can leave the host's /dev/shm mounted in the image.
+    run("rm", "-rf", "--one-file-system", cache)
     cache.mkdir(parents=True)
     unused = "\n".join(f"path-exclude=/usr/share/{it}/*" for it in ["doc", "man", "locale"])
     certificates = "/etc/ssl/certs/ca-certificates.crt"
