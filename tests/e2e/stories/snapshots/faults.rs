@@ -1,6 +1,6 @@
 //! Every snapshot and fork stays as the model has it, whatever moves or frees bytes. In the end all bytes are freed.
 //!
-//! The seed changes with the sources, and a failure prints it. `HOLDFAST_SNAPSHOT_SEED` repeats one.
+//! A failure prints its seed. `HOLDFAST_SNAPSHOT_SEED` repeats one.
 
 use std::time::Duration;
 

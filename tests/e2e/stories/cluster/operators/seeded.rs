@@ -1,7 +1,7 @@
 //! Operators' actions as seeded faults, in two regions and beside a hot key. After each of them the [`oracle`]
 //! compares the reports with the drives. In the end a region is forgotten and returns.
 //!
-//! A seed takes [`ACTIONS_PER_SEED`] of the actions; `HOLDFAST_CLUSTER_SEEDS=N` runs more seeds.
+//! A seed orders the actions, and two stories share them; `HOLDFAST_CLUSTER_SEEDS=N` runs more seeds.
 
 mod oracle;
 
@@ -27,7 +27,7 @@ use crate::support::server::Server;
 const REGIONS: [&str; 2] = ["us-east-1", WEST];
 const GATEWAYS: [&str; 2] = ["g1", "g2"];
 const NODES: [[&str; 3]; 2] = [["n1", "n3", "n5"], ["n2", "n4", "n6"]];
-const ACTIONS_PER_SEED: usize = 3;
+const ACTIONS_PER_STORY: usize = 3;
 /// Large enough for each copy to be a file of its own, which is gone from the drive when it is deleted.
 const OBJECT_BYTES: u64 = 140_000;
 
@@ -74,6 +74,16 @@ impl Drop for StopOnDrop<'_> {
 
 #[test]
 fn every_safety_report_is_true_after_each_action_of_an_operator() {
+    story(0..ACTIONS_PER_STORY);
+}
+
+#[test]
+fn the_remaining_actions_keep_the_reports_true() {
+    story(ACTIONS_PER_STORY..ACTIONS.len());
+}
+
+/// Takes the actions at these positions of the seed's order.
+fn story(positions: std::ops::Range<usize>) {
     for seed in seeds() {
         let (ledger, is_stopped) = (Ledger::default(), AtomicBool::new(false));
         let mut run = Run::start(seed, &ledger);
@@ -82,8 +92,8 @@ fn every_safety_report_is_true_after_each_action_of_an_operator() {
             let _stop = StopOnDrop(&is_stopped);
             scope.spawn(|| overwrite_hot_key(&east, &ledger, &is_stopped));
             let mut left = ACTIONS.to_vec();
-            for _ in 0..ACTIONS_PER_SEED {
-                let action = left.swap_remove(run.below(left.len()));
+            let order = ACTIONS.map(|_| left.swap_remove(run.below(left.len())));
+            for &action in &order[positions.clone()] {
                 let region = run.below(2);
                 run.when = format!("seed {seed}: {action:?} in {}", REGIONS[region]);
                 println!("{}", run.when);

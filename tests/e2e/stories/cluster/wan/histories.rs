@@ -43,11 +43,18 @@ const FAULTS: [Fault; 7] = [
 const ASYNC_WRITE: Operation = Operation::AddVersion(ASYNC);
 const READ_LEASE: Duration = Duration::from_secs(12);
 
-/// Odd seeds have three regions, even ones two and a witness.
 #[test]
 fn all_regions_see_one_history_under_partitions_and_failovers() {
+    story(THREE_REGIONS);
+}
+
+#[test]
+fn two_regions_with_a_witness_see_one_history() {
+    story(TWO_REGIONS);
+}
+
+fn story(regions: &'static [Site]) {
     for seed in seeds() {
-        let regions = [TWO_REGIONS, THREE_REGIONS][seed as usize % 2];
         let mut lab = Lab::start("wan-histories", regions, seed);
         create_buckets(&lab);
         let (clients, mut auditor) = (Clients::new(&lab, seed), Auditor::new(&lab));
