@@ -15,6 +15,8 @@ BUILD = os.path.join(os.environ.get("HOLDFAST_TEST_CACHE", ROOT / "target"), "ru
 @pytest.mark.skipif(shutil.which("cargo") is None, reason="cargo is not there")
 def test_the_sdk_for_rust(holdfast, bucket):
     build = {**os.environ, "CARGO_TARGET_DIR": BUILD, "MALLOC_CONF": "thp:always"}
+    # Another checkout may have built its own story in the cache.
+    subprocess.run(["cargo", "clean", "-q", "-p", "rust-sdk-story"], cwd=STORY, env=build, check=True)
     subprocess.run(["cargo", "build", "-q", "--locked"], cwd=STORY, env=build, check=True)
     story = subprocess.run(
         [f"{BUILD}/debug/rust-sdk-story"], capture_output=True, text=True,

@@ -108,9 +108,7 @@ class Vault:
 
     def __init__(self, folder):
         self.folder, self.url, self.root = folder, f"http://127.0.0.1:{free_port()}", ""
-        # Vault also takes the next port.
-        free_port()
-        listener = {"tcp": {"address": self.url.removeprefix("http://"), "tls_disable": True}}
+        listener = {"tcp": {"address": self.url.removeprefix("http://"), "cluster_address": f"127.0.0.1:{free_port()}", "tls_disable": True}}
         (folder / "vault.json").write_text(json.dumps({"storage": {"file": {"path": "data"}}, "listener": listener, "disable_mlock": True}))
         self.start()
         secrets = self.post("sys/init", secret_shares=1, secret_threshold=1)

@@ -61,7 +61,7 @@ def select(table: Table, words: list[str], text: str) -> Selection:
             return Selection(parts, both, text=text)
         case ["one", scope, *rest] if len(rest) < 2:
             scope = scope.removeprefix("holdfast-").rstrip("/")
-            return Selection([it for it in parts if not it.repeats], both, scope, rest[0] if rest else text)
+            return Selection([it for it in parts if not it.repeats and it.name != "mutants"], both, scope, rest[0] if rest else text)
         case ["one" | "install", *_]:
             raise RunError(f"usage:{USAGE}")
     names = words[1:] if words[0] == "full" else words
@@ -71,7 +71,6 @@ def select(table: Table, words: list[str], text: str) -> Selection:
 
 
 def set_environment() -> None:
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
     os.environ.update(
         HOLDFAST_TEST_CACHE=str(cache.folder()),
         HOLDFAST_TEST_POSTGRES="require",
@@ -93,6 +92,9 @@ def run_tests(table: Table, arguments: argparse.Namespace) -> bool:
         notes.append(f"Seed {seed}. Repeat a part with `tests/run PART --seed {seed}`.")
         print(notes[0])
 
+    if variables := resume.user_variables():
+        notes.append(f"These variables were set and may change the tests: {', '.join(variables)}.")
+    set_environment()
     planned = plan.prepare(table, selection, seed_env)
     build_seconds = time.monotonic() - started
     earlier = {job.name: it for job in planned.jobs if progress and (it := progress.earlier(job))}
@@ -114,7 +116,7 @@ def run_tests(table: Table, arguments: argparse.Namespace) -> bool:
         notes.append(f"Tests left to `tests/run full`: {', '.join(left)}.")
     notes.append(f"Took {time.monotonic() - started:.0f} s, of which {build_seconds:.0f} s to build and install.")
     has_passed = report.summary(results, notes)
-    if progress and has_passed:
+    if progress and has_passed and not report.counts(results)["skipped"]:
         progress.file.unlink(missing_ok=True)
     return has_passed
 
@@ -122,7 +124,7 @@ def run_tests(table: Table, arguments: argparse.Namespace) -> bool:
 def main() -> int:
     table = Table.parse((ROOT / "tests/parts.toml").read_text())
     arguments = parse_arguments(table)
-    set_environment()
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
     LOGS.mkdir(parents=True, exist_ok=True)
     try:
         match arguments.words:

@@ -51,7 +51,7 @@ def prepare(table: Table, selection: Selection, seed_env: dict[str, str]) -> Pla
         programs.build(needed, with_binary=any(not part.without_binary for part, _ in early))
         missing = installing.result()
     tests += [test for program in needed for test in program.tests()]
-    check(table, tests, is_whole)
+    check(table, tests, {test for program in needed for test in program.tests("--ignored")}, is_whole)
 
     chosen = select(table, selection, tests)
     missing |= tools.provide(tools_of(table, chosen) - missing.keys() | ({"postgres"} if broken else set()))
@@ -63,7 +63,7 @@ def prepare(table: Table, selection: Selection, seed_env: dict[str, str]) -> Pla
                 plan.skipped.append(Result(part.name, [Outcome(test, "skipped", reasons[0])]))
             else:
                 runnable.append(test)
-        plan.jobs += group(part, runnable, known, unless_set(part.env | seed_env))
+        plan.jobs += group(part, runnable, known, unless_set(seed_env | part.env))
         if part.name == "mutants":
             plan.jobs += mutant_jobs(table, selection, broken, known, {test for of, test in chosen if not of.repeats})
         if "full" not in selection.tiers:
@@ -87,9 +87,10 @@ def tools_of(table: Table, chosen: list[tuple[Part, str]]) -> set[str]:
     return {tool.removesuffix("?") for part, test in chosen for tool in table.tools(part, test)}
 
 
-def check(table: Table, tests: list[str], is_whole: bool) -> None:
+def check(table: Table, tests: list[str], ignored: set[str], is_whole: bool) -> None:
     started = {test.split()[1] if is_command(test) else os.path.dirname(test) + "/run" for test in tests}
     problems = table.unassigned(tests + [it for it in programs.scripts() if it not in started])
+    problems += table.hidden(test for test in tests if test not in ignored)
     if is_whole:
         problems += table.stale(tests)
     if problems:

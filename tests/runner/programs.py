@@ -24,8 +24,8 @@ class Program:
     selector: tuple[str, ...]
     executable: str = ""
 
-    def tests(self) -> list[str]:
-        lines = subprocess.check_output([self.executable, "--list", "--format=terse"], text=True).splitlines()
+    def tests(self, *options: str) -> list[str]:
+        lines = subprocess.check_output([self.executable, "--list", "--format=terse", *options], text=True).splitlines()
         return [f"{self.name}::{line.removesuffix(': test')}" for line in lines if line.endswith(": test")]
 
 

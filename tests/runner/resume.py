@@ -1,6 +1,7 @@
 """Remembers the seed and the passed jobs of an unfinished `tests/run full`."""
 
 import json
+import os
 import random
 import subprocess
 from dataclasses import asdict
@@ -11,14 +12,18 @@ from . import ROOT, cache
 from .jobs import Job, Outcome, Result
 
 
+def user_variables() -> dict[str, str]:
+    return {name: value for name, value in sorted(os.environ.items()) if name.startswith("HOLDFAST_") and name != "HOLDFAST_TEST_CACHE"}
+
+
 def sources() -> str:
-    """Names the commit and any uncommitted changes. Outside a Git checkout, no two calls agree."""
+    """Names the commit, any uncommitted changes and the user's variables. Outside a Git checkout, no two calls agree."""
     script = "git rev-parse --short HEAD && git diff --binary HEAD && git ls-files -oz --exclude-standard | xargs -0r cksum --"
     done = subprocess.run(script, shell=True, cwd=ROOT, capture_output=True, check=False)
     if done.returncode:
         return f"unknown-{random.getrandbits(32):x}"
     commit, _, changes = done.stdout.partition(b"\n")
-    return commit.decode() + (f"+{cache.key(changes)}" if changes else "")
+    return commit.decode() + (f"+{cache.key(changes, user_variables())}" if changes or user_variables() else "")
 
 
 class Progress:

@@ -63,7 +63,7 @@ class Running:
         if self.is_late:
             outcomes.append(Outcome(self.job.title, "failed", f"stopped after {self.limit_seconds:.0f} s"))
         result = Result(self.job.part.name, outcomes, seconds, usage.ru_utime + usage.ru_stime)
-        if not result.has("failed") or not any(self.scratch.iterdir()):
+        if not result.has("failed") or not any(self.scratch.glob("*")):
             self.clean_up()
         return result
 

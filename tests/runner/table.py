@@ -66,6 +66,10 @@ class Table:
     def unassigned(self, tests: Iterable[str]) -> list[str]:
         return [f"{test} has no tier" for test in tests if not self.owner(test)]
 
+    def hidden(self, active_tests: Iterable[str]) -> list[str]:
+        by_hand = [test for test in active_tests if (owner := self.owner(test)) and self.tier(owner, test) == "by_hand"]
+        return [f"{test} is listed under by_hand, but has no #[ignore]" for test in by_hand]
+
     def stale(self, all_tests: list[str]) -> list[str]:
         """Entries without effect. A renamed test would otherwise change its tier unnoticed."""
         entries = [(part, it) for part in self.parts.values() for tier in TIERS for it in getattr(part, tier)]

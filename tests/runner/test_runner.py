@@ -7,7 +7,19 @@ import sys
 
 import pytest
 
-from . import ROOT, RunError, cache, jobs, mutants, report, resume, schedule, tools
+from . import (
+    ROOT,
+    RunError,
+    cache,
+    jobs,
+    main,
+    mutants,
+    plan,
+    report,
+    resume,
+    schedule,
+    tools,
+)
 from .jobs import CommandJob, Outcome, PythonJob, Result, RustJob
 from .programs import Program
 from .table import Part, Table
@@ -71,6 +83,21 @@ def test_the_longest_entry_decides_and_gaps_are_named():
     ]
     assert table.unassigned(tests) == ["c::new has no tier"]
     assert table.stale(tests) == ["b:: is listed twice", "a::renamed matches no test"]
+
+
+def test_only_ignored_tests_can_be_left_out(program):
+    table = Table({"one": Part("one", "", default=["p::"], by_hand=["p::is_ignored", "p::loses"])})
+    with pytest.raises(RunError, match="p::loses is listed under by_hand") as error:
+        plan.check(table, program.tests(), set(program.tests("--ignored")), is_whole=False)
+    assert "is_ignored" not in str(error.value)
+
+
+def test_one_crate_has_each_of_its_tests_once_and_no_mutants():
+    table = Table.parse((ROOT / "tests/parts.toml").read_text())
+    selection = main.select(table, ["one", "gateway"], "")
+    chosen = plan.select(table, selection, ["gateway::a", "gateway/ops::b", "metadata::c"])
+    assert [test for _, test in chosen] == ["gateway::a", "gateway/ops::b"]
+    assert table.parts["mutants"] not in selection.parts
 
 
 def test_a_rust_test_passes_only_if_it_ran(program):

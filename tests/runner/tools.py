@@ -32,6 +32,8 @@ DEBIAN = {
     "ffmpeg": ("ffmpeg", "ffmpeg"),
     "haproxy": ("haproxy", "haproxy"),
     "ip": ("ip", "iproute2"),
+    "jq": ("jq", "jq"),
+    "kill": ("kill", "procps"),
     "mmdebstrap": ("mmdebstrap", "mmdebstrap"),
     "nspawn": ("systemd-nspawn", "systemd-container"),
     "openssl": ("openssl", "openssl"),
@@ -40,6 +42,7 @@ DEBIAN = {
     "restic": ("restic", "restic"),
     "s3cmd": ("s3cmd", "s3cmd"),
     "shellcheck": ("shellcheck", "shellcheck"),
+    "xz": ("xz", "xz-utils"),
 }
 # Installing these packages would start a server.
 UNPACKED = {"etcd": "etcd-server", "prometheus": "prometheus"}
@@ -60,7 +63,7 @@ PYTHON = {
 # It installs Python packages in a fifth of the time of pip.
 UV = "uv==0.13.15"
 # A run without one of these would show too little to pass.
-REQUIRED = {"cc", "curl", "openssl", "postgres", "venv"}
+REQUIRED = {"cc", "curl", "kill", "openssl", "postgres", "venv", "xz"}
 
 
 def provide(names: Iterable[str]) -> dict[str, str]:
