@@ -2,12 +2,11 @@
 
 import pathlib
 import subprocess
-import sys
 
 import pytest
-from conftest import ACCESS_KEY, REGION, SECRET_KEY
+from conftest import ACCESS_KEY, REGION, ROOT, SECRET_KEY
 
-PYTHON = pathlib.Path(sys.executable).parents[2] / "venv-s3fs/bin/python"
+PYTHON = ROOT / "target/venv-s3fs/bin/python"
 STORY = pathlib.Path(__file__).with_name("s3fs_story.py")
 
 
