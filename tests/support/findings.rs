@@ -8,7 +8,8 @@ use super::admin;
 use super::lab::eventually;
 
 /// Waits until `status --check` has exactly the findings with these codes, in this order, and returns the status.
-/// Low space is left out, because it depends on the machine that runs the test.
+/// Low space is left out, because it depends on the machine that runs the test. So are mixed versions, in a run
+/// that mixes them on purpose.
 pub fn await_findings(endpoint: SocketAddr, codes: &[&str]) -> Value {
     eventually(&format!("the findings are {codes:?}"), || {
         let output = admin::run(endpoint, &["status", "--check", "--json"]);
@@ -23,6 +24,9 @@ pub fn await_findings(endpoint: SocketAddr, codes: &[&str]) -> Value {
         assert_eq!(output.status.code(), Some(exit_code), "{status}");
         let findings = status["findings"].as_array_mut().expect("it is a list");
         findings.retain(|it| it["code"] != "space-low");
+        if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
+            findings.retain(|it| it["code"] != "mixed-versions");
+        }
         match findings.iter().map(|it| &it["code"]).eq(codes) {
             true => Ok(status),
             false => Err(status["findings"].to_string()),
