@@ -63,7 +63,8 @@ class Job(ABC):
         """A test without a result has failed, and so has a process that fails without naming a test."""
         output = self.log.read_text(errors="replace")
         outcomes = self.parse(output, code)
-        reported = {"::".join(it.test.partition("[")[0].split("::")[:depth]) for it in outcomes for depth in (2, None)}
+        # Also without a Python test's parameters, and by its class.
+        reported = {name for it in outcomes for name in (it.test, "::".join(it.test.partition("[")[0].split("::")[:2]))}
         if silent := [test for test in self.tests if test not in reported]:
             return [*outcomes, Outcome(silent[0], "failed", f"{output}\nexit status {code}, tests without a result: {len(silent)}")]
         if code and all(it.status != "failed" for it in outcomes):

@@ -31,7 +31,8 @@ super::on_both! {
 /// Seeds tried in a test run at the granularity of statements; a soak tries as many as it likes.
 const SEEDS: u64 = 25;
 /// The same at that of commands.
-const COMMAND_SEEDS: u64 = 30;
+/// A quarter of them must suffice to catch the mutant `removed-unowed`.
+const COMMAND_SEEDS: u64 = 120;
 
 const ACTORS: [&str; 6] = ["put", "part", "move", "mend", "find-well", "remove"];
 
