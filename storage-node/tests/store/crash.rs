@@ -215,10 +215,18 @@ fn some(kind: fn(u64) -> Sample, seeds: std::ops::Range<u64>) -> Vec<Sample> {
     seeds.map(kind).collect()
 }
 
+/// With this drive, a mutant that skips syncs loses a fragment and not just the identity file. The other stories
+/// depend on the syncs of formatting.
+fn durably_formatted() -> Lab {
+    let lab = Lab::new();
+    lab.disk.power_cycle(Survival::Everything);
+    lab
+}
+
 #[test]
 fn putting_large_fragments() {
     run(async {
-        let lab = Lab::new();
+        let lab = durably_formatted();
         cut_everywhere(
             "put large",
             &lab,
@@ -234,7 +242,7 @@ fn putting_large_fragments() {
 #[test]
 fn putting_small_fragments_at_once() {
     run(async {
-        let lab = Lab::new();
+        let lab = durably_formatted();
         cut_everywhere(
             "put small",
             &lab,
@@ -316,7 +324,7 @@ fn files_and_records_that_change_across_checkpoints_and_merges() {
 #[test]
 fn rotating_segments() {
     run(async {
-        let mut lab = Lab::new().indexed();
+        let mut lab = durably_formatted().indexed();
         lab.config.segment_bytes = 12 << 10;
         cut_everywhere("rotate", &lab, &Ledger::default(), |lab, store, ledger| {
             async move {
