@@ -4,7 +4,7 @@
 Without --other the other one is SeaweedFS 4.48, which is installed into target/seaweedfs: one process without
 erasure coding that acknowledges before anything is durable. Of several runs of each row the one that took the
 least CPU time counts. `recorded` is the figure in recorded.json, and `steps` is Holdfast's time as a multiple of
-its steps measured alone (steps.py).
+its steps measured alone (steps.py). A ratio above its `bound` in repeated runs is a regression.
 
     cargo build --profile dist && tests/perf/peers.py [--other HOLDFAST-BINARY] [--repeat N] [--quick] [--only WORDS] [--record]
 """
