@@ -24,6 +24,7 @@ mod recovered;
 mod regions;
 mod released;
 mod revocation;
+mod unattended;
 mod wan;
 mod workers;
 mod zones;

@@ -1,0 +1,9 @@
+//! Faults that nobody watches: a destroyed database, silent damage, and parts that are slow or do not answer.
+
+mod connections;
+mod drive_checks;
+mod idle;
+mod journal;
+mod moves;
+mod region_loss;
+mod slow_parts;
