@@ -92,6 +92,8 @@ pub enum BytesOf {
 pub struct Promise {
     /// The bytes.
     pub bytes: BytesOf,
+    /// The numbers of an upload's parts that the object will not contain, sorted. They are not waited for.
+    pub unlisted_parts: Vec<u32>,
     /// The regions that count.
     pub regions: Vec<Region>,
     /// How many of them must have each blob.

@@ -66,7 +66,7 @@ impl Handler {
             let context = self.bucket_context(&input.bucket).await?;
             Self::check_stored_acl(&context, &upload.attributes)?;
             let encryption = self.shown(&input, &upload).await?;
-            let chosen = match Self::chosen_parts(&input, &upload, stored) {
+            let (chosen, unlisted) = match Self::chosen_parts(&input, &upload, stored) {
                 Ok(chosen) => chosen,
                 // Another Complete or an Abort may have taken the parts since: look again.
                 Err(error) if error.code() == ErrorCode::InvalidPart => {
@@ -97,7 +97,10 @@ impl Handler {
                 .plan_upload(&input.bucket, (&bucket, &upload), size..=size)
                 .await?;
             let bytes = BytesOf::Upload(upload.id);
-            self.await_regions(&plan, &bucket, bytes, target).await?;
+            if let Some(mut promise) = plan.promise(bytes, self.metadata.region()) {
+                promise.unlisted_parts = unlisted;
+                self.await_promises(vec![promise], &bucket, target).await?;
+            }
             match self.publish_parts(&input, &upload, &chosen, &object).await {
                 Ok(published) => {
                     let (key, tags) = (input.key.as_bytes(), &upload.attributes.tags);
@@ -155,11 +158,12 @@ impl Handler {
 
     /// The stored parts that the client lists, in its order.
     #[tracing::instrument(level = "debug", skip_all, fields(parts = input.parts.len()))]
+    /// Also returns the sorted numbers of the other parts.
     fn chosen_parts(
         input: &CompleteMultipartUploadInput,
         upload: &Upload,
         stored: Vec<Part>,
-    ) -> Result<Vec<Part>, S3Error> {
+    ) -> Result<(Vec<Part>, Vec<u32>), S3Error> {
         let numbered = stored.into_iter().map(|part| (part.part_number, part));
         let mut stored: HashMap<u32, Part> = numbered.collect();
         let mut chosen: Vec<Part> = Vec::with_capacity(input.parts.len());
@@ -182,7 +186,9 @@ impl Handler {
             ));
         }
         check_sizes(&chosen)?;
-        Ok(chosen)
+        let mut unlisted: Vec<u32> = stored.into_keys().collect();
+        unlisted.sort_unstable();
+        Ok((chosen, unlisted))
     }
 
     #[tracing::instrument(level = "debug", skip_all)]

@@ -179,6 +179,7 @@ impl WritePlan {
         }
         (least > 0).then(|| Promise {
             bytes,
+            unlisted_parts: Vec::new(),
             regions,
             least,
             policy: self.policy.name.clone(),

@@ -4,7 +4,7 @@
 //! lock for that: a reference that only changes hands exists in every snapshot, so the sweeper sees
 //! either the old or the new one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
@@ -66,7 +66,7 @@ impl Apply for CompleteUpload {
             is_conditional.then(|| reads.add(write::last_change(&self.bucket, &self.key)));
         let key = Open::new(&self.bucket, &self.key, Keys::All).add_to(tx, &mut reads);
         let parts = reads.add(self.stored_parts());
-        let lost_part = tx.has_regions().then(|| reads.add(self.lost_part()));
+        let lost = tx.has_regions().then(|| reads.add(self.lost_parts()));
         let policies = Policies::all(tx).map(|read| reads.add(read));
         let mut rows = tx.fetch_batch(&reads).await?;
         let opened = Opened::read(&mut rows, bucket, key)?;
@@ -77,8 +77,8 @@ impl Apply for CompleteUpload {
         } = self.read_upload(rows.row(upload))?;
         let last_change = last_change.and_then(|read| rows.row(read));
         let parts = rows.take(parts);
-        if lost_part.is_some_and(|read| rows.row(read).is_some()) {
-            return Err(MetadataError::Lost);
+        if let Some(lost) = lost {
+            self.check_none_listed(&rows.take(lost))?;
         }
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         let (bucket, current) = (&opened.bucket, opened.existing.as_ref());
@@ -154,13 +154,11 @@ impl Apply for Staged<CompleteUpload> {
         );
         let upload = reads.add(complete.upload_row());
         let parts = reads.add(complete.stored_parts());
-        let lost_part = reads.add(complete.lost_part());
+        let lost = reads.add(complete.lost_parts());
         let mut rows = tx.fetch_batch(&reads).await?;
         let staging = staging.read(&mut rows)?;
         let upload = complete.read_upload(rows.row(upload))?;
-        if rows.row(lost_part).is_some() {
-            return Err(MetadataError::Lost);
-        }
+        complete.check_none_listed(&rows.take(lost))?;
         let write = GroupWrite {
             size: complete
                 .keep_listed_parts(tx, &staging.bucket, &rows.take(parts))
@@ -201,13 +199,11 @@ impl CompleteUpload {
         bucket: &Bucket,
     ) -> Result<Content, MetadataError> {
         let mut reads = Reads::new();
-        let [upload, parts, lost_part] =
-            [self.upload_row(), self.stored_parts(), self.lost_part()].map(|it| reads.add(it));
+        let [upload, parts, lost] =
+            [self.upload_row(), self.stored_parts(), self.lost_parts()].map(|it| reads.add(it));
         let mut rows = tx.fetch_batch(&reads).await?;
         let upload = self.read_upload(rows.row(upload))?;
-        if rows.row(lost_part).is_some() {
-            return Err(MetadataError::Lost);
-        }
+        self.check_none_listed(&rows.take(lost))?;
         Ok(Content {
             size: self
                 .keep_listed_parts(tx, bucket, &rows.take(parts))
@@ -235,12 +231,22 @@ impl CompleteUpload {
         )
     }
 
-    /// A part with bytes of a region that was given up.
-    fn lost_part(&self) -> Statement<'_> {
+    /// Lost parts that are not listed are dropped like any others.
+    fn check_none_listed(&self, lost: &[Row]) -> Result<(), MetadataError> {
+        let lost = lost.iter().map(|row| row.uuid(0));
+        let lost = lost.collect::<Result<HashSet<Uuid>, MetadataError>>()?;
+        match self.parts.iter().any(|(_, uid)| lost.contains(uid)) {
+            true => Err(MetadataError::Lost),
+            false => Ok(()),
+        }
+    }
+
+    /// The parts with bytes that were lost with a region.
+    fn lost_parts(&self) -> Statement<'_> {
         Statement::new(
-            "SELECT 1 FROM parts JOIN slices ON slices.owner = parts.uid \
+            "SELECT DISTINCT parts.uid FROM parts JOIN slices ON slices.owner = parts.uid \
              JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
-             WHERE parts.upload_id = $1 LIMIT 1",
+             WHERE parts.upload_id = $1",
             values![&self.upload],
         )
     }

@@ -73,7 +73,7 @@ impl Metadata {
     /// Those of some promises that are not kept yet.
     ///
     /// # Errors
-    /// See above.
+    /// See above; `Lost` if one can never be kept, because its bytes were lost with a region.
     #[boxed]
     pub async fn unkept(&self, promises: Vec<Promise>) -> Result<Vec<Promise>> {
         query!(self.reader, regions::unkept(&promises))

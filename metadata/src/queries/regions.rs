@@ -80,34 +80,57 @@ pub(crate) async fn unkept(
         .map(|(it, names)| (it, reads.add(lacking(it, names))))
         .collect();
     let mut rows = tx.fetch_batch(&reads).await?;
-    Ok(checks
-        .into_iter()
-        .filter_map(|(it, lacking)| rows.row(lacking).map(|_| it.clone()))
-        .collect())
+    let mut unkept = Vec::new();
+    for (promise, lacking) in checks {
+        for row in rows.take(lacking) {
+            if promise.unlisted_parts.binary_search(&row.small(0)?).is_ok() {
+                continue;
+            }
+            if row.number(1)? > 0 {
+                return Err(MetadataError::Lost);
+            }
+            unkept.push(promise.clone());
+            break;
+        }
+    }
+    Ok(unkept)
 }
 
-/// Gives a row if a blob is in too few of the promise's regions, whose `names` stand between blanks.
+/// The parts with a blob in too few of the promise's regions, whose `names` stand between blanks: each part's number
+/// (0 for a version) and its count of lost blobs. The limit leaves room for one part that is listed.
 fn lacking<'v>(promise: &'v Promise, names: &'v str) -> Statement<'v> {
     macro_rules! lacking {
-        ($owners:literal) => {
+        ($number:literal, $owner:literal, $from:literal) => {
             concat!(
-                "SELECT 1 FROM slices WHERE slices.owner ",
-                $owners,
+                "SELECT ",
+                $number,
+                ", (SELECT COUNT(*) FROM slices JOIN lost_blobs ON lost_blobs.blob_id = slices.blob_id \
+                 WHERE slices.owner = ",
+                $owner,
+                ") ",
+                $from,
+                " (SELECT 1 FROM slices WHERE slices.owner = ",
+                $owner,
                 " AND (SELECT COUNT(DISTINCT placements.region) FROM placements \
                  WHERE placements.blob_id = slices.blob_id AND ",
                 protects!("placements"),
-                " AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1"
+                " AND $2 LIKE '% ' || placements.region || ' %') < $3 LIMIT 1) IS NOT NULL LIMIT $4"
             )
         };
     }
     let (sql, id) = match &promise.bytes {
-        BytesOf::Version(uid) => (lacking!("= $1"), uid),
+        BytesOf::Version(uid) => (lacking!("CAST(0 AS BIGINT)", "$1", "WHERE"), uid),
         BytesOf::Upload(id) => (
-            lacking!("IN (SELECT parts.uid FROM parts WHERE parts.upload_id = $1)"),
+            lacking!(
+                "parts.part_number",
+                "parts.uid",
+                "FROM parts WHERE parts.upload_id = $1 AND"
+            ),
             id,
         ),
     };
-    Statement::new(sql, values![id, names, promise.least])
+    let limit = promise.unlisted_parts.len() + 1;
+    Statement::new(sql, values![id, names, promise.least, limit])
 }
 
 /// The regions that are declared down, and since when.

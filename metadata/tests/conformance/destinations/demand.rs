@@ -76,6 +76,7 @@ fn a_copy_on_demand_counts_nowhere_until_it_is_promoted() {
             bytes: BytesOf::Version(world.current(&bucket, "stored").await.unwrap().uid),
             regions: vec![west()],
             least: 1,
+            unlisted_parts: Vec::new(),
             policy: bucket.policy,
             destinations: Vec::new(),
         };

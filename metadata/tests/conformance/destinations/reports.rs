@@ -213,6 +213,7 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
             bytes: BytesOf::Version(world.current(&bucket, "k").await.unwrap().uid),
             regions: vec![west()],
             least: 1,
+            unlisted_parts: Vec::new(),
             policy: bucket.policy,
             destinations: Vec::new(),
         };
@@ -236,6 +237,8 @@ fn a_copy_with_fewer_than_k_fragments_counts_nowhere() {
         );
         let read = copies.0.find("b", b"k", &VersionSelector::Current, Some(0));
         assert!(matches!(read.await, Err(MetadataError::Lost)));
+        let awaited = copies.0.unkept(vec![promise.clone()]).await;
+        assert!(matches!(awaited, Err(MetadataError::Lost)));
 
         // One of the fragments turns up again.
         let found = SettleDebts {

@@ -3,6 +3,6 @@
 mod database;
 mod nodes;
 mod promises;
-mod regions;
+pub(super) mod regions;
 mod rollback;
 mod seeded;

@@ -251,7 +251,7 @@ fn a_forgotten_region_stays_forgotten_and_its_losses_are_reported() {
 }
 
 /// A region is given up only a minute after its processes were last heard of.
-pub(super) fn skip_the_silent_minute(server: &Server) {
+pub(crate) fn skip_the_silent_minute(server: &Server) {
     let sql = "UPDATE processes SET seen_ms = seen_ms - 60000 WHERE detail LIKE '%\"west\"%'";
     let url = server.variable("HOLDFAST_METADATA_URL");
     assert!(postgres().run("psql", &["-qd", &url, "-c", sql]));

@@ -1,1 +1,68 @@
+//! Reports and requests before and after the loss of a region.
 
+use crate::stories::cluster::DEADLINE;
+use crate::stories::cluster::operators::regions::skip_the_silent_minute;
+use crate::stories::cluster::regions::start;
+use crate::support::admin;
+use crate::support::client::{Call, Client};
+use crate::support::cluster::{Process, WEST};
+use crate::support::server::Server;
+use crate::support::xml::Element;
+
+const FORGET: [&str; 4] = ["region", "forget", WEST, "--yes"];
+
+fn lose_the_west(server: &mut Server) {
+    server.cluster().west().for_each(Process::kill);
+    let gateway = server.cluster().process("g1").admin;
+    server.wait_until("the west is forgotten", DEADLINE, |server| {
+        skip_the_silent_minute(server);
+        admin::run(gateway, &FORGET).status.success()
+    });
+}
+
+/// Uploads part 1 in the east and part 2 in the west. Returns the request that completes with each alone.
+fn upload_in_both(east: &Client, west: &Client, key: &str) -> [Call; 2] {
+    let created = east.expect(200, &Call::object("POST", "films", key).flag("uploads"));
+    let created = Element::parse(&created.body);
+    let call =
+        |method| Call::object(method, "films", key).query("uploadId", created.text_of("UploadId"));
+    [(east, "1"), (west, "2")].map(|(client, number)| {
+        let stored = client.expect(
+            200,
+            &call("PUT")
+                .query("partNumber", number)
+                .body(number.as_bytes()),
+        );
+        let etag = stored.header("etag").unwrap();
+        let part = format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+        call("POST").body(parts.as_bytes())
+    })
+}
+
+#[test]
+fn only_requests_that_need_lost_bytes_get_410() {
+    let mut server = start("region-loss-requests");
+    let (east, west) = (server.client_of("g1"), server.client_of("g2"));
+    east.create_bucket("films");
+    west.put("films", "lost", b"only in the west");
+    let uploads = ["async", "sync"].map(|mode| (mode, upload_in_both(&east, &west, mode)));
+    lose_the_west(&mut server);
+    let copy = Call::object("PUT", "films", "copy").header("x-amz-copy-source", "/films/lost");
+    let statuses = uploads.map(|(mode, [intact, lost])| {
+        server.admin_does(&[
+            "policy",
+            "update",
+            "default",
+            "--region-copy",
+            "us-east-1",
+            "--commit",
+            mode,
+        ]);
+        [&copy, &lost, &intact].map(|call| east.send(call).status)
+    });
+    assert_eq!(statuses, [[410, 410, 200]; 2]);
+    for key in ["async", "sync"] {
+        assert_eq!(east.get("films", key).body, b"1");
+    }
+}
