@@ -139,6 +139,9 @@ pub struct ForgottenView {
     pub blobs: u64,
     /// Those of them that no other region has.
     pub lost: u64,
+    /// On the last page: all objects or parts that are lost with the region, including those of earlier requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_lost: Option<u64>,
     /// The value of `after` for the next page; `null` when the region is forgotten.
     pub next: Option<String>,
 }
@@ -635,8 +638,13 @@ async fn forget(admin: &Admin, call: &Call<api::ForgetRegion>) -> Reply<Forgotte
         // A new region of this name must not inherit the outage.
         admin.metadata.region_up(&region).await?;
     }
-    let forgotten = admin.metadata.forget_region(region, after).await?;
+    let forgotten = admin.metadata.forget_region(region.clone(), after).await?;
+    let total_lost = match forgotten.next {
+        Some(_) => None,
+        None => Some(admin.metadata.count_lost_blobs(&region).await?),
+    };
     Ok(ForgottenView {
+        total_lost,
         blobs: forgotten.blobs,
         lost: forgotten.lost,
         next: forgotten.next.map(|blob| blob.to_string()),

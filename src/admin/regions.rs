@@ -96,9 +96,15 @@ struct PlanOfBucket {
 /// What `region forget` has done, for programs.
 #[derive(Debug, Default, Serialize)]
 struct Forgotten {
+    /// In this run.
     blobs: u64,
+    /// In this run and in earlier ones.
     lost: u64,
+    /// The beginning of `replication lost`.
+    versions: Vec<PendingVersionView>,
 }
+
+const LOSSES_SHOWN: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReplicationCommand {
@@ -308,32 +314,27 @@ impl Admin {
         let progress = Progress::start(self.json, "forgetting objects and parts");
         let mut all = Forgotten::default();
         let mut forget = api::ForgetRegion::new(&name);
-        loop {
+        let total_lost = loop {
             let part = self.fetch(forget.request()).await?;
             all.blobs += part.blobs;
             all.lost += part.lost;
             progress.set(Position::new("forgetting objects and parts", all.blobs, 0));
             match part.next {
                 Some(next) => forget.after = Some(next),
-                None => break,
+                None => break part.total_lost,
             }
-        }
+        };
+        // An older worker counts only the losses of this run.
+        let is_total = total_lost.is_some();
+        all.lost = all.lost.max(total_lost.unwrap_or(0));
         progress.stop();
-        self.print_value(&all, |all| {
-            let Forgotten { blobs, lost } = all;
-            let what_now = match lost {
-                0 => "no object was lost",
-                _ => {
-                    "`holdfast admin replication lost` lists the objects, except those that only history \
-                     or a fork holds. Restore their previous versions with `holdfast admin replication \
-                     restore` or `holdfast admin snapshot restore BUCKET --newest-in REGION`, or upload \
-                     them again"
-                }
-            };
-            format!(
-                "removed region {name}: it had {blobs} objects or parts, of which {lost} had no other copy; {what_now}\n"
-            )
-        })
+        if all.lost > 0 || !is_total {
+            // The region is gone even if this key may not list the losses.
+            let first = api::ListLostVersions::new().limit(Some(LOSSES_SHOWN));
+            let page = self.fetch(first.request()).await;
+            all.versions = page.map(|it| it.versions).unwrap_or_default();
+        }
+        self.print_value(&all, |all| forgotten(&name, all, is_total))
     }
 
     /// For people page by page, as they come: there may be many. For programs as one list.
@@ -365,6 +366,26 @@ impl Admin {
             (false, _) => Ok(()),
         }
     }
+}
+
+fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
+    let Forgotten {
+        blobs,
+        lost,
+        versions,
+    } = all;
+    let removed = format!("removed region {region} ({blobs} objects or parts in this run)");
+    if *lost == 0 && is_total {
+        return format!("{removed}: no existing object lost data with it\n");
+    }
+    let at_least = if is_total { "" } else { "at least " };
+    format!(
+        "{removed}: {at_least}{lost} objects or parts had no other copy\n{}\
+         `holdfast admin replication lost` lists all lost objects, except those that only history or a fork \
+         holds. Restore their previous versions with `holdfast admin replication restore` or `holdfast admin \
+         snapshot restore BUCKET --newest-in REGION`, or upload them again\n",
+        pending(versions)
+    )
 }
 
 fn regions(view: &RegionsView) -> String {

@@ -190,6 +190,15 @@ impl Metadata {
         self.setting(&forgotten_setting(region)).await
     }
 
+    /// How many blobs were lost with `region` and have not been swept since.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn count_lost_blobs(&self, region: &Region) -> Result<u64> {
+        query!(self.reader, regions::count_lost_blobs(region))
+    }
+
     /// How many versions have lost bytes with a region.
     ///
     /// # Errors

@@ -231,6 +231,15 @@ fn listed(row: &Row) -> Result<PendingVersion, MetadataError> {
     })
 }
 
+pub(crate) async fn count_lost_blobs(
+    tx: &mut Tx<'_>,
+    region: &Region,
+) -> Result<u64, MetadataError> {
+    let sql = "SELECT COUNT(*) FROM lost_blobs WHERE region = $1";
+    let row = tx.fetch_one(sql, values![region.as_str()]).await?;
+    row.map_or(Ok(0), |row| row.number(0))
+}
+
 /// Versions that have lost bytes with a region, each once, by their first lost blob, behind one of these.
 pub(crate) async fn lost(
     tx: &mut Tx<'_>,

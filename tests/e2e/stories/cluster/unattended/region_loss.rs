@@ -66,3 +66,25 @@ fn only_requests_that_need_lost_bytes_get_410() {
         assert_eq!(east.get("films", key).body, b"1");
     }
 }
+
+#[test]
+fn a_repeated_forget_lists_the_losses() {
+    let mut server = start("region-loss-repeated");
+    let west = server.client_of("g2");
+    west.create_bucket("films");
+    for key in ["one", "two"] {
+        west.put("films", key, b"only in the west");
+    }
+    lose_the_west(&mut server);
+    let output = server.admin_does(&FORGET);
+    for text in [
+        "2 objects or parts had no other copy",
+        "films/one",
+        "films/two",
+    ] {
+        assert!(output.contains(text), "{output}");
+    }
+    let output = server.admin_json(&FORGET);
+    assert_eq!(output["lost"], 2, "{output}");
+    assert_eq!(output["versions"].as_array().unwrap().len(), 2);
+}
