@@ -95,6 +95,7 @@ pub enum Code {
     DatabaseServerOffline,
     DatabaseStandbyBehind,
     DatabaseSettings,
+    DatabaseInOneRegion,
     MetadataUnavailable,
     MetadataReadOnly,
     JournalDegraded,

@@ -2,6 +2,7 @@
 
 mod backlog_totals;
 pub mod demand;
+pub mod metadata_loss;
 pub mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,8 +12,8 @@ use holdfast_storage_node::disk::Space;
 use holdfast_types::DriveState;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cluster::node_statuses;
 pub use self::cluster::{DatabaseRole, DatabaseStatus, NodeStatus, ProcessStatus, RegionStatus};
+pub(crate) use self::cluster::{database_status, node_statuses};
 use crate::clock::ClockView;
 use crate::drives::DriveView;
 use crate::endpoint::endpoints;

@@ -21,6 +21,7 @@ use crate::drives::DriveView;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::placement::{can_write, shortfall};
+use crate::regions::metadata_loss::{MetadataCopies, MetadataLossView};
 use crate::route::{Call, Reply, page_limit};
 use crate::status::node_statuses;
 use crate::{Admin, api};
@@ -58,6 +59,9 @@ pub struct TopologyView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LossView {
+    /// The effect on the metadata. The other fields assume that it survives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<MetadataLossView>,
     /// The drives that would be lost.
     pub drives: u64,
     /// The other drives of the region that are offline now.
@@ -189,6 +193,7 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
         .iter()
         .filter(|it| can_write(it, &region, &drives) || it.name == crate::DEFAULT_POLICY);
     Ok(LossView {
+        metadata: Some(MetadataCopies::read(admin).await?.local_loss()),
         drives: lost.len() as u64,
         offline_drives: left.iter().filter(|it| !it.state.readable()).count() as u64,
         writes: writable

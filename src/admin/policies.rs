@@ -532,8 +532,9 @@ fn policy(policy: &PolicyView) -> String {
 }
 
 fn check(view: &PolicyCheckView) -> String {
+    let metadata = super::regions::describe_metadata(&view.metadata);
     let mut text = format!(
-        "policy {} (generation {}), on {} drives, of which {} accept writes\n",
+        "{metadata}policy {} (generation {}), on {} drives, of which {} accept writes\n",
         view.policy, view.generation, view.drives, view.drives_online
     );
     for layout in &view.layouts {

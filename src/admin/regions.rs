@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use holdfast_admin::api;
 use holdfast_admin::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin::regions::metadata_loss::{DatabaseEffect, MetadataLossView};
 use holdfast_admin::regions::outage::OutageView;
 use holdfast_admin::regions::{
     AddRegion, AloneVersionView, BucketRegions, PendingVersionView, PendingView, RegionsView,
@@ -30,7 +31,7 @@ pub(crate) enum RegionCommand {
     Add(RegionArgs),
     /// Remove a region that never had drives.
     Remove(RegionArgs),
-    /// Show which objects would be lost if a region were destroyed now, and which writes would fail.
+    /// Show what would happen to the metadata, the objects and new writes if a region were destroyed now.
     Plan(PlanArgs),
     /// Declare a region down, and choose for each bucket whether writes continue without it.
     Down(outage::DownArgs),
@@ -249,7 +250,11 @@ impl Admin {
             .map(outage::describe_takeover)
             .unwrap_or_default();
         self.print_value(&plan, |plan| {
-            planned(plan) + &offline_warning(plan) + &takeover
+            let metadata = plan.outage.as_ref().map(|it| it.metadata.as_slice());
+            describe_metadata(metadata.unwrap_or_default())
+                + &planned(plan)
+                + &offline_warning(plan)
+                + &takeover
         })
     }
 
@@ -422,10 +427,28 @@ fn regions(view: &RegionsView) -> String {
 /// The version id under which the admin API lists a version that only history holds.
 const IN_HISTORY: &str = "in-history";
 
+/// The first lines of a report on losses.
+pub(super) fn describe_metadata(losses: &[MetadataLossView]) -> String {
+    let mut text = String::new();
+    for loss in losses {
+        let _infallible = writeln!(text, "metadata: {}", loss.summary);
+    }
+    if losses.is_empty() {
+        text +=
+            "metadata: the database's location is unknown, because the server did not report it\n";
+    } else if losses
+        .iter()
+        .all(|it| it.database == DatabaseEffect::Survives)
+    {
+        return text;
+    }
+    text + "\nprovided that the database is available:\n"
+}
+
 fn planned(plan: &Plan) -> String {
     if plan.buckets.is_empty() {
         return format!(
-            "nothing would be lost with region {}: all {} objects are stored in another region\n",
+            "no object data would be lost with region {}: all {} objects are stored in another region\n",
             plan.region, plan.looked_at
         );
     }

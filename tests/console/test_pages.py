@@ -141,8 +141,8 @@ def test_the_backlog_and_the_cost_of_each_loss_are_shown(store, tab, bucket):
 
     tab.open("topology")
     for unit, texts in [
-        ("Zone a", ["No object would be lost", "Writes would stop"]),
-        ("Region us-east-1", ["would be lost", f"{bucket}/<pending>"]),
+        ("Zone a", ["zones and machines of the database's servers", "No object would be lost", "Writes would stop"]),
+        ("Region us-east-1", ["The database may be lost with region us-east-1", "would be lost", f"{bucket}/<pending>"]),
         ("Region west", ["No object would be lost"]),
         ("Node n4", ["No object would be lost", "Writes would stop"]),
     ]:

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Severity::{Critical, Info, Warning};
 use super::{Code, Facts, Finding, Subject, listed};
+use crate::regions::metadata_loss::is_stretched;
 use crate::status::DatabaseRole;
 use crate::units::{bytes, count};
 
@@ -68,7 +69,34 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         }
     }
     findings.extend(lost_versions(facts));
+    findings.extend(database_in_one_region(facts));
     findings
+}
+
+/// Checks only the configuration: a server that is offline has a finding of its own.
+fn database_in_one_region(facts: &Facts) -> Option<Finding> {
+    let (servers, first) = (facts.database_statuses(), facts.drives.first()?);
+    if is_stretched(&servers) || facts.drives.iter().all(|it| it.region == first.region) {
+        return None;
+    }
+    let region = servers.first()?.region.as_ref();
+    let cause = match region {
+        Some(region) => {
+            format!("all database servers in `[metadata] servers` are in region {region}")
+        }
+        None => {
+            "one region may hold the whole database: `[metadata] servers` is not set".to_owned()
+        }
+    };
+    let finding = Finding::new(
+        Warning,
+        Code::DatabaseInOneRegion,
+        cause,
+        "The loss of that region would stop all regions until the metadata is recovered, and lose the latest writes.",
+        "Run a PostgreSQL standby in another region, and list all servers in `[metadata] servers` on every gateway \
+         and worker. `holdfast admin region plan REGION` shows what could be recovered now.",
+    );
+    Some(finding.about(region.map(Subject::region).unwrap_or_default()))
 }
 
 fn offline(facts: &Facts, region: &Region) -> Finding {

@@ -14,6 +14,7 @@ use holdfast_types::{Drive, DriveClass, DriveState, FailureDomain, Layout, Schem
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
+use crate::regions::metadata_loss::{MetadataCopies, MetadataLossView};
 use crate::route::{Call, Reply};
 use crate::{Admin, api};
 
@@ -21,6 +22,9 @@ use crate::{Admin, api};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PolicyCheckView {
+    /// The effect on the metadata of a loss within a region, then of the loss of each of several regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub metadata: Vec<MetadataLossView>,
     /// The policy.
     pub policy: String,
     /// Its generation.
@@ -135,7 +139,12 @@ pub(super) async fn check(
 ) -> Reply<PolicyCheckView> {
     let inputs = inputs(&call.params)?;
     let policy = admin.policy(&call.params.policy).await?;
-    Ok(admin.check_policy(&policy, &inputs).await)
+    let (copies, regions) = (MetadataCopies::read(admin).await?, admin.regions().await?);
+    let mut metadata = vec![copies.local_loss()];
+    if regions.len() > 1 {
+        metadata.extend(regions.iter().map(|it| copies.region_loss(it)));
+    }
+    Ok(admin.check_policy(&policy, &inputs, metadata).await)
 }
 
 fn inputs(query: &api::CheckStoragePolicy) -> Result<CheckInputs, AdminError> {
@@ -164,7 +173,12 @@ fn inputs(query: &api::CheckStoragePolicy) -> Result<CheckInputs, AdminError> {
 }
 
 impl Admin {
-    async fn check_policy(&self, policy: &Policy, given: &CheckInputs) -> PolicyCheckView {
+    async fn check_policy(
+        &self,
+        policy: &Policy,
+        given: &CheckInputs,
+        metadata: Vec<MetadataLossView>,
+    ) -> PolicyCheckView {
         let mut drives = self.drives_now().await;
         let schemes = policy.schemes_in(&self.facts.region);
         let measured = self.upkeep.repair().bytes_per_second;
@@ -181,6 +195,7 @@ impl Admin {
         drives.retain(|drive| schemes.iter().any(|scheme| scheme.pool.admits(drive)));
         let online = |drive: &&Drive| drive.state == DriveState::Online;
         PolicyCheckView {
+            metadata,
             policy: policy.name.clone(),
             generation: policy.generation,
             drives_online: drives.iter().filter(online).count(),

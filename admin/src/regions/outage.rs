@@ -9,6 +9,7 @@ use holdfast_replication::Terms;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
+use super::metadata_loss::{MetadataCopies, MetadataLossView};
 use super::named;
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
@@ -31,6 +32,9 @@ endpoints! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OutageView {
+    /// The effect of its loss on the metadata. Only in the response to a GET.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<MetadataLossView>,
     /// Since when it is declared down.
     pub down_since_ms: Option<u64>,
     /// The buckets whose writes may wait for it.
@@ -65,7 +69,12 @@ pub struct RegionDown {
 }
 
 async fn show(admin: &Admin, call: &Call<api::GetRegionOutage>) -> Reply<OutageView> {
-    outage(admin, known(admin, &call.params.name).await?).await
+    let region = known(admin, &call.params.name).await?;
+    let metadata = Some(MetadataCopies::read(admin).await?.region_loss(&region));
+    Ok(OutageView {
+        metadata,
+        ..outage(admin, region).await?
+    })
 }
 
 async fn outage(admin: &Admin, region: Region) -> Reply<OutageView> {
@@ -84,6 +93,7 @@ async fn outage(admin: &Admin, region: Region) -> Reply<OutageView> {
     }
     let down = admin.metadata.regions_down().await?;
     Ok(OutageView {
+        metadata: None,
         down_since_ms: down.iter().find(|it| it.0 == region).map(|it| it.1),
         buckets,
         has_database_leader: admin.metadata.leader_region().map(|it| it == region),

@@ -1,6 +1,6 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
 
-use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 use holdfast_remote::RemoteStore;
 use holdfast_types::{Drive, Region};
@@ -161,6 +161,16 @@ impl Facts {
         all
     }
 
+    /// The last heartbeats of the running processes, one for each role.
+    pub(crate) fn online_processes(&self) -> Vec<&ClusterProcess> {
+        let rows = || self.records.iter().flat_map(|it| &it.processes);
+        rows()
+            .filter(|row| row.seen_ms_ago <= HEARTBEAT_LIMIT_MS)
+            .filter(|row| !rows().any(|new| replaces(new, row)))
+            .map(|row| &row.process)
+            .collect()
+    }
+
     pub(crate) fn database_statuses(&self) -> Vec<DatabaseStatus> {
         let statuses = |probe: &DatabaseProbe| {
             let servers = probe.servers.iter();
@@ -199,7 +209,7 @@ fn replaces(new: &SeenProcess, old: &SeenProcess) -> bool {
         && (!is_loopback || host(new) == host(old))
 }
 
-fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> DatabaseStatus {
+pub(crate) fn database_status(server: &ServerProbe, probe: &DatabaseProbe) -> DatabaseStatus {
     let leader = probe.servers.iter().find_map(|it| match &it.state {
         ServerState::Leader {
             position, standbys, ..

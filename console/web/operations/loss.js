@@ -9,6 +9,11 @@ import { button, commands, errorNotice, later, notice, objectLink, prose } from 
 const LISTED = 100;
 /** Pages of versions that are checked before the user is asked whether to continue. */
 const FIRST_PAGES = 10;
+const DATABASE_EFFECTS = {
+  survives: ["good", "The database would survive"],
+  stops: ["critical", "The database would stop"],
+  lost: ["critical", "The database would be lost"],
+};
 
 export function lossOf({ region, zone, node, id }) {
   const isRegion = !zone && !id;
@@ -17,21 +22,36 @@ export function lossOf({ region, zone, node, id }) {
     "section.stack.loss",
     { "aria-label": "If it is lost" },
     h("div.card-header", h("h3", "If it is lost"), h("small.muted", `as of ${clock(now())}`)),
-    isRegion
-      ? [
-        regionObjects(region),
-        may("GetRegionOutage") && later(() => admin("GET", `regions/${region}/outage`), regionWrites),
-      ]
-      : later(
-        () => admin("GET", "topology/loss", { query: id ? { region, drive: id } : { region, zone, node } }),
-        (loss) => [data(loss), writes(loss), assumptions(loss, id)],
-      ),
+    isRegion ? regionLoss(region) : localLoss(id ? { region, drive: id } : { region, zone, node }),
     commands(
       isRegion
         ? { "Objects that only this region has": holdfast("region", "plan", region) }
         : { "Failures that a policy survives": holdfast("policy", "check", "default") },
     ),
   );
+}
+
+function regionLoss(region) {
+  if (!may("GetRegionOutage")) return [metadata(), regionObjects(region)];
+  return later(
+    () => admin("GET", `regions/${region}/outage`),
+    (outage) => [metadata(outage.metadata), regionObjects(region), ...regionWrites(outage)],
+  );
+}
+
+function localLoss(query) {
+  return later(
+    () => admin("GET", "topology/loss", { query }),
+    (loss) => [metadata(loss.metadata), data(loss), writes(loss), assumptions(loss, query.drive)],
+  );
+}
+
+/** An older worker reports no `loss`. */
+function metadata(loss) {
+  const unknown = [loss?.region === null ? "info" : "warning", "The effect on the database is unknown"];
+  const [tone, title] = DATABASE_EFFECTS[loss?.database] ?? unknown;
+  const caveat = tone !== "good" && "The results below assume that the database is available.";
+  return notice(tone, title, loss && prose(`${loss.summary}.`), caveat);
 }
 
 function objectList(versions) {

@@ -161,6 +161,7 @@ mod tests {
                 writes: Outage::Stop,
             };
             describe(&OutageView {
+                metadata: None,
                 down_since_ms: None,
                 buckets: buckets.iter().map(promise).collect(),
                 has_database_leader: None,

@@ -127,7 +127,8 @@ fn a_write_that_two_regions_were_promised_is_in_both_or_nowhere() {
     east.put("notes", "still taken", &body);
     // On a busy machine the first status may be computed from the policies as they were last read.
     let finding = eventually("the finding names the blocked policy", || {
-        let finding = await_findings(server.admin, &["region-offline"])["findings"][0].clone();
+        let codes = ["region-offline", "database-in-one-region"];
+        let finding = await_findings(server.admin, &codes)["findings"][0].clone();
         match finding["risk"]
             .to_string()
             .contains("Blocked: policy video")

@@ -6,6 +6,7 @@ use crate::stories::cluster::regions::start;
 use crate::support::admin;
 use crate::support::client::{Call, Client};
 use crate::support::cluster::{Process, WEST};
+use crate::support::findings::await_findings;
 use crate::support::server::Server;
 use crate::support::xml::Element;
 
@@ -87,4 +88,23 @@ fn a_repeated_forget_lists_the_losses() {
     let output = server.admin_json(&FORGET);
     assert_eq!(output["lost"], 2, "{output}");
     assert_eq!(output["versions"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn reports_begin_with_a_database_that_one_region_may_hold() {
+    let mut server = start("region-loss-database");
+    let plan = ["region", "plan", "us-east-1"];
+    for command in [plan, ["policy", "check", "default"]] {
+        let output = server.admin_does(&command);
+        assert!(output.starts_with("metadata: "), "{output}");
+        assert!(
+            output.contains("may be lost with region us-east-1: its location is unknown"),
+            "{output}"
+        );
+        assert!(!output.contains("nothing would be lost"), "{output}");
+    }
+    await_findings(server.admin, &["database-in-one-region"]);
+    server.wait_until("the plan offers the west's journal", DEADLINE, |server| {
+        server.admin_does(&plan).contains("from the drives of west")
+    });
 }

@@ -1,0 +1,307 @@
+//! What a loss does to the metadata, without which no object can be read. Every report on a loss begins with this.
+//!
+//! Only `[metadata] servers` says where a database server is, and only by region. Everything else is reported as unknown.
+
+use std::collections::BTreeSet;
+
+use holdfast_metadata::{DatabaseProbe, ServerState};
+use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
+
+use crate::Admin;
+use crate::error::AdminError;
+use crate::findings::{QUERY_LIMIT, RegionState};
+use crate::status::{DatabaseRole, DatabaseStatus, database_status};
+use crate::units::{count, duration};
+
+/// The effect of a loss on the metadata.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MetadataLossView {
+    /// The lost region; `null` for a drive, node or zone.
+    pub region: Option<String>,
+    /// The effect on the database.
+    pub database: DatabaseEffect,
+    /// The age of the newest complete journal of PostgreSQL on the drives outside `region`; `null` without one.
+    pub recovery_point_age_ms: Option<u64>,
+    /// The same in words.
+    pub summary: String,
+}
+
+/// The effect of a loss on the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum DatabaseEffect {
+    /// Enough servers remain for a leader and its synchronous standbys.
+    Survives,
+    /// A server remains, but too few to confirm commits.
+    Stops,
+    /// No working server remains.
+    Lost,
+    /// The location or the state of its servers is unknown.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Where the metadata is now.
+pub(crate) struct MetadataCopies {
+    /// `None` with SQLite.
+    probe: Option<DatabaseProbe>,
+    /// The region of this process.
+    here: Region,
+    /// Copies in these regions don't count, because they are declared down.
+    down: Vec<Region>,
+    /// The age in ms of the complete journal of PostgreSQL in each region that can be read.
+    journals: Vec<(Region, u64)>,
+    sqlite_journal_drives: usize,
+}
+
+impl MetadataCopies {
+    pub(crate) async fn read(admin: &Admin) -> Result<Self, AdminError> {
+        let metadata = &admin.metadata;
+        let probe = metadata.probe_database(QUERY_LIMIT).await;
+        let down = metadata.regions_down().await?;
+        let mut points = metadata.recovery_points().await?;
+        let drives = admin.drives_of_all_regions();
+        points.retain(|it| {
+            matches!(
+                RegionState::of(&it.region, &drives),
+                RegionState::Online | RegionState::Degraded
+            )
+        });
+        Ok(Self {
+            probe,
+            here: admin.facts.region.clone(),
+            down: down.into_iter().map(|it| it.0).collect(),
+            journals: points
+                .into_iter()
+                .filter_map(|it| Some((it.region, it.age_ms?)))
+                .collect(),
+            sqlite_journal_drives: metadata.journal_status().map_or(0, |it| it.holders.len()),
+        })
+    }
+
+    /// The loss of any drive, node or zone.
+    pub(crate) fn local_loss(&self) -> MetadataLossView {
+        let age_ms = self.newest_journal(None).map(|it| it.1);
+        let summary = match &self.probe {
+            None => format!(
+                "the database is a file on this machine, and which drives share its disk is unknown. Its journal is on {}",
+                count(self.sqlite_journal_drives as u64, "drive")
+            ),
+            Some(probe) => format!(
+                "the zones and machines of the database's servers ({}) are unknown. {}",
+                names(&statuses(probe)),
+                age_ms.map_or_else(
+                    || "The drives hold no complete journal of it".to_owned(),
+                    |ms| format!(
+                        "The drives hold a journal of it as of {} ago",
+                        duration(ms.div_ceil(1000))
+                    )
+                )
+            ),
+        };
+        MetadataLossView {
+            region: None,
+            database: DatabaseEffect::Unknown,
+            recovery_point_age_ms: age_ms,
+            summary,
+        }
+    }
+
+    pub(crate) fn region_loss(&self, lost: &Region) -> MetadataLossView {
+        let (database, mut summary) = match &self.probe {
+            Some(probe) => self.effect_on_servers(probe, lost),
+            None if *lost == self.here => (
+                DatabaseEffect::Lost,
+                format!("the database would be lost with region {lost}"),
+            ),
+            None => (
+                DatabaseEffect::Survives,
+                format!("the database is in region {}", self.here),
+            ),
+        };
+        let journal = self.newest_journal(Some(lost));
+        if matches!(database, DatabaseEffect::Lost | DatabaseEffect::Unknown) {
+            summary += &match journal {
+                Some((region, age_ms)) => format!(
+                    ". Without it, all requests fail until you rebuild it from the drives of {region} with `holdfast \
+                     admin metadata recover-backup`, and the changes of the last {} may be lost",
+                    duration(age_ms.div_ceil(1000))
+                ),
+                None => ". Without it, ALL objects are lost unless you have a metadata backup elsewhere: no remaining \
+                         region's drives hold a complete journal".to_owned(),
+            };
+        }
+        MetadataLossView {
+            region: Some(lost.to_string()),
+            database,
+            recovery_point_age_ms: journal.map(|it| it.1),
+            summary,
+        }
+    }
+
+    fn newest_journal(&self, lost: Option<&Region>) -> Option<&(Region, u64)> {
+        let left = self
+            .journals
+            .iter()
+            .filter(|it| Some(&it.0) != lost && !self.down.contains(&it.0));
+        left.min_by_key(|it| it.1)
+    }
+
+    fn effect_on_servers(&self, probe: &DatabaseProbe, lost: &Region) -> (DatabaseEffect, String) {
+        let unknown = |cause: &str| {
+            (
+                DatabaseEffect::Unknown,
+                format!("the database may be lost with region {lost}: {cause}"),
+            )
+        };
+        let mut servers = statuses(probe);
+        if servers.iter().any(|it| it.region.is_none()) {
+            return unknown("its location is unknown, because `[metadata] servers` is not set");
+        }
+        let leader = probe.servers.iter().find_map(|it| match &it.state {
+            ServerState::Leader {
+                standbys,
+                standbys_needed,
+                ..
+            } => Some((standbys, *standbys_needed)),
+            _ => None,
+        });
+        let Some((standbys, needed)) = leader else {
+            return unknown("the state of its servers is unknown, because no leader responded");
+        };
+        let unlisted = standbys
+            .iter()
+            .find(|name| !servers.iter().any(|it| it.name.eq_ignore_ascii_case(name)));
+        let was_stretched = is_stretched(&servers);
+        servers.retain(|server| {
+            let mut gone = self.down.iter().chain([lost]);
+            matches!(server.role, DatabaseRole::Leader | DatabaseRole::Standby)
+                && gone.all(|it| server.region.as_deref() != Some(it.as_str()))
+        });
+        let survives = format!(
+            "the database would survive the loss of region {lost} on {}",
+            names(&servers)
+        );
+        // With servers in several regions, a commit must reach two of them.
+        let can_commit = servers.len() > needed.max(usize::from(probe.needs_standby))
+            && is_stretched(&servers) == was_stretched;
+        match (servers.is_empty(), unlisted) {
+            (true, Some(name)) => unknown(&format!(
+                "the location of standby {name} is unknown, because `[metadata] servers` omits it"
+            )),
+            (true, None) => (
+                DatabaseEffect::Lost,
+                format!(
+                    "the database would be lost with region {lost}: no remaining region has a working server"
+                ),
+            ),
+            (false, _) if can_commit => (DatabaseEffect::Survives, survives),
+            (false, _) => (
+                DatabaseEffect::Stops,
+                format!(
+                    "{survives}, but writes and strong reads would stop until a standby at another site confirms commits"
+                ),
+            ),
+        }
+    }
+}
+
+fn statuses(probe: &DatabaseProbe) -> Vec<DatabaseStatus> {
+    probe
+        .servers
+        .iter()
+        .map(|it| database_status(it, probe))
+        .collect()
+}
+
+/// Whether the servers are known to be in several regions.
+pub(crate) fn is_stretched(servers: &[DatabaseStatus]) -> bool {
+    let regions: BTreeSet<_> = servers.iter().map(|it| &it.region).collect();
+    regions.len() > 1
+}
+
+fn names(servers: &[DatabaseStatus]) -> String {
+    let names: Vec<&str> = servers.iter().map(|it| it.name.as_str()).collect();
+    names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_metadata::ServerProbe;
+
+    use super::DatabaseEffect::{Lost, Stops, Survives, Unknown};
+    use super::*;
+
+    fn region(name: &str) -> Region {
+        Region::parse(name).unwrap()
+    }
+
+    /// The regions of the servers, the leader first. `?` is unknown, `!` marks a disconnected standby, and `+` is a
+    /// standby that is not listed.
+    fn copies(servers: &str) -> MetadataCopies {
+        let server = |(index, word): (usize, &str)| ServerProbe {
+            name: format!("db{index}"),
+            address: String::new(),
+            region: Region::parse(word.trim_end_matches('!')).ok(),
+            is_in_url: true,
+            state: match index {
+                0 => ServerState::Leader {
+                    position: None,
+                    standbys: servers.matches('+').map(str::to_owned).collect(),
+                    standbys_needed: usize::from(servers.contains(' ')),
+                },
+                _ => ServerState::Standby {
+                    position: None,
+                    is_streaming: !word.ends_with('!'),
+                },
+            },
+        };
+        let listed = servers.split(' ').filter(|it| *it != "+");
+        MetadataCopies {
+            probe: Some(DatabaseProbe {
+                needs_standby: false,
+                servers: listed.enumerate().map(server).collect(),
+            }),
+            here: region("east"),
+            down: vec![region("down")],
+            journals: vec![(region("east"), 1000), (region("down"), 2000)],
+            sqlite_journal_drives: 0,
+        }
+    }
+
+    #[test]
+    fn only_working_servers_in_remaining_regions_count() {
+        for (servers, effect) in [
+            ("?", Unknown),
+            ("east +", Unknown),
+            ("east east", Lost),
+            ("east west!", Lost),
+            ("east down", Lost),
+            ("east west", Stops),
+            ("west west east", Stops),
+            ("east west witness!", Stops),
+            ("east west witness", Survives),
+            ("west", Survives),
+        ] {
+            assert_eq!(
+                copies(servers).region_loss(&region("east")).database,
+                effect,
+                "{servers}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_journal_in_a_remaining_region_is_offered() {
+        let mut copies = copies("east");
+        let loss = copies.region_loss(&region("east"));
+        assert!(loss.summary.contains("ALL objects are lost"), "{loss:?}");
+        copies.journals.push((region("west"), 3000));
+        let loss = copies.region_loss(&region("east"));
+        assert_eq!(loss.recovery_point_age_ms, Some(3000));
+        assert!(loss.summary.contains("drives of west"), "{loss:?}");
+    }
+}
