@@ -14,6 +14,7 @@ mod redundancy;
 mod regions;
 mod repair_timer;
 mod services;
+mod slow_drives;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -70,6 +71,8 @@ pub enum Code {
     DriveDraining,
     DriveConflict,
     DriveRolledBack,
+    DriveSlow,
+    NodeSlow,
     SpaceLow,
     WritesUnavailable,
     PolicyUnwritable,
@@ -226,6 +229,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     let has_database = Verdict::of(&findings) != Verdict::Critical;
     findings.extend(regions::findings(facts));
     findings.extend(storage::findings(facts));
+    findings.extend(slow_drives::findings(facts));
     findings.extend(redundancy::findings(facts, has_database));
     if has_database {
         findings.extend(processes::findings(facts));

@@ -400,6 +400,7 @@ mod tests {
                 reaches: Vec::new(),
                 audit_failure: None,
                 kms_failure: None,
+                storage: Default::default(),
                 master_keys: None,
             },
             seen_ms_ago,

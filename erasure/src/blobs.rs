@@ -1,9 +1,10 @@
 //! The data path's one door: what all puts, gets and rebuilds of a process share.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use holdfast_codec::Codec;
-use holdfast_types::{Drive, FragmentStore, ZoneTraffic};
+use holdfast_types::{Drive, DriveId, FragmentStore, ZoneTraffic};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ use crate::placement::KeptIndex;
 use crate::put::Others;
 use crate::put::SLOW_STRIPES_AT_ONCE;
 use crate::readers::Readers;
+use crate::slow_drives::SlowDrives;
 
 /// What may be decided about the data path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) downloads: DownloadLimits,
     pub(crate) slow_stripes: Semaphore,
     pub(crate) health: Health,
+    pub(crate) slow_drives: SlowDrives,
     pub(crate) drive_index: KeptIndex,
     pub(crate) counting: Counting,
     pub(crate) observer: Arc<dyn DebtObserver>,
@@ -122,6 +125,7 @@ impl Blobs {
             downloads: DownloadLimits::new(limit_bytes),
             slow_stripes: Semaphore::new(SLOW_STRIPES_AT_ONCE),
             health: Health::default(),
+            slow_drives: SlowDrives::default(),
             drive_index: KeptIndex::default(),
             counting: Counting::default(),
             observer,
@@ -219,6 +223,12 @@ impl Blobs {
     #[must_use]
     pub fn drives(&self) -> Vec<Drive> {
         self.shared.store.drives()
+    }
+
+    /// The drives that keep committing this process's writes late, and by how many milliseconds.
+    #[must_use]
+    pub fn slow_drives(&self) -> BTreeMap<DriveId, u64> {
+        self.shared.slow_drives.delays_ms()
     }
 
     /// What went between this process and the drives of each zone, for metrics.

@@ -32,6 +32,7 @@ mod reading;
 mod rebuild;
 pub mod room;
 mod run;
+mod slow_drives;
 mod spread;
 mod stripe;
 pub mod what_if;

@@ -19,6 +19,7 @@ use crate::quorum::{FragmentSet, WriteRule, write_quorum};
 
 mod groups;
 mod index;
+mod substitute;
 
 pub(crate) use groups::Group;
 pub(crate) use index::KeptIndex;

@@ -27,8 +27,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_types::{
-    BlobId, DriveId, FailureDomain, FragmentId, FragmentIndex, Generation, Layout, LayoutError,
-    Placement, Pool, Scheme,
+    BlobId, Drive, DriveId, FailureDomain, FragmentId, FragmentIndex, Generation, Layout,
+    LayoutError, Placement, Pool, Scheme,
 };
 use tokio::time::timeout;
 
@@ -286,7 +286,14 @@ impl Blobs {
         let drives = shared.store.known_drives();
         let index = shared.drive_index.of(&drives, &spec.pool);
         let avoid = |drive| shared.health.suspect(drive, Use::Write);
-        index.plan(&want, avoid, &shared.rng)
+        let mut plan = index.plan(&want, avoid, &shared.rng)?;
+        let planned = plan.chosen.iter().flatten().map(|drive| drive.id);
+        let slow = shared.slow_drives.to_avoid(planned);
+        if !slow.is_empty() {
+            let is_unwanted = |drive: &Drive| slow.contains(&drive.id) || avoid(drive.id);
+            plan.substitute(&drives, &want, is_unwanted, &shared.rng);
+        }
+        Ok(plan)
     }
 
     /// Chooses drives for a put that must name them before it writes: see [`Blobs::put_on`].

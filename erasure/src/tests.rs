@@ -24,6 +24,7 @@ mod pools;
 mod put;
 mod rebuild;
 mod slow_clients;
+mod slow_drives;
 mod zones;
 
 /// Remembers what it is told.

@@ -1,7 +1,9 @@
 //! What a cluster consists of beside its drives: storage nodes, and the processes that share the
 //! metadata.
 
-use holdfast_types::Region;
+use std::collections::BTreeMap;
+
+use holdfast_types::{DriveId, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -57,6 +59,17 @@ pub struct ClusterProcess {
     /// Why it recently could not get a key of SSE-KMS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_failure: Option<String>,
+    /// Empty before 0.12.0.
+    #[serde(default)]
+    pub storage: StorageReport,
+}
+
+/// Problems with drives and nodes, as one process sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageReport {
+    /// The drives that keep committing its writes late, and by how much.
+    pub slow_drives_ms: BTreeMap<DriveId, u64>,
 }
 
 /// Why a process can't write its audit log.

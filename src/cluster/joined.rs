@@ -7,9 +7,10 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::{AdminFacts, KeyPair};
+use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
-use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
+use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, StorageReport};
 use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
 };
@@ -113,8 +114,8 @@ pub(super) struct Joined {
     pub(super) worker_id: Option<Uuid>,
     /// The same of its gateway.
     pub(super) gateway_id: Option<Uuid>,
-    /// Once it is set, heartbeats report the failures of the audit log and the key service.
-    pub(super) reported: Arc<OnceLock<(AuditLog, RecentFailure)>>,
+    /// Once it is set, heartbeats report the failures of the audit log and the key service, and slow drives.
+    pub(super) reported: Arc<OnceLock<(AuditLog, RecentFailure, Blobs)>>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
@@ -169,6 +170,7 @@ impl Joined {
             reaches: Vec::new(),
             audit_failure: None,
             kms_failure: None,
+            storage: StorageReport::default(),
             master_keys: None,
         };
         let rows: Vec<ClusterProcess> = roles.iter().map(row).collect();
@@ -304,7 +306,7 @@ fn address_of(listener: SocketAddr, is_https: bool) -> String {
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
     rows: Vec<ClusterProcess>,
-    reported: Arc<OnceLock<(AuditLog, RecentFailure)>>,
+    reported: Arc<OnceLock<(AuditLog, RecentFailure, Blobs)>>,
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
@@ -319,7 +321,8 @@ impl Presence {
         for row in &mut self.rows {
             row.reaches.clone_from(&reaches);
             row.master_keys = Some(self.master_keys.names());
-            if let Some((audit, kms)) = self.reported.get() {
+            if let Some((audit, kms, blobs)) = self.reported.get() {
+                row.storage.slow_drives_ms = blobs.slow_drives();
                 (row.audit_failure, row.kms_failure) = (audit.failure(), kms.cause());
             }
             let in_use = self.metadata.announce(row.clone()).await?;

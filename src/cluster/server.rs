@@ -83,9 +83,10 @@ pub(super) async fn serve(
     let forgotten = ForgottenWatch::start(metadata, stop).await?;
     let (fragments, keyring) = (joined.nodes.fragments(), joined.master_keys.keyring());
     let gateway = Gateway::start(&joined.cluster, fragments, keyring, settings).await?;
-    joined
-        .reported
-        .get_or_init(|| (gateway.audit.clone(), gateway.operations.kms_failure()));
+    joined.reported.get_or_init(|| {
+        let kms_failure = gateway.operations.kms_failure();
+        (gateway.audit.clone(), kms_failure, gateway.blobs.clone())
+    });
     let (mut clock_watch, mut worker) = (None, None);
     if joined.worker_id.is_some() {
         // Before the worker deletes anything: it records from when on the clock is trusted.

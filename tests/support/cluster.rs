@@ -468,6 +468,11 @@ impl Process {
         self.is_west
     }
 
+    /// The link to a node, in a cluster that has links.
+    pub fn link(&self) -> &Link {
+        self.link.as_ref().expect("it is reached by a link")
+    }
+
     /// Where others reach a node.
     fn address(&self) -> SocketAddr {
         self.link.as_ref().map_or(self.listen, |link| link.listen)

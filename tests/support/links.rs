@@ -38,6 +38,7 @@ pub struct Link {
     /// For whom it is cut.
     cuts: Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
+    answer_delay: Arc<Mutex<Duration>>,
 }
 
 /// A Sync message of PostgreSQL's protocol.
@@ -51,14 +52,16 @@ impl Link {
             listen: listener.local_addr().expect("it has an address"),
             cuts: Arc::default(),
             round_trips: Arc::default(),
+            answer_delay: Arc::default(),
         };
         let (listen, cuts, end) = (link.listen, link.cuts.clone(), Arc::new(end));
-        let count = link.round_trips.clone();
+        let (count, delay) = (link.round_trips.clone(), link.answer_delay.clone());
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
                 // Finding its opener takes long on a busy machine, and must not delay the next connection.
                 let (end, cuts, count) = (end.clone(), cuts.clone(), count.clone());
-                thread::spawn(move || pass(from, &end, listen, &cuts, count));
+                let delay = delay.clone();
+                thread::spawn(move || pass(from, &end, listen, &cuts, count, delay));
             }
         });
         link
@@ -75,8 +78,14 @@ impl Link {
         self.cuts.lock().unwrap().push((pid, cut));
     }
 
+    /// Delays each piece of every response, until the link is healed.
+    pub fn delay_answers(&self, delay: Duration) {
+        *self.answer_delay.lock().unwrap() = delay;
+    }
+
     /// Makes it whole for everybody.
     pub fn heal(&self) {
+        self.delay_answers(Duration::ZERO);
         self.cuts.lock().unwrap().clear();
     }
 }
@@ -113,6 +122,7 @@ fn pass(
     listen: SocketAddr,
     cuts: &Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
+    delay: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
     from.set_nodelay(true)?;
     let opener = opener(from.peer_addr()?.port(), listen.port());
@@ -120,9 +130,16 @@ fn pass(
         End::Tcp(address) => {
             let to = TcpStream::connect(address)?;
             to.set_nodelay(true)?;
-            join(from, to, opener, cuts, round_trips)
+            join(from, to, opener, cuts, round_trips, delay)
         }
-        End::Unix(path) => join(from, UnixStream::connect(path)?, opener, cuts, round_trips),
+        End::Unix(path) => join(
+            from,
+            UnixStream::connect(path)?,
+            opener,
+            cuts,
+            round_trips,
+            delay,
+        ),
     }
 }
 
@@ -132,6 +149,7 @@ fn join(
     opener: Option<u32>,
     cuts: &Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
+    delay: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
     let holds = |kinds: &'static [Cut]| {
         let cuts = cuts.clone();
@@ -148,7 +166,11 @@ fn join(
     };
     thread::spawn(move || copy(requests.0, requests.1, held, count));
     let held = holds(&[Cut::Everything, Cut::Answers]);
-    thread::spawn(move || copy(answers.0, answers.1, held, |_| ()));
+    let wait = move |_: &[u8]| {
+        let delay = *delay.lock().unwrap();
+        thread::sleep(delay);
+    };
+    thread::spawn(move || copy(answers.0, answers.1, held, wait));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! The snapshot that findings are computed from. Gathering it takes at most [`QUERY_LIMIT`], whatever hangs.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +97,8 @@ pub(crate) struct Background {
     pub(crate) blocked_fragments: u64,
     pub(crate) wrong_parity: u64,
     pub(crate) damaged_writes: u64,
+    /// The drives that delay this process's writes, and by how much.
+    pub(crate) slow_drives_ms: BTreeMap<DriveId, u64>,
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
@@ -274,6 +276,7 @@ impl Admin {
             zone_gone_seconds: sources.zone_gone_seconds,
             blocked_fragments: self.upkeep.repair.status().blocked,
             wrong_parity: self.metrics.parity.borrow().wrong,
+            slow_drives_ms: self.metrics.blobs.slow_drives(),
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
             history,

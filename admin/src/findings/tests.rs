@@ -165,6 +165,7 @@ impl Facts {
             admin_address: format!("http://{host}:9001"),
             region: Some(region(in_region)),
             reaches: Vec::new(),
+            storage: Default::default(),
             audit_failure: None,
             kms_failure: None,
             master_keys: None,

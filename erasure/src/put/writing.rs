@@ -18,6 +18,7 @@ use crate::health::Use;
 use crate::location::fragment_index;
 use crate::placement::Plan;
 use crate::quorum::{FragmentSet, WriteRule};
+use crate::slow_drives::CommitTime;
 use crate::writer::{Attempt, FragmentWrite, Message};
 
 mod outcome;
@@ -350,6 +351,7 @@ impl<'a> Writing<'a> {
         let mut patience = std::pin::pin!(sleep(COMMIT_PATIENCE));
         let (mut enough, mut is_last_wait) = (false, false);
         let replay = self.replay.take();
+        let mut times = Vec::with_capacity(self.fragments.len());
         loop {
             if let Some(sent) = &replay {
                 for index in self.replace_lost(sent) {
@@ -364,7 +366,8 @@ impl<'a> Writing<'a> {
                     && let Fragment::Open(write, _) =
                         std::mem::replace(&mut self.fragments[index], Fragment::Committing(drive))
                 {
-                    commits.push(async move { (index, drive, write.outcome().await) });
+                    let began = Instant::now();
+                    commits.push(async move { (index, drive, began, write.outcome().await) });
                 }
             }
             if !enough && self.rule.met_by(self.durable()) {
@@ -376,11 +379,12 @@ impl<'a> Writing<'a> {
             tokio::select! {
                 biased;
                 outcome = commits.next() => match outcome {
-                    Some((index, drive, Ok(()))) => {
+                    Some((index, drive, began, Ok(()))) => {
+                        times.push(CommitTime::since(drive, began));
                         self.shared.health.good(drive, Use::Write);
                         self.fragments[index] = Fragment::Durable(drive);
                     }
-                    Some((index, drive, Err(reason))) => self.lose(index, drive, reason, true),
+                    Some((index, drive, _, Err(reason))) => self.lose(index, drive, reason, true),
                     None => break,
                 },
                 () = &mut patience => {
@@ -392,6 +396,12 @@ impl<'a> Writing<'a> {
                 }
             }
         }
+        for fragment in &self.fragments {
+            if let Fragment::Committing(drive) = fragment {
+                times.push(CommitTime::since(*drive, started));
+            }
+        }
+        self.shared.slow_drives.record(&mut times);
         self.leave_stragglers();
     }
 

@@ -308,6 +308,7 @@ async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
         master_keys: None,

@@ -377,6 +377,7 @@ fn rules_are_refused_while_a_gateway_runs_that_would_ignore_them() {
             admin_address: String::new(),
             region: None,
             reaches: Vec::new(),
+            storage: Default::default(),
             audit_failure: None,
             kms_failure: None,
             master_keys: None,

@@ -244,6 +244,7 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
         master_keys: None,

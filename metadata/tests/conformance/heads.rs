@@ -151,6 +151,7 @@ fn older_gateway() -> ClusterProcess {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
         master_keys: None,

@@ -27,6 +27,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),

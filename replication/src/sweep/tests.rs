@@ -134,6 +134,7 @@ async fn announce(world: &World, reads: Option<ReadsReport>) {
         admin_address: String::new(),
         region: None,
         reaches: Vec::new(),
+        storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
         master_keys: None,

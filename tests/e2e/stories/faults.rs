@@ -50,7 +50,7 @@ fn state_of(server: &Server, drive: usize) -> String {
 }
 
 /// Fails what is done to files below FAULT_BELOW, as the file FAULT_WHEN says while it is there: each
-/// sync (`sync-eio`, `sync-full`), or each write after its first page (`write-full`).
+/// sync (`sync-eio`, `sync-full`), or each write after its first page (`write-full`). `sync-slow` delays each sync.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -77,6 +77,7 @@ static int asked(int fd, const char *fault) {
     return strncmp(path, below, strlen(below)) == 0;
 }
 static int sync_fails(int fd) {
+    if (asked(fd, "sync-slow")) usleep(300000);
     if (asked(fd, "sync-eio")) { errno = EIO; return 1; }
     if (asked(fd, "sync-full")) { errno = ENOSPC; return 1; }
     return 0;
@@ -115,14 +116,17 @@ fn shim(folder: &Path) -> PathBuf {
 }
 
 /// A server of which drive 4 can be made to fail.
-struct Shimmed {
-    server: Server,
+pub(super) struct Shimmed {
+    pub(super) server: Server,
     when: PathBuf,
 }
 
 impl Shimmed {
     fn start(name: &str) -> Self {
-        let server = Server::prepare(name);
+        Self::around(Server::prepare(name))
+    }
+
+    pub(super) fn around(server: Server) -> Self {
         let folder = server.data().with_file_name("shim");
         fs::create_dir_all(&folder).unwrap();
         fs::create_dir_all(server.data()).unwrap();
@@ -137,14 +141,14 @@ impl Shimmed {
         Self { server, when }
     }
 
-    fn fail(&self, fault: &str) {
+    pub(super) fn fail(&self, fault: &str) {
         // Whole at once: who reads it meanwhile must not find half a word.
         let aside = self.when.with_extension("aside");
         fs::write(&aside, fault).unwrap();
         fs::rename(&aside, &self.when).unwrap();
     }
 
-    fn heal(&self) {
+    pub(super) fn heal(&self) {
         fs::remove_file(&self.when).unwrap();
     }
 }

@@ -38,6 +38,10 @@ fn storage_failures_are_reported_once_at_their_widest_extent() {
          &["warning space-low"], &["drive add PATH --node n1"]),
         ("nearly full", |it| it.drives[0].free_bytes = 9 << 30, &["warning space-low"], &["9.00 GiB of 100 GiB free"]),
         ("draining", |it| it.drives[0].state = DriveState::Draining, &["info drive-draining"], &[]),
+        ("slow drive", |it| it.rows().processes[0].process.storage.slow_drives_ms = [(it.drives[3].id, 300)].into(),
+         &["warning drive-slow"], &["drive /disk1 on node n2 is slow", "from http://g1:9001 take 300 ms"]),
+        ("slow node", |it| it.rows().processes[0].process.storage.slow_drives_ms = [2, 3].map(|at| (it.drives[at].id, 700)).into(),
+         &["warning node-slow"], &["node drain n2", "!/disk"]),
         ("cloned disk", |it| it.drive_conflicts.push("twice".to_owned()), &["warning drive-conflict"], &[]),
         ("two zones", |it| {
             it.stop(&["n1", "n2", "n3", "n4"]);

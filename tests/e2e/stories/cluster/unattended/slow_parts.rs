@@ -1,1 +1,103 @@
+//! Drives and nodes that are slow, and gateways that are cut off.
 
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::stories::faults::Shimmed;
+use crate::support::client::Client;
+use crate::support::lab::eventually;
+use crate::support::server::Server;
+
+const BUCKET: &str = "films";
+const CONFIG: &str = "[storage_node]\nreserve_bytes = 0\n";
+const BATCH: usize = 30;
+
+fn finding(server: &Server, code: &str) -> Result<Value, String> {
+    let status = server.admin_json(&["status"]);
+    let mut findings = status["findings"].as_array().unwrap().iter();
+    let found = findings.find(|it| it["code"] == code).cloned();
+    found.ok_or_else(|| status["findings"].to_string())
+}
+
+/// Only writes measure drives.
+fn write_until<T>(client: &Client, what: &str, check: impl Fn() -> Result<T, String>) -> T {
+    eventually(what, || {
+        for _ in 0..10 {
+            client.put(BUCKET, "small", &[7; 5000]);
+        }
+        check()
+    })
+}
+
+/// Writes a batch of objects whose copies are files. Returns how many each set of drives got.
+fn write_batch<const N: usize>(client: &Client, sets: &[Vec<PathBuf>; N]) -> [usize; N] {
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let files = |drives: &Vec<PathBuf>| {
+        let folders = drives.iter().flat_map(|it| entries(it.join("fragments")));
+        folders.flat_map(|it| entries(it.path())).count()
+    };
+    let (before, body) = (sets.each_ref().map(files), vec![7; 400_000]);
+    for _ in 0..BATCH {
+        client.put(BUCKET, "large", &body);
+    }
+    std::array::from_fn(|at| files(&sets[at]).saturating_sub(before[at]))
+}
+
+fn await_recovery(server: &Server, client: &Client, drives: Vec<PathBuf>) {
+    write_until(client, "the finding ends", || {
+        let found = finding(server, "node-slow").or_else(|_| finding(server, "drive-slow"));
+        found.map_or(Ok(()), |it| Err(it.to_string()))
+    });
+    let sets = [drives];
+    eventually("writes return", || match write_batch(client, &sets) {
+        [count] if count >= 5 => Ok(()),
+        counts => Err(format!("{counts:?}")),
+    });
+}
+
+#[test]
+fn a_slow_drive_is_named_and_avoided_until_it_recovers() {
+    let server = Server::prepare("slow-drive").with_config(CONFIG);
+    let shimmed = Shimmed::around(server.on_sqlite().with_layout("6", "copies:3"));
+    let (server, client) = (&shimmed.server, shimmed.server.client());
+    client.create_bucket(BUCKET);
+    shimmed.fail("sync-slow");
+    let found = write_until(&client, "it is named", || finding(server, "drive-slow"));
+    let cause = found["cause"].as_str().unwrap();
+    assert!(cause.contains("drives/04"), "{found}");
+    let others = [1, 2, 3, 5, 6].map(|number| server.drive(number));
+    let sets = [vec![server.drive(4)], others.to_vec()];
+    eventually("it is avoided", || match write_batch(&client, &sets) {
+        [slow, others] if slow <= 2 && slow + others == 3 * BATCH => Ok(()),
+        counts => Err(format!("{counts:?}")),
+    });
+    shimmed.heal();
+    await_recovery(server, &client, vec![server.drive(4)]);
+}
+
+#[test]
+fn a_slow_node_is_named_and_avoided_within_its_zone() {
+    let config = format!("{CONFIG}[cluster]\nlayout = \"copies:3\"\n");
+    let server = Server::prepare("slow-node").in_cluster().with_links();
+    let mut server = server.with_config(&config);
+    server.restart();
+    let client = server.client_of("g1");
+    client.create_bucket(BUCKET);
+    let zone_a = ["n1", "n2"].map(|name| {
+        let node = server.cluster().process(name);
+        vec![node.drive(1), node.drive(2)]
+    });
+    let delay = Duration::from_millis(700);
+    server.cluster().process("n1").link().delay_answers(delay);
+    let found = write_until(&client, "it is named", || finding(&server, "node-slow"));
+    assert_eq!(found["subject"]["nodes"], json!(["n1"]), "{found}");
+    eventually("it is avoided", || match write_batch(&client, &zone_a) {
+        [slow, neighbour] if slow <= 2 && slow + neighbour == BATCH => Ok(()),
+        counts => Err(format!("{counts:?}")),
+    });
+    server.cluster().heal();
+    await_recovery(&server, &client, zone_a[0].clone());
+}

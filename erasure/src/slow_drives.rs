@@ -1,0 +1,186 @@
+//! Finds drives that commit much later than the other drives of the same writes.
+//!
+//! The fragments of one write have the same size, class and region, and commit at the same time. So their median is a
+//! baseline that follows the load, and a pause of this process makes no drive look slow. A slow node shows as slow drives.
+//!
+//! Writes avoid slow drives (`placement/substitute.rs`), except for an occasional *trial* that notices a recovery. All
+//! drives share the trials, so a node with many drives delays no more writes than one drive does.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_types::DriveId;
+use tokio::time::Instant;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct SlowDrives(Mutex<State>);
+
+/// The commit of one fragment. If the write stopped waiting for it, `took` is the time until then.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CommitTime {
+    pub(crate) drive: DriveId,
+    pub(crate) began: Instant,
+    pub(crate) took: Duration,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Only drives with a score above 0.
+    drives: HashMap<DriveId, Record>,
+    /// `None`: a trial is due.
+    last_trial: Option<Instant>,
+    writes_since_trial: u32,
+}
+
+#[derive(Debug)]
+struct Record {
+    /// A late commit adds 1, up to [`SLOW_SCORE`]. A timely one subtracts 1.
+    score: u32,
+    /// The end of the last commit that was counted.
+    measured: Instant,
+    /// When the score first reached [`SLOW_SCORE`].
+    slow_since: Option<Instant>,
+    /// How much later than the median its last late commit was. Set once it has been slow for [`REPORT_AFTER`].
+    reported_delay: Option<Duration>,
+}
+
+impl CommitTime {
+    pub(crate) fn since(drive: DriveId, began: Instant) -> Self {
+        let took = began.elapsed();
+        Self { drive, began, took }
+    }
+}
+
+impl SlowDrives {
+    /// Compares the commits of one write.
+    pub(crate) fn record(&self, commits: &mut [CommitTime]) {
+        if commits.len() < 2 {
+            return;
+        }
+        commits.sort_unstable_by_key(|commit| commit.took);
+        let median = commits[(commits.len() - 1) / 2].took;
+        let limit = (median * LATE_FACTOR).max(median + LATE_MIN);
+        let mut state = self.state();
+        for commit in &*commits {
+            match commit.took > limit {
+                true => state.count_late(commit, commit.took - median),
+                false => state.count_timely(commit),
+            }
+        }
+    }
+
+    /// The drives that a write should avoid: none if no `planned` drive is slow, or if this write is a trial.
+    pub(crate) fn to_avoid(&self, mut planned: impl Iterator<Item = DriveId>) -> HashSet<DriveId> {
+        let mut state = self.state();
+        let is_slow = |drive| state.drives.get(&drive).is_some_and(Record::is_slow);
+        if !planned.any(is_slow) || state.take_trial() {
+            return HashSet::new();
+        }
+        let slow = state.drives.iter().filter(|(_, record)| record.is_slow());
+        slow.map(|(drive, _)| *drive).collect()
+    }
+
+    /// See [`Blobs::slow_drives`](crate::Blobs::slow_drives).
+    pub(crate) fn delays_ms(&self) -> BTreeMap<DriveId, u64> {
+        let mut state = self.state();
+        state.drives.retain(|_, record| !record.is_expired());
+        let drives = state.drives.iter();
+        drives
+            .filter_map(|(drive, it)| Some((*drive, it.reported_delay?.as_millis() as u64)))
+            .collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn count_late(&mut self, commit: &CommitTime, delay: Duration) {
+        let new = || Record {
+            score: 0,
+            measured: commit.began,
+            slow_since: None,
+            reported_delay: None,
+        };
+        let record = self.drives.entry(commit.drive).or_insert_with(new);
+        if record.is_expired() {
+            *record = new();
+        }
+        if !record.advance_to(commit) {
+            return;
+        }
+        record.score = (record.score + 1).min(SLOW_SCORE);
+        if record.score == SLOW_SCORE {
+            let since = *record.slow_since.get_or_insert(record.measured);
+            record.reported_delay = (commit.began >= since + REPORT_AFTER).then_some(delay);
+        }
+    }
+
+    fn count_timely(&mut self, commit: &CommitTime) {
+        let Some(record) = self.drives.get_mut(&commit.drive) else {
+            return;
+        };
+        if record.is_expired() {
+            self.drives.remove(&commit.drive);
+            return;
+        }
+        if !record.advance_to(commit) {
+            return;
+        }
+        if record.is_slow() {
+            // This trial delayed no client.
+            self.last_trial = None;
+        }
+        record.score -= 1;
+        if record.score == 0 {
+            self.drives.remove(&commit.drive);
+        }
+    }
+
+    fn take_trial(&mut self) -> bool {
+        self.writes_since_trial = self.writes_since_trial.saturating_add(1);
+        let is_due = self.last_trial.is_none_or(|last| {
+            last.elapsed() >= TRIAL_INTERVAL && self.writes_since_trial >= WRITES_PER_TRIAL
+        });
+        if is_due {
+            (self.last_trial, self.writes_since_trial) = (Some(Instant::now()), 0);
+        }
+        is_due
+    }
+}
+
+impl Record {
+    /// Whether the commit counts. Commits that overlap count once: they may have waited for the same pause.
+    fn advance_to(&mut self, commit: &CommitTime) -> bool {
+        let is_later = commit.began >= self.measured;
+        if is_later {
+            self.measured = commit.began + commit.took;
+        }
+        is_later
+    }
+
+    fn is_slow(&self) -> bool {
+        self.slow_since.is_some() && !self.is_expired()
+    }
+
+    fn is_expired(&self) -> bool {
+        self.measured.elapsed() > EXPIRY
+    }
+}
+
+/// A commit is late if it takes more than this many times the median,
+const LATE_FACTOR: u32 = 4;
+/// and this much longer: more than a few seeks, or the distance between zones.
+const LATE_MIN: Duration = Duration::from_millis(100);
+/// One or two late commits are chance.
+const SLOW_SCORE: u32 = 3;
+/// Avoiding a drive costs little and begins at once. Operators are notified only of a drive that stays slow.
+const REPORT_AFTER: Duration = Duration::from_secs(15);
+const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
+/// Without this limit, every write of a quiet store would be a trial.
+const WRITES_PER_TRIAL: u32 = 16;
+/// A drive that has taken no write for this long is no longer known to be slow.
+const EXPIRY: Duration = Duration::from_secs(600);
