@@ -6,6 +6,7 @@ import glob
 import json
 import os
 import random
+import threading
 
 import pytest
 from botocore.exceptions import ClientError
@@ -69,6 +70,29 @@ def test_each_version_arrives_once_and_in_order_although_replies_are_lost(store,
     store.s3.put_object_tagging(Bucket=bucket, Key="doc", Tagging={"TagSet": [{"Key": "k", "Value": "v"}]})
     wait("the tags", lambda: status(store, bucket, "doc") == "COMPLETED")
     assert contents(other, bucket) == contents(store, bucket)
+
+
+def test_each_version_arrives_once_although_the_route_fails_during_a_slow_write(store, other, proxy, bucket):
+    held, repeated, refusals = threading.Event(), threading.Event(), []
+
+    def fault(method, path):
+        if method == "PUT" and path.endswith("/slow"):
+            (repeated if held.is_set() else held).set()
+            repeated.wait(6)
+        # Four attempts each of the other key's first request and of the probe that follows it.
+        elif held.is_set() and len(refusals) < 8:
+            refusals.append(path)
+            return 503
+        return None
+
+    proxy.fault = fault
+    connect(store, proxy, bucket)
+    store.s3.put_object(Bucket=bucket, Key="slow", Body=b"x", ContentType="text/plain")
+    wait("the slow write", held.is_set)
+    store.s3.put_object(Bucket=bucket, Key="other", Body=b"y", ContentType="text/plain")
+    settle(store, bucket)
+    assert contents(other, bucket) == contents(store, bucket)
+    assert not repeated.is_set()
 
 
 @pytest.mark.parametrize("store", ["serve", "cluster"], indirect=True)

@@ -7,18 +7,24 @@ use futures::StreamExt;
 use holdfast_metadata::Metadata;
 use holdfast_s3_client::{Body, Client, Error, Transport};
 use http::{Request, Response};
+use tokio_util::sync::CancellationToken;
 
 pub(super) struct Leased {
     pub(super) client: Client,
     /// A handle under the lease.
     pub(super) lease: Metadata,
+    /// Stops requests as an expired lease does. Those that were sent completely still get their responses.
+    pub(super) stopping: CancellationToken,
 }
 
 #[async_trait]
 impl Transport for Leased {
     async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
-        let lease = self.lease.clone();
+        let (lease, stopping) = (self.lease.clone(), self.stopping.clone());
         let check = move || match lease.may_act() {
+            true if stopping.is_cancelled() => {
+                Err(Error::Connection("the route is stopping".to_owned()))
+            }
             true => Ok(()),
             false => Err(Error::Connection(
                 "the worker's lease has expired".to_owned(),
@@ -65,6 +71,7 @@ mod tests {
         let term = Duration::from_secs(15);
         let leased = Leased {
             client: Client::new(Echo),
+            stopping: CancellationToken::new(),
             lease: metadata.under(&Fence::held("links", 1, Instant::now() + term)),
         };
         let upload = || Request::new(stream::repeat(Bytes::from_static(b"x")).map(Ok).boxed());

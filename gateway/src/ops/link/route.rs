@@ -12,6 +12,7 @@ use holdfast_s3_client::{Client, Request, Response};
 use http::Method;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::leased::Leased;
 use super::visit::Visit;
@@ -22,6 +23,8 @@ use crate::s3::name::BucketName;
 
 /// How often the queue is read while only long transfers run.
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// How long a route that has failed waits for the responses to its writes: the timeout of a PUT.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A route whose destination has responded.
 pub(super) struct OpenRoute {
@@ -36,6 +39,7 @@ pub(super) struct OpenRoute {
     pub(super) has_literal_keys: bool,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,
+    stopping: CancellationToken,
 }
 
 impl Gateway {
@@ -68,7 +72,9 @@ impl OpenRoute {
             Some(link) => gateway.remote(link).await?,
             None => gateway.local_remote(gateway.existing_bucket(&name).await?.bucket.owner),
         };
+        let stopping = CancellationToken::new();
         let mut client = Client::new(Leased {
+            stopping: stopping.clone(),
             client: remote.client.clone(),
             lease,
         });
@@ -85,6 +91,7 @@ impl OpenRoute {
             has_literal_keys: false,
             has_default_kms: OnceCell::new(),
             is_minio: OnceCell::new(),
+            stopping,
         };
         let response = open.probe().await?;
         open.has_literal_keys =
@@ -175,8 +182,18 @@ impl OpenRoute {
     }
 
     async fn drain(self: Arc<Self>) -> Result<()> {
+        let mut visits = JoinSet::new();
+        let result = self.visit_due_keys(&mut visits).await;
+        // The destination carries out a write that is abandoned here. The next run would not see it yet, and repeat it.
+        self.stopping.cancel();
+        let ended = async { while visits.join_next().await.is_some() {} };
+        let _the_rest_is_aborted = tokio::time::timeout(STOP_TIMEOUT, ended).await;
+        result
+    }
+
+    async fn visit_due_keys(self: &Arc<Self>, visits: &mut JoinSet<Result<Vec<u8>>>) -> Result<()> {
         let (metadata, parallel) = (&self.gateway.metadata, self.remote.parallel);
-        let (mut visits, mut busy) = (JoinSet::new(), HashSet::new());
+        let mut busy = HashSet::new();
         let mut is_comparing = self.route.is_comparing;
         loop {
             if busy.len() <= parallel {
@@ -186,7 +203,7 @@ impl OpenRoute {
                 let has_room = due.len() < 3 * parallel;
                 for queued in due {
                     if busy.insert(queued.key.clone()) {
-                        visits.spawn(Arc::clone(&self).visit(queued));
+                        visits.spawn(Arc::clone(self).visit(queued));
                     }
                 }
                 if is_comparing && has_room {
@@ -204,7 +221,10 @@ impl OpenRoute {
 
     /// Returns the key. An error is the destination's as a whole.
     async fn visit(self: Arc<Self>, queued: QueuedKey) -> Result<Vec<u8>> {
-        let _slot = self.remote.slots.acquire().await;
+        let slot = self.remote.slots.acquire();
+        let Some(_slot) = self.stopping.run_until_cancelled(slot).await else {
+            return Ok(queued.key);
+        };
         let metadata = &self.gateway.metadata;
         let (key, began_ms) = (convert::text(queued.key.clone())?, metadata.now_ms());
         let (handler, bucket) = self.gateway.as_owner(&self.name, self.route.bucket).await?;
@@ -217,6 +237,7 @@ impl OpenRoute {
         };
         match visit.run().boxed().await {
             Ok(()) => metadata.finish_key(&queued, began_ms).await?,
+            Err(_) if self.stopping.is_cancelled() => {}
             Err(error) => {
                 if self.takes_replicas(&self.probe().await?) != self.origin.is_some() {
                     return Err(TransferError::Refused(
