@@ -9,6 +9,8 @@
 //!
 //! All of it runs in the writer's task, between groups, but for images, which have their own.
 
+mod hand_over;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +22,7 @@ use holdfast_types::{Clock, DriveId, Shelf};
 use sqlx::SqliteConnection;
 use tokio::task::JoinHandle;
 
+use self::hand_over::SlowHolders;
 use super::base::{self, Done, Pace, Snapshots, on_disk};
 use super::grudges::Grudges;
 use super::holder_checks::HolderChecks;
@@ -81,6 +84,7 @@ pub(crate) struct Keeper {
     /// Drives that know of this term.
     noticed: BTreeSet<DriveId>,
     failed: Grudges,
+    slow: SlowHolders,
     imaging: Option<Imaging>,
     checks: HolderChecks,
     /// No image is begun for a repair before this, so that one that fails is not tried every second.
@@ -155,6 +159,7 @@ impl Keeper {
             seats: BTreeMap::new(),
             noticed: BTreeSet::new(),
             failed: Grudges::default(),
+            slow: SlowHolders::default(),
             imaging: None,
             checks: HolderChecks::new(check_every, current.clone()),
             next_repair: Instant::now(),
@@ -250,6 +255,7 @@ impl Keeper {
             return Ok(());
         }
         let record = Arc::new(record.clone());
+        let (began, mut times) = (Instant::now(), Vec::new());
         let appends = self.seats.iter_mut().map(|(drive, seat)| {
             seat.used = true;
             let (drive, segment, record) = (*drive, Arc::clone(&seat.segment), Arc::clone(&record));
@@ -258,17 +264,19 @@ impl Keeper {
                     let mut segment = segment.lock().unwrap_or_else(PoisonError::into_inner);
                     segment.append(&record)
                 });
-                (drive, appended.await)
+                (drive, appended.await, began.elapsed())
             }
         });
         let mut lost_holder = false;
         let mut bytes = 0;
-        for (drive, appended) in join_all(appends).await {
+        for (drive, appended, took) in join_all(appends).await {
+            times.push((took, drive));
             match appended {
                 Ok(appended) => bytes = appended,
                 Err(error) => lost_holder |= self.fail(drive, &error),
             }
         }
+        self.slow.record(&mut times);
         self.record_bytes += bytes;
         if lost_holder {
             self.new_term().await;
@@ -396,6 +404,8 @@ impl Keeper {
                 self.join(Pace::Half, self.term).await;
             } else if self.record_bytes > self.config.rebase_bytes.max(self.image_bytes) {
                 self.rebase().await;
+            } else {
+                self.begin_hand_over().await;
             }
         }
         self.tell();
@@ -554,27 +564,28 @@ impl Keeper {
     /// The image is made as one of `term`. Whether there was one to bring in.
     async fn join(&mut self, pace: Pace, term: u64) -> bool {
         let wanted = self.holders_wanted().saturating_sub(self.seats.len());
-        let now = Instant::now();
-        let chosen: Vec<DriveId> = self
-            .shelves
-            .iter()
-            .filter(|shelf| shelf.is_writable())
-            .map(|shelf| shelf.drive())
-            .filter(|drive| !self.seats.contains_key(drive) && !self.failed.holds(*drive, now))
-            .take(wanted)
-            .collect();
+        let chosen: Vec<DriveId> = self.candidates().take(wanted).collect();
         if chosen.is_empty() {
             return false;
         }
-        self.open_segments(&chosen).await;
-        let chosen: Vec<DriveId> = chosen
-            .into_iter()
-            .filter(|drive| self.seats.contains_key(drive))
-            .collect();
-        if !chosen.is_empty() {
-            self.image(chosen, pace, term, true);
-        }
+        self.bring_in(chosen, pace, term).await;
         true
+    }
+
+    /// The drives that could become holders.
+    fn candidates(&self) -> impl Iterator<Item = DriveId> {
+        let writable = self.shelves.iter().filter(|shelf| shelf.is_writable());
+        writable
+            .map(|shelf| shelf.drive())
+            .filter(|it| !self.seats.contains_key(it) && !self.failed.holds(*it, Instant::now()))
+    }
+
+    async fn bring_in(&mut self, mut drives: Vec<DriveId>, pace: Pace, term: u64) {
+        self.open_segments(&drives).await;
+        drives.retain(|drive| self.seats.contains_key(drive));
+        if !drives.is_empty() {
+            self.image(drives, pace, term, true);
+        }
     }
 
     /// Gives all holders a new image, so that the records before it can go.
@@ -668,6 +679,7 @@ impl Keeper {
                 );
                 changed = true;
             }
+            changed |= self.finish_hand_over();
         }
         changed
     }

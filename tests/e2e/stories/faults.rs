@@ -123,15 +123,17 @@ pub(super) struct Shimmed {
 
 impl Shimmed {
     fn start(name: &str) -> Self {
-        Self::around(Server::prepare(name))
+        Self::around(Server::prepare(name), 4)
     }
 
-    pub(super) fn around(server: Server) -> Self {
+    /// The same for any drive of a server that does not run.
+    pub(super) fn around(server: Server, drive: usize) -> Self {
         let folder = server.data().with_file_name("shim");
         fs::create_dir_all(&folder).unwrap();
         fs::create_dir_all(server.data()).unwrap();
         let folder = fs::canonicalize(folder).unwrap();
-        let below = fs::canonicalize(server.data()).unwrap().join("drives/04");
+        let below = fs::canonicalize(server.data()).unwrap();
+        let below = below.join(format!("drives/{drive:02}"));
         let when = folder.join("now");
         let mut server = server
             .with_environment("LD_PRELOAD", shim(&folder).to_str().unwrap())

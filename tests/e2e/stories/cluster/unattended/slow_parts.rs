@@ -61,7 +61,7 @@ fn await_recovery(server: &Server, client: &Client, drives: Vec<PathBuf>) {
 #[test]
 fn a_slow_drive_is_named_and_avoided_until_it_recovers() {
     let server = Server::prepare("slow-drive").with_config(CONFIG);
-    let shimmed = Shimmed::around(server.on_sqlite().with_layout("6", "copies:3"));
+    let shimmed = Shimmed::around(server.on_sqlite().with_layout("6", "copies:3"), 4);
     let (server, client) = (&shimmed.server, shimmed.server.client());
     client.create_bucket(BUCKET);
     shimmed.fail("sync-slow");
@@ -100,4 +100,45 @@ fn a_slow_node_is_named_and_avoided_within_its_zone() {
     });
     server.cluster().heal();
     await_recovery(&server, &client, zone_a[0].clone());
+}
+
+#[test]
+fn the_journal_of_sqlite_leaves_a_slow_drive_and_stays_complete() {
+    let mut server = Server::prepare("slow-journal").on_sqlite();
+    server.restart();
+    let holders = |server: &Server| -> Vec<usize> {
+        let ids = server.admin_json(&["status"])["journal"]["holders"].clone();
+        let list = server.admin_json(&["drive", "list"]);
+        let drives = list["drives"].as_array().unwrap().iter();
+        drives
+            .filter(|it| ids.as_array().unwrap().contains(&it["id"]))
+            .map(|it| it["path"].as_str().unwrap().rsplit('/').next().unwrap())
+            .map(|number| number.parse().unwrap())
+            .collect()
+    };
+    let before = holders(&server);
+    assert!(server.stop());
+    let mut shimmed = Shimmed::around(server, before[0]);
+    assert_eq!(holders(&shimmed.server), before);
+    let client = shimmed.server.client();
+    client.create_bucket(BUCKET);
+    shimmed.fail("sync-slow");
+    write_until(&client, "the journal has moved", || {
+        let now = holders(&shimmed.server);
+        assert_eq!(now.len(), 3);
+        let has_moved = !now.contains(&before[0]);
+        has_moved.then_some(()).ok_or(format!("{now:?}"))
+    });
+    client.put(BUCKET, "last", b"after the move");
+    shimmed.heal();
+
+    // Only the new holder has the last write.
+    let server = &mut shimmed.server;
+    server.kill();
+    fs::remove_dir_all(server.data().join("metadata")).unwrap();
+    for &number in &before[1..] {
+        fs::remove_dir_all(server.drive(number).join("metadata")).unwrap();
+    }
+    server.restart();
+    assert_eq!(client.get(BUCKET, "last").body, b"after the move");
 }

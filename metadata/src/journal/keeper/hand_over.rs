@@ -1,0 +1,107 @@
+//! Moves the journal off a slow holder, because every commit waits for all holders.
+//!
+//! A further drive joins first, as it does after a failure. The slow one leaves in the term in which the new one begins
+//! to count, so the journal never has fewer holders than it should.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_types::DriveId;
+
+use super::{Keeper, Pace};
+
+/// Which holders append much later than the others.
+#[derive(Debug, Default)]
+pub(super) struct SlowHolders {
+    /// For drives whose last append was late: the delays of their consecutive late appends, added up.
+    delays: BTreeMap<DriveId, Duration>,
+    /// The holder that the last hand-over began for.
+    leaving: Option<DriveId>,
+    /// When the journal left a drive. Without this, two slow drives would take turns.
+    left: BTreeMap<DriveId, Instant>,
+}
+
+impl SlowHolders {
+    /// Compares the appends of one record.
+    pub(super) fn record(&mut self, times: &mut [(Duration, DriveId)]) {
+        times.sort_unstable();
+        let Some(&(median, _)) = times.get(times.len().saturating_sub(1) / 2) else {
+            return;
+        };
+        for &(took, drive) in &*times {
+            if took > (median * LATE_FACTOR).max(median + LATE_MIN) {
+                *self.delays.entry(drive).or_default() += (took - median).min(COUNTED_MAX);
+            } else {
+                self.delays.remove(&drive);
+            }
+        }
+    }
+
+    fn is_slow(&self, drive: DriveId) -> bool {
+        self.delays.get(&drive).is_some_and(|it| *it >= SLOW_AFTER)
+    }
+}
+
+impl Keeper {
+    /// Brings in a further drive if a holder is slow. No image may be in progress.
+    pub(super) async fn begin_hand_over(&mut self) {
+        let mut holders = self.seats.keys().copied();
+        let Some(slow) = holders.find(|it| self.slow.is_slow(*it)) else {
+            return;
+        };
+        self.slow.left.retain(|_, at| at.elapsed() < AVOIDED_FOR);
+        let is_fast = |drive: &DriveId| !self.slow.left.contains_key(drive);
+        let Some(new) = self.candidates().find(is_fast) else {
+            return;
+        };
+        tracing::warn!(%slow, %new, "moving the metadata journal off a slow drive");
+        self.slow.delays.remove(&slow);
+        self.slow.leaving = Some(slow);
+        self.bring_in(vec![new], Pace::Half, self.term).await;
+    }
+
+    /// Releases the slow holder if there are enough without it. Whether a new term is needed.
+    pub(super) fn finish_hand_over(&mut self) -> bool {
+        let has_surplus = self.holders().len() > self.holders_wanted();
+        let Some(slow) = self.slow.leaving.take().filter(|_| has_surplus) else {
+            return false;
+        };
+        let now = Instant::now();
+        self.slow.delays.remove(&slow);
+        self.slow.left.insert(slow, now);
+        // Like a failed holder, it keeps its files until the other drives know of the new term.
+        self.failed.bear(slow, now);
+        self.seats.remove(&slow).is_some()
+    }
+}
+
+/// An append is late if it takes more than this many times the median, and [`LATE_MIN`] longer, as for fragments.
+const LATE_FACTOR: u32 = 4;
+const LATE_MIN: Duration = Duration::from_millis(100);
+/// A hand-over costs an image of the database, so it waits until commits have lost this much time.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// One long pause does not make a drive slow.
+const COUNTED_MAX: Duration = Duration::from_millis(500);
+const AVOIDED_FOR: Duration = Duration::from_secs(3600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_holder_that_is_late_again_and_again_is_slow() {
+        let drives = [1, 2, 3].map(|it| DriveId::from_bytes([it; 16]));
+        let mut holders = SlowHolders::default();
+        let mut slow_after = |appends, ms: [u64; 3]| {
+            for _ in 0..appends {
+                holders
+                    .record(&mut [0, 1, 2].map(|at| (Duration::from_millis(ms[at]), drives[at])));
+            }
+            drives.map(|it| holders.is_slow(it))
+        };
+        assert_eq!(slow_after(1, [9000, 5, 5]), [false; 3]);
+        assert_eq!(slow_after(100, [900, 300, 400]), [false; 3]);
+        assert_eq!(slow_after(20, [305, 5, 5]), [true, false, false]);
+        assert_eq!(slow_after(1, [50, 5, 5]), [false; 3]);
+    }
+}
