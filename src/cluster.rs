@@ -3,6 +3,7 @@
 //! Gateways and workers share a PostgreSQL database, which says who belongs to the cluster; storage
 //! nodes have the drives. What each role does is the same code as in `serve`.
 
+mod cut_off;
 mod forgotten;
 mod gateway;
 mod init;

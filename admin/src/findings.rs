@@ -4,6 +4,7 @@
 //! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
 //! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
 
+mod cut_off;
 mod database;
 mod facts;
 mod history;
@@ -90,6 +91,7 @@ pub enum Code {
     NoGateway,
     NoWorker,
     ProcessOffline,
+    ProcessCutOff,
     MixedVersions,
     CertificateExpiring,
     NoDatabaseLeader,
@@ -233,6 +235,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     findings.extend(redundancy::findings(facts, has_database));
     if has_database {
         findings.extend(processes::findings(facts));
+        findings.extend(cut_off::findings(facts));
         findings.extend(history::findings(facts));
         findings.extend(links::findings(facts));
         findings.extend(maintenance::failing_workers(facts));

@@ -5,6 +5,7 @@
 //! With a worker in the same process there is still one listener. It chooses a worker as every gateway does, so that
 //! all machines give the same answers. Its own worker answers requests that were forwarded already, and the probes.
 
+mod balancer;
 mod gather;
 mod waiting;
 
@@ -24,7 +25,7 @@ use holdfast_net::server::RequestId;
 use holdfast_net::{HttpUrl, Wire};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::{Leases, MOVING, Notifier};
-use holdfast_types::{FragmentStore as _, Region};
+use holdfast_types::{FragmentStore as _, Layout, Region};
 use http::header::{CACHE_CONTROL, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::uri::Scheme;
@@ -41,7 +42,7 @@ use crate::findings::Observer;
 use crate::master_keys::MasterKeys;
 use crate::open::{Openness, has_parameter};
 use crate::origin::{FORWARDED, Origin, name_client};
-use crate::probes::{health_answer, metrics_answer, ready_answer};
+use crate::probes::{HealthView, health_answer, metrics_answer, ready_answer};
 use crate::readiness::{Readiness, readiness};
 use crate::route::Route;
 use crate::workers::lease_holder;
@@ -50,6 +51,7 @@ use crate::{
     with_common_headers,
 };
 
+pub use self::balancer::BalancerCheck;
 pub use self::waiting::WaitingFront;
 
 /// See the module.
@@ -74,6 +76,8 @@ pub struct GatewayFront {
     pub catalog: Api,
     /// The worker in this process, if there is one.
     pub worker: Option<LocalWorker>,
+    /// See [`GatewayFront::start_balancer_check`].
+    pub balancer: BalancerCheck,
 }
 
 /// A worker in the gateway's own process.
@@ -110,11 +114,15 @@ impl GatewayFront {
             return Ok(self.catalog.handle(Request::from_parts(head, body)).await);
         }
         let own = match (head.uri.path(), openness) {
-            (GetHealth::PATH, Openness::Whole) => health_answer(),
+            (GetHealth::PATH, Openness::Whole) => match has_parameter(&head, "balancer") {
+                true => health_answer(&self.balancer.view(&head)),
+                false => health_answer(&HealthView::RUNNING),
+            },
             (GetReadiness::PATH, Openness::Whole | Openness::Word) => {
                 let has = |name| has_parameter(&head, name);
                 let observer = has("findings").then(|| self.observer());
-                ready_answer(self.readiness().await, openness, has("writes"), observer).await
+                let (readiness, _) = self.readiness_and_layout().await;
+                ready_answer(readiness, openness, has("writes"), observer).await
             }
             (GetMetrics::PATH, Openness::Whole) => metrics_answer(metrics::gateway_page(
                 &self.facts,
@@ -149,7 +157,8 @@ impl GatewayFront {
         }
     }
 
-    async fn readiness(&self) -> Readiness {
+    /// The layout is that of the default policy.
+    async fn readiness_and_layout(&self) -> (Readiness, Layout) {
         let (drives, layout) = (self.drives.drives(), self.facts.layout);
         let elsewhere = self.drives.drives_elsewhere();
         let writability = self
@@ -163,7 +172,8 @@ impl GatewayFront {
             }
             healthy => (healthy, self.metadata.writable()),
         };
-        readiness(
+        let layout = writability.layout;
+        let readiness = readiness(
             reads,
             writes,
             self.master_keys.missing(),
@@ -171,8 +181,8 @@ impl GatewayFront {
             writability,
             &drives,
             &elsewhere,
-        )
-        .with_audit(self.audit().failure())
+        );
+        (readiness.with_audit(self.audit().failure()), layout)
     }
 
     /// Asks the workers one after another, those first that run, and that are in this region, until one answers.

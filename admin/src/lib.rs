@@ -93,7 +93,7 @@ use self::verification::LiveVerification;
 
 pub use self::access::allowed_actions;
 pub use self::catalog::Catalog;
-pub use self::front::{GatewayFront, LocalWorker, WaitingFront};
+pub use self::front::{BalancerCheck, GatewayFront, LocalWorker, WaitingFront};
 pub use self::keys::{KeyPair, ROOT_KEY_DESCRIPTION};
 pub use self::listener::{AdminService, serve_admin};
 pub use self::open::{MetricsReaders, check_token_file};

@@ -16,8 +16,8 @@ use crate::route::{Call, FullResponse, IntoResponseOf, Reply, json};
 use crate::{Admin, api};
 
 endpoints! {
-    /// Reports that the process runs. Needs no signature.
-    GetHealth: GET "/healthz",
+    /// Reports that the process runs. Needs no signature. With `balancer`, the status is 503 if clients should use another gateway.
+    GetHealth(; balancer): GET "/healthz",
         () => HealthView, health;
     /// Reports readiness, with status 503 if not ready. Other machines need a signature to see the reasons.
     GetReadiness(; writes, findings): GET "/readyz",
@@ -31,8 +31,18 @@ endpoints! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HealthView {
-    /// Always true.
+    /// Always true, except with `?balancer`.
     pub healthy: bool,
+    /// With `?balancer`: gateways compare this number. Higher is better.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rank: Option<u8>,
+}
+
+impl HealthView {
+    pub(crate) const RUNNING: Self = Self {
+        healthy: true,
+        rank: None,
+    };
 }
 
 /// `GET /readyz`.
@@ -50,8 +60,12 @@ pub struct ReadyView {
 }
 
 /// The response to `GET /healthz`.
-pub(crate) fn health_answer() -> FullResponse {
-    routine(json(StatusCode::OK, &HealthView { healthy: true }))
+pub(crate) fn health_answer(view: &HealthView) -> FullResponse {
+    let status = match view.healthy {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    routine(json(status, view))
 }
 
 /// The answer to `GET /readyz`; `asked_for_writes`: being able to read is not enough.
@@ -99,7 +113,7 @@ fn routine(mut response: FullResponse) -> FullResponse {
 }
 
 async fn health(_: &Admin, _: &Call<api::GetHealth>) -> Reply<FullResponse> {
-    Ok(health_answer())
+    Ok(health_answer(&HealthView::RUNNING))
 }
 
 /// With `?writes` it also asks for writes.

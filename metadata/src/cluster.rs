@@ -70,6 +70,8 @@ pub struct ClusterProcess {
 pub struct StorageReport {
     /// The drives that keep committing its writes late, and by how much.
     pub slow_drives_ms: BTreeMap<DriveId, u64>,
+    /// The nodes that it has not reached for some time, while other processes did.
+    pub cut_off_from: Vec<String>,
 }
 
 /// Why a process can't write its audit log.

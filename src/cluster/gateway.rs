@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use holdfast_admin::{Api, GatewayFront, LocalWorker, PolicyCache, serve_admin};
+use holdfast_admin::{Api, BalancerCheck, GatewayFront, LocalWorker, PolicyCache, serve_admin};
 use holdfast_gateway::listeners;
 use holdfast_net::server::{Limits, Pressure, Transport};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::announce;
 use super::joined::Joined;
@@ -35,7 +36,7 @@ impl Served<'_> {
         stop: &CancellationToken,
     ) {
         let (settings, joined, gateway) = (self.settings, self.joined, self.gateway);
-        let front = GatewayFront {
+        let front = Arc::new(GatewayFront {
             id: joined.gateway_id,
             facts: joined.facts.clone(),
             metadata: joined.cluster.metadata.clone(),
@@ -46,7 +47,9 @@ impl Served<'_> {
             master_keys: Arc::clone(&joined.master_keys),
             catalog: Api::of_catalog(catalog(joined.facts.clone(), &joined.cluster, gateway)),
             worker: self.worker,
-        };
+            balancer: BalancerCheck::default(),
+        });
+        let _checking = AbortOnDropHandle::new(Arc::clone(&front).start_balancer_check());
         let s3_address = s3_listener.local_addr().unwrap_or(settings.listen);
         announce(&format!(
             "Holdfast gateway serves S3 on {}://{} (region {}), health and metrics on {}",
@@ -58,6 +61,7 @@ impl Served<'_> {
         let blobs = gateway.blobs.clone();
         let limits = Limits {
             pressure: Pressure::new(move || blobs.write_memory_is_exhausted()),
+            is_draining: Arc::clone(&front.balancer.has_left),
             idle_timeout: settings.idle_timeout,
             stop_deadline: settings.stop_timeout,
             ..listeners.limits.clone()
@@ -70,7 +74,7 @@ impl Served<'_> {
             s3: s3_address,
             admin: listeners.admin_address,
         };
-        let (service, front) = gateway.services(Arc::new(front), settings, addresses, stop);
+        let (service, front) = gateway.services(front, settings, addresses, stop);
         let s3 = listeners::serve_s3(
             s3_listener,
             transport,

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::cut_off::CutOff;
 use super::nodes::Nodes;
 use crate::config::Role;
 use crate::host;
@@ -186,6 +187,7 @@ impl Joined {
             reads: reads.clone(),
             metadata: metadata.clone(),
             nodes: nodes.store.clone(),
+            cut_off: CutOff::default(),
             master_keys: Arc::clone(&master_keys),
         };
         // Nothing is encrypted before it is known by which key.
@@ -310,6 +312,7 @@ struct Presence {
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
+    cut_off: CutOff,
     master_keys: Arc<MasterKeys>,
 }
 
@@ -318,7 +321,9 @@ impl Presence {
         let seen = self.nodes.nodes().into_iter();
         let reached = seen.filter(|(_, view)| view.is_ok());
         let reaches: Vec<String> = reached.map(|(node, _)| node.name).collect();
+        let cut_off_from = self.cut_off.update(&self.nodes);
         for row in &mut self.rows {
+            row.storage.cut_off_from.clone_from(&cut_off_from);
             row.reaches.clone_from(&reaches);
             row.master_keys = Some(self.master_keys.names());
             if let Some((audit, kms, blobs)) = self.reported.get() {

@@ -99,7 +99,7 @@ impl GatewayFront {
     }
 }
 
-async fn view_of<V: DeserializeOwned>(response: Response<Body>) -> Option<V> {
+pub(super) async fn view_of<V: DeserializeOwned>(response: Response<Body>) -> Option<V> {
     let body = response
         .status()
         .is_success()

@@ -8,8 +8,8 @@ use http::{Request, Response, StatusCode};
 use crate::api::{GetHealth, GetReadiness};
 use crate::endpoint::Endpoint as _;
 use crate::error::AdminError;
-use crate::open::Openness;
-use crate::probes::{health_answer, ready_answer};
+use crate::open::{Openness, has_parameter};
+use crate::probes::{HealthView, health_answer, ready_answer};
 use crate::{AdminService, Readiness, with_common_headers};
 
 /// Alive but not ready. Without the database no client can be authenticated, so the details are only in the log.
@@ -20,8 +20,13 @@ impl AdminService for WaitingFront {
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let id = request.extensions().get().copied();
         let id = id.unwrap_or_else(RequestId::generate);
-        let response = match request.uri().path() {
-            GetHealth::PATH => health_answer(),
+        let (head, _) = request.into_parts();
+        let response = match head.uri.path() {
+            // The S3 port is still closed, so for a balancer this gateway has not started.
+            GetHealth::PATH => health_answer(&HealthView {
+                healthy: !has_parameter(&head, "balancer"),
+                rank: None,
+            }),
             GetReadiness::PATH => {
                 let readiness = Readiness {
                     reads: false,

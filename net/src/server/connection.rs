@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
@@ -17,7 +18,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Level, debug, error, info};
@@ -59,6 +60,10 @@ pub(super) struct Shared<S> {
 }
 
 impl<S: HttpService> Shared<S> {
+    fn is_draining(&self) -> bool {
+        self.limits.is_draining.load(Ordering::Relaxed)
+    }
+
     fn admit(&self, method: &Method, client: Option<ClientKey>) -> Result<Place, AbortReason> {
         let request = self.requests.enter(client);
         let request = request.ok_or(AbortReason::TooManyRequests)?;
@@ -206,7 +211,12 @@ async fn drive<S: HttpService>(
     };
     let mut taken = pin!(taken);
     let certificates = wire.shown_certificates();
+    // HTTP/2 has no `Connection: close`.
+    let go_away = Notify::new();
     let service = service_fn(|request: Request<Incoming>| {
+        if request.version() == Version::HTTP_2 && shared.is_draining() {
+            go_away.notify_one();
+        }
         let (shared, activity) = (Arc::clone(shared), Arc::clone(activity));
         let (mut head, body) = request.into_parts();
         if let Some(certificates) = &certificates {
@@ -260,6 +270,10 @@ async fn drive<S: HttpService>(
                 connection.as_mut().graceful_shutdown();
             }
             () = taken.as_mut(), if !stopping => {
+                stopping = true;
+                connection.as_mut().graceful_shutdown();
+            }
+            () = go_away.notified(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
@@ -329,7 +343,9 @@ async fn answer<S: HttpService>(
     let unread = !finish_body(&state, expects_continue).await;
     let date = shared.dates.at(SystemTime::now());
     response.headers_mut().insert(DATE, date);
-    if version < Version::HTTP_2 && (unread || never_continued || !has_place) {
+    if version < Version::HTTP_2
+        && (unread || never_continued || !has_place || shared.is_draining())
+    {
         if unread {
             activity.leaves_input_unread();
         }

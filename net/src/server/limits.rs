@@ -1,5 +1,7 @@
 //! What a client may take of us. One place, each with its reason.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::pace::Slowest;
@@ -37,6 +39,8 @@ pub struct Limits {
     /// Whether uploads wait for memory. Then clients must send
     /// [`PRESSED_BYTES_PER_SEC`], on average over [`PRESSED_WINDOW`], or give way.
     pub pressure: Pressure,
+    /// While set, a connection closes after its next response, so that a load balancer can move its client.
+    pub is_draining: Arc<AtomicBool>,
 }
 
 impl Limits {
@@ -86,6 +90,7 @@ impl Default for Limits {
             write_rate_window: Duration::from_secs(60),
             stop_deadline: Duration::from_secs(30),
             pressure: Pressure::default(),
+            is_draining: Arc::default(),
         }
     }
 }

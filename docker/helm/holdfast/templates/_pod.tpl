@@ -167,7 +167,8 @@ spec:
       {{- end }}
       {{- /* A start may migrate the schema or rebuild the metadata from the drives. */}}
       startupProbe: {httpGet: {{ toJson $check }}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 1800}
-      readinessProbe: {httpGet: {{ toJson $check }}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 2}
+      {{- $ready := ternary (dict "path" "/healthz?balancer" "port" "admin") $check (eq .component "gateway") }}
+      readinessProbe: {httpGet: {{ toJson $ready }}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 2}
       livenessProbe: {httpGet: {{ toJson $check }}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
       {{- if $servesS3 }}
       lifecycle:

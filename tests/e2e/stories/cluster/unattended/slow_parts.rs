@@ -1,6 +1,8 @@
 //! Drives and nodes that are slow, and gateways that are cut off.
 
 use std::fs;
+use std::io::{BufReader, Write as _};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +10,10 @@ use serde_json::{Value, json};
 
 use crate::stories::faults::Shimmed;
 use crate::support::client::Client;
-use crate::support::lab::eventually;
+use crate::support::cluster::Cluster;
+use crate::support::http;
+use crate::support::lab::{eventually, wait_until};
+use crate::support::links::Cut;
 use crate::support::server::Server;
 
 const BUCKET: &str = "films";
@@ -141,4 +146,71 @@ fn the_journal_of_sqlite_leaves_a_slow_drive_and_stays_complete() {
     }
     server.restart();
     assert_eq!(client.get(BUCKET, "last").body, b"after the move");
+}
+
+/// Sends the shipped balancer's check to both gateways until their statuses and ranks are as `wanted`.
+fn await_checks(gateways: [SocketAddr; 2], wanted: impl Fn([(u16, Option<u64>); 2]) -> bool) {
+    let shipped = include_str!("../../../../../docker/cluster/haproxy.cfg");
+    let (_, rest) = shipped.split_once("option httpchk GET ").unwrap();
+    eventually("the balancer's checks change", || {
+        let checks = gateways.map(|gateway| {
+            assert_eq!(http::get(gateway, "/healthz").unwrap().status, 200);
+            let response = http::get(gateway, rest.lines().next().unwrap()).unwrap();
+            let view: Value = serde_json::from_slice(&response.body).unwrap();
+            (response.status, view["rank"].as_u64())
+        });
+        assert!(checks.iter().any(|it| it.0 == 200), "both have left");
+        wanted(checks).then_some(()).ok_or(format!("{checks:?}"))
+    });
+}
+
+#[test]
+fn a_gateway_that_is_cut_off_is_named_and_leaves_the_balancer_unless_all_are() {
+    const BEST: (u16, Option<u64>) = (200, Some(4));
+    const LEFT: (u16, Option<u64>) = (503, None);
+    let server = Server::prepare("cut-off").in_cluster().with_links();
+    let mut server = server.with_config(CONFIG);
+    server.restart();
+    let gateways = ["g1", "g2"].map(|name| server.cluster().process(name).admin);
+    let nodes = ["n1", "n3", "n5"];
+    let cut = |cluster: &mut Cluster, gateway| {
+        let pid = cluster.pid(gateway);
+        for node in nodes {
+            cluster.process(node).link().cut(pid, Cut::Answers);
+        }
+    };
+    let mut connection = http::connect(server.s3).unwrap();
+    let mut is_kept_alive = || {
+        connection
+            .write_all(b"HEAD /films HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            .unwrap();
+        let response = http::read_response(&mut BufReader::new(&connection), "HEAD");
+        response.unwrap().header("connection") != Some("close")
+    };
+    assert!(is_kept_alive());
+    cut(server.cluster(), "g1");
+    await_checks(gateways, |it| it == [LEFT, BEST]);
+    wait_until("open connections are closed", || !is_kept_alive());
+    eventually("both ends are named", || {
+        let found = finding(&server, "process-cut-off")?;
+        let cause = found["cause"].as_str().unwrap();
+        let is_named = cause.contains(&gateways[0].to_string()) && cause.contains("n1, n3, n5");
+        is_named.then_some(()).ok_or(found.to_string())
+    });
+
+    cut(server.cluster(), "g2");
+    await_checks(gateways, |it| it == [(200, Some(3)); 2]);
+    server.cluster().heal();
+    await_checks(gateways, |it| it == [BEST; 2]);
+    wait_until("the finding ends", || {
+        finding(&server, "process-cut-off").is_err()
+    });
+
+    server.cluster().cut_from_database("g2", Cut::Everything);
+    await_checks(gateways, |it| it == [BEST, LEFT]);
+    server.cluster().process("g1").kill();
+    wait_until("the last gateway returns", || {
+        http::get(gateways[1], "/healthz?balancer").unwrap().status == 200
+    });
+    server.cluster().heal();
 }

@@ -1,0 +1,62 @@
+//! Findings about a gateway or worker that can't reach storage nodes which other processes reach.
+
+use holdfast_metadata::cluster::ClusterProcess;
+
+use super::Severity::Warning;
+use super::{Code, Facts, Finding, Subject, listed};
+use crate::status::ProcessStatus;
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let rows = facts.online_processes();
+    let of_process = |process: &ProcessStatus| {
+        let mut rows = rows.iter();
+        let row = rows.find(|it| it.name == process.name && it.admin_address == process.address)?;
+        let nodes = unreachable_nodes(facts, row);
+        (process.online && !nodes.is_empty()).then(|| finding(process, nodes))
+    };
+    let processes = facts.process_statuses();
+    processes.iter().filter_map(of_process).collect()
+}
+
+/// Leaves out what the finding of an offline node or region covers.
+fn unreachable_nodes(facts: &Facts, process: &ClusterProcess) -> Vec<String> {
+    if facts.is_offline(process.region.as_ref().unwrap_or(&facts.first_region)) {
+        return Vec::new();
+    }
+    let is_running = |name: &&String| {
+        let is_online = facts.nodes.iter().any(|it| it.name == **name && it.online);
+        let drive = facts.drives.iter().find(|it| it.node == **name);
+        (is_online || facts.reached_by_others.contains(*name))
+            && drive.is_some_and(|it| !facts.is_offline(&it.region))
+    };
+    let nodes = process.storage.cut_off_from.iter();
+    nodes.filter(is_running).cloned().collect()
+}
+
+fn finding(process: &ProcessStatus, nodes: Vec<String>) -> Finding {
+    let risks = process.roles.iter().map(|role| match role.as_str() {
+        "gateway" => {
+            "Its requests fail if the other nodes are not enough. A load balancer that checks \
+             /healthz?balancer then uses other gateways."
+        }
+        _ => "Its background work can't use those drives.",
+    });
+    let (roles, names) = (process.roles.join(" and "), listed(&nodes));
+    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+    let finding = Finding::new(
+        Warning,
+        Code::ProcessCutOff,
+        format!(
+            "the {roles} at {} ({}) can't reach {noun} {names}, which other processes reach",
+            process.address, process.name
+        ),
+        risks.collect::<Vec<_>>().join(" "),
+        "Check the network between them in both directions, and the process's peer credentials. \
+         `holdfast admin ready` on its machine shows the errors.",
+    );
+    finding.about(Subject {
+        process: Some(process.name.clone()),
+        nodes,
+        ..Subject::region(&process.region)
+    })
+}

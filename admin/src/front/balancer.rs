@@ -1,0 +1,215 @@
+//! `GET /healthz?balancer`: a gateway leaves its load balancer while another one of its region can serve more.
+//!
+//! Each gateway publishes a *rank* in this response. One with less than the best rank requests its peers' ranks directly,
+//! because the database may be the part that it can't reach. That runs in the background, so a check never waits.
+//!
+//! **Never all leave.** A gateway first withdraws its own rank, and leaves only if it then still finds a higher one. So
+//! the last to withdraw finds none, and stays. A gateway that no balancer checks publishes no rank. Nor does one before
+//! 0.12.0, which ignores the parameter and always passes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use holdfast_metadata::cluster::ProcessRole;
+use holdfast_types::{Drive, FragmentStore as _, Layout};
+use http::Request;
+use http::request::Parts;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::gather::view_of;
+use super::{GatewayFront, ask};
+use crate::api::GetHealth;
+use crate::endpoint::Endpoint as _;
+use crate::probes::HealthView;
+
+/// The state of a gateway's check for load balancers.
+#[derive(Debug, Default)]
+pub struct BalancerCheck {
+    state: Mutex<State>,
+    /// Set while the check fails. Balancers keep open connections, so the listeners must end them.
+    pub has_left: Arc<AtomicBool>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last_check: Option<Instant>,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    /// It passes the check and publishes no rank: no balancer checks it, or it is about to leave.
+    #[default]
+    Unranked,
+    Ranked(u8),
+    Left,
+}
+
+impl Stage {
+    const fn next(self, rank: u8, has_better_peer: bool) -> Self {
+        match (self, has_better_peer) {
+            (_, false) => Self::Ranked(rank),
+            (Self::Ranked(_), true) => Self::Unranked,
+            (Self::Unranked | Self::Left, true) => Self::Left,
+        }
+    }
+
+    const fn rank(self) -> Option<u8> {
+        match self {
+            Self::Ranked(rank) => Some(rank),
+            Self::Unranked | Self::Left => None,
+        }
+    }
+}
+
+impl BalancerCheck {
+    pub(super) fn view(&self, head: &Parts) -> HealthView {
+        let mut state = self.state();
+        if head.uri.query() != Some(PEER_QUERY) {
+            state.last_check = Some(Instant::now());
+        }
+        HealthView {
+            healthy: state.stage != Stage::Left,
+            rank: state.stage.rank(),
+        }
+    }
+
+    fn is_in_use(&self) -> bool {
+        let last_check = self.state().last_check;
+        last_check.is_some_and(|it| it.elapsed() < IN_USE_FOR)
+    }
+
+    fn publish(&self, next: Stage, better_peer: Option<&str>) {
+        let mut state = self.state();
+        self.has_left.store(next == Stage::Left, Ordering::Relaxed);
+        match (state.stage == Stage::Left, next == Stage::Left) {
+            (false, true) => tracing::warn!(
+                better_peer,
+                "failing the load balancer's check, because another gateway can serve more: /readyz has the reasons"
+            ),
+            (true, false) => tracing::info!("passing the load balancer's check again"),
+            _ => {}
+        }
+        state.stage = next;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl GatewayFront {
+    /// Keeps the result of `/healthz?balancer` up to date, until the task is aborted.
+    #[must_use]
+    pub fn start_balancer_check(self: Arc<Self>) -> JoinHandle<()> {
+        tokio::spawn(async move {
+            let (mut peers, mut peers_due) = (Vec::new(), Instant::now());
+            loop {
+                sleep(INTERVAL).await;
+                if !self.balancer.is_in_use() {
+                    self.balancer.publish(Stage::Unranked, None);
+                    continue;
+                }
+                if Instant::now() >= peers_due
+                    && let Some(read) = self.peers().await
+                {
+                    (peers, peers_due) = (read, Instant::now() + PEERS_INTERVAL);
+                }
+                let rank = self.rank().await;
+                let better = better_peer(&peers, rank).await;
+                let next = self.balancer.state().stage.next(rank, better.is_some());
+                self.balancer.publish(next, better);
+            }
+        })
+    }
+
+    /// Gateways of different releases compare these numbers, so their order must not change.
+    async fn rank(&self) -> u8 {
+        let (readiness, layout) = self.readiness_and_layout().await;
+        let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
+        let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
+        match readiness.reads {
+            true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes),
+            false => 0,
+        }
+    }
+
+    /// The admin listeners of other gateways in this region. `None` without the database.
+    async fn peers(&self) -> Option<Vec<String>> {
+        self.metadata.healthy().ok()?;
+        let rows = timeout(TIMEOUT, self.metadata.processes()).await;
+        let mut rows = rows.ok()?.ok()?;
+        rows.retain(|it| {
+            let region = it.process.region.as_ref();
+            it.may_serve()
+                && it.process.role == ProcessRole::Gateway
+                && Some(it.process.id) != self.id
+                && *region.unwrap_or(&self.facts.first_region) == self.facts.region
+        });
+        rows.sort_by_key(|it| (Reverse(it.process.reaches.len()), it.seen_ms_ago));
+        let best = rows.into_iter().take(MAX_PEERS);
+        Some(best.map(|it| it.process.admin_address).collect())
+    }
+}
+
+/// The first peer to respond with a higher rank.
+async fn better_peer(peers: &[String], rank: u8) -> Option<&str> {
+    if rank == BEST_RANK {
+        return None;
+    }
+    let mut responses = FuturesUnordered::new();
+    for address in peers {
+        responses.push(async move { (address, timeout(TIMEOUT, rank_of(address)).await) });
+    }
+    while let Some((address, response)) = responses.next().await {
+        if response.is_ok_and(|theirs| theirs > Some(rank)) {
+            return Some(address.as_str());
+        }
+    }
+    None
+}
+
+async fn rank_of(address: &str) -> Option<u8> {
+    let target = format!("{}?{PEER_QUERY}", GetHealth::PATH);
+    let (head, ()) = Request::get(target).body(()).ok()?.into_parts();
+    let response = ask(address, &head, Bytes::new()).await.ok()?;
+    view_of::<HealthView>(response).await?.rank
+}
+
+/// Whether evenly spread objects can be read without the offline nodes. A gateway must not leave for an outage that the
+/// parity covers: the few gateways that don't see that outage would get all the load.
+fn is_within_parity(drives: &[Drive], is_offline: impl Fn(&Drive) -> bool, layout: Layout) -> bool {
+    let mut zones: BTreeMap<&str, BTreeMap<&str, bool>> = BTreeMap::new();
+    for drive in drives {
+        let nodes = zones.entry(&drive.zone).or_default();
+        nodes.insert(&drive.node, is_offline(drive));
+    }
+    let offline_fragments = zones.values().map(|nodes| {
+        let in_zone = usize::from(layout.width()).div_ceil(zones.len());
+        let offline_nodes = nodes.values().filter(|is_offline| **is_offline).count();
+        (offline_nodes * in_zone.div_ceil(nodes.len())).min(in_zone)
+    });
+    offline_fragments.sum::<usize>() <= usize::from(layout.m())
+}
+
+/// It can write, and read all objects.
+const BEST_RANK: u8 = 4;
+/// A request of another gateway, which does not show that a balancer uses this one.
+const PEER_QUERY: &str = "balancer=peer";
+const INTERVAL: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const PEERS_INTERVAL: Duration = Duration::from_secs(15);
+/// Twice the interval of cloud load balancers' checks.
+const IN_USE_FOR: Duration = Duration::from_secs(60);
+/// Bounds the requests while a failure affects all gateways.
+const MAX_PEERS: usize = 8;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,32 @@
+//! Finds the storage nodes that respond to other processes, but not to this one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use holdfast_remote::RemoteStore;
+use holdfast_types::FragmentStore as _;
+
+/// When a node stops or starts, the heartbeats of processes disagree for a few seconds.
+const REPORT_AFTER: Duration = Duration::from_secs(12);
+
+/// Since when each such node has been unreachable.
+#[derive(Default)]
+pub(super) struct CutOff(BTreeMap<String, Instant>);
+
+impl CutOff {
+    /// The nodes to report. Call it for each heartbeat.
+    pub(super) fn update(&mut self, store: &RemoteStore) -> Vec<String> {
+        let drives = store.known_drives();
+        let nodes: BTreeSet<&String> = drives
+            .iter()
+            .filter(|it| store.is_on_offline_node(it.id) && !store.may_be_lost(it.id))
+            .map(|it| &it.node)
+            .collect();
+        self.0.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            self.0.entry(node.clone()).or_insert_with(Instant::now);
+        }
+        let lasting = self.0.iter().filter(|it| it.1.elapsed() >= REPORT_AFTER);
+        lasting.map(|(node, _)| node.clone()).collect()
+    }
+}
