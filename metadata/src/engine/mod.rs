@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, pending, select};
 use holdfast_types::{Clock, DriveId, Region};
-use sqlx::pool::PoolConnection;
-use sqlx::{Postgres, Sqlite, Transaction};
+use sqlx::{Sqlite, Transaction};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
-use self::postgres::{Leader, PostgresEngine, Replica, Tries};
+use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Tries};
 use self::reserve::Reserve;
 use self::settings_cache::SettingsCache;
 use self::sole_server::{Sharing, SoleServer};
@@ -298,7 +298,7 @@ pub(crate) enum Snapshot {
     /// Of the embedded database.
     Sqlite(Transaction<'static, Sqlite>),
     /// Of the cluster's.
-    Postgres(Transaction<'static, Postgres>),
+    Postgres(Pooled),
 }
 
 /// A connection that a query borrows; given back when dropped.
@@ -313,7 +313,8 @@ pub(crate) struct Reader {
 #[derive(Clone)]
 pub(crate) enum Bounds {
     None,
-    Leader(Arc<Leader>),
+    /// With the token that reports a silent connection.
+    Leader(Arc<Leader>, CancellationToken),
     Replica(Arc<Replica>),
 }
 
@@ -335,8 +336,8 @@ impl Bounds {
             Self::None => pending().await,
             Self::Replica(replica) => replica.during(pending()).await,
             // The server itself gives up on a statement after one such time.
-            Self::Leader(leader) => Ok(leader
-                .during(Instant::now() + 2 * DEADLINE, pending())
+            Self::Leader(leader, silent) => Ok(leader
+                .during_loan(silent, Instant::now() + 2 * DEADLINE, pending())
                 .await?),
         }
     }
@@ -348,7 +349,7 @@ trait Lent: Send {
     fn connection(&mut self) -> Connection<'_>;
 
     /// Gives it back after a query that succeeded.
-    fn finish(self: Box<Self>, _bounds: &Bounds) {}
+    fn finish(self: Box<Self>) {}
 }
 
 impl Lent for Embedded {
@@ -357,21 +358,13 @@ impl Lent for Embedded {
     }
 }
 
-impl Lent for PoolConnection<Postgres> {
+impl Lent for Pooled {
     fn connection(&mut self) -> Connection<'_> {
         Connection::Postgres(self)
     }
 
-    fn finish(self: Box<Self>, bounds: &Bounds) {
-        if let Bounds::Leader(leader) = bounds {
-            leader.keep(*self);
-        }
-    }
-}
-
-impl Lent for Transaction<'static, Postgres> {
-    fn connection(&mut self) -> Connection<'_> {
-        Connection::Postgres(self)
+    fn finish(self: Box<Self>) {
+        self.give_back();
     }
 }
 
@@ -391,7 +384,7 @@ impl Reader {
     /// Gives the connection back. That is cheaper than dropping it if the query has succeeded.
     pub(crate) fn finish(self, has_succeeded: bool) {
         if has_succeeded {
-            self.lent.finish(&self.bounds);
+            self.lent.finish();
         }
     }
 

@@ -10,6 +10,7 @@
 mod hosts;
 mod imported;
 mod leader;
+mod loans;
 mod local;
 mod notices;
 mod pool;
@@ -29,10 +30,8 @@ use std::time::Duration;
 
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
-use sqlx::Postgres;
-use sqlx::pool::PoolConnection;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
@@ -57,6 +56,7 @@ use crate::sql::{Connection, Tx};
 pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
 pub(crate) use self::local::LocalReads;
+pub(crate) use self::pool::Pooled;
 pub(crate) use self::replica::Replica;
 
 /// How often a command that lost a deadlock, a race or its server is run at most.
@@ -195,7 +195,7 @@ impl PostgresEngine {
 
     /// The first one is lent when a standby has confirmed what the leader shows.
     async fn first_connection(&self) -> Result<(), OpenError> {
-        let connected = self.shared.connection(Need::Reads).await;
+        let connected = self.shared.connection().await;
         connected.map(drop).map_err(|error| {
             OpenError::NoLeader(format!(
                 "{error}; after a restart or failover, requests wait until a synchronous standby \
@@ -258,28 +258,30 @@ impl PostgresEngine {
 
     /// See [`super::Engine::reader`].
     pub(super) async fn reader(&self) -> Result<Reader, MetadataError> {
-        let (leader, connection) = self.shared.connection(Need::Reads).await?;
-        Ok(Reader {
-            surroundings: self.shared.surroundings.clone(),
-            lent: Box::new(connection),
-            bounds: Bounds::Leader(leader),
-        })
+        let (leader, connection) = self.shared.connection().await?;
+        Ok(self.lend(leader, connection))
     }
 
     /// See [`super::Engine::snapshot`].
     pub(super) async fn snapshot(&self) -> Result<Reader, MetadataError> {
-        let (leader, transaction) = self.shared.snapshot().await?;
-        Ok(Reader {
+        let (leader, connection) = self.shared.snapshot().await?;
+        Ok(self.lend(leader, connection))
+    }
+
+    fn lend(&self, leader: Arc<Leader>, connection: Pooled) -> Reader {
+        Reader {
             surroundings: self.shared.surroundings.clone(),
-            lent: Box::new(transaction),
-            bounds: Bounds::Leader(leader),
-        })
+            bounds: Bounds::Leader(leader, connection.silent()),
+            lent: Box::new(connection),
+        }
     }
 
     /// See [`super::Engine::image_snapshot`].
     pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
-        let (_, transaction) = self.shared.snapshot().await?;
-        Ok(Snapshot::Postgres(transaction))
+        let (_, connection) = self.shared.snapshot().await?;
+        // An image is read only as fast as it is stored.
+        connection.allow_pauses();
+        Ok(Snapshot::Postgres(connection))
     }
 
     /// See [`super::Engine::asks_again`].
@@ -296,7 +298,8 @@ impl PostgresEngine {
 
     /// See [`super::Engine::healthy`].
     pub(super) fn healthy(&self) -> Result<(), String> {
-        self.refusal(Need::Reads)
+        self.refusal(Need::Reads)?;
+        self.shared.seen.pool_health()
     }
 
     /// See [`super::Engine::writable`].
@@ -343,15 +346,12 @@ impl Tries {
 }
 
 impl Shared {
-    /// A connection to whichever server leads.
-    async fn connection(
-        &self,
-        need: Need,
-    ) -> Result<(Arc<Leader>, PoolConnection<Postgres>), MetadataError> {
+    /// A connection for queries to whichever server leads.
+    async fn connection(&self) -> Result<(Arc<Leader>, Pooled), MetadataError> {
         let mut tries = Tries::default();
         loop {
-            let leader = self.seen.leader(need, tries.deadline).await?;
-            match self.seen.connection(&leader, tries.deadline).await {
+            let leader = self.seen.leader(Need::Reads, tries.deadline).await?;
+            match self.acquire(&leader, tries.deadline).await {
                 Ok(connection) => return Ok((leader, connection)),
                 Err(error) if !self.seen.waits_for_leader() || tries.are_spent() => {
                     return Err(error);
@@ -361,14 +361,34 @@ impl Shared {
         }
     }
 
-    async fn snapshot(
-        &self,
-    ) -> Result<(Arc<Leader>, sqlx::Transaction<'static, Postgres>), MetadataError> {
-        let deadline = Instant::now() + DEADLINE;
-        let leader = self.seen.leader(Need::Reads, deadline).await?;
-        let begun = leader.pool().snapshot();
-        let transaction = leader.during(deadline, begun).await??;
-        Ok((leader, transaction))
+    async fn acquire(&self, leader: &Leader, deadline: Instant) -> Result<Pooled, MetadataError> {
+        let connection = self.seen.connection(leader, deadline).await?;
+        // A hook may hold a transaction between its statements.
+        if self.surroundings.hook.is_some() {
+            connection.allow_pauses();
+        }
+        Ok(connection)
+    }
+
+    async fn snapshot(&self) -> Result<(Arc<Leader>, Pooled), MetadataError> {
+        let mut tries = Tries::default();
+        loop {
+            let (leader, mut connection) = self.connection().await?;
+            let silent = connection.silent();
+            let begun = leader
+                .during_loan(&silent, tries.deadline, connection.begin_snapshot())
+                .await;
+            let error: MetadataError = match begun {
+                Ok(Ok(())) => return Ok((leader, connection)),
+                Ok(Err(error)) => error.into(),
+                Err(lapse) => lapse.into(),
+            };
+            drop(connection);
+            if tries.are_spent() {
+                return Err(error);
+            }
+            self.seen.look_again(tries.deadline).await;
+        }
     }
 
     async fn run(&self, job: &mut dyn Job) -> Result<(), MetadataError> {
@@ -396,32 +416,49 @@ impl Shared {
             Ok(leader) => leader,
             Err(error) => return Attempt::Failed(error),
         };
-        let mut held = match self.seen.connection(&leader, deadline).await {
-            Ok(connection) => Held(Some(connection)),
+        let mut connection = match self.acquire(&leader, deadline).await {
+            Ok(connection) => connection,
             Err(error) => return Attempt::Moved(error),
         };
-        let Some(connection) = held.0.as_mut() else {
-            return Attempt::Failed(late());
-        };
-        let mut tx = self.surroundings.tx(Connection::Postgres(connection));
+        // A connection that is left inside a transaction must not be reused.
+        connection.close_on_drop();
+        let silent = connection.silent();
+        let mut tx = self.surroundings.tx(Connection::Postgres(&mut connection));
         tx.begin_with(BEGIN);
-        let ended = match leader.during(deadline, job.apply(&mut tx)).await {
+        let ended = match leader
+            .during_loan(&silent, deadline, job.apply(&mut tx))
+            .await
+        {
             Err(lapse) => return lapsed(lapse),
-            Ok(Ok(())) => self.commit(&leader, &mut tx, deadline).await,
+            Ok(Ok(())) => self.commit(&leader, &silent, &mut tx, deadline).await,
             // A connection that broke while it was idle: nothing was sent that could have happened.
             Ok(Err(error)) if tx.is_unanswered() => return Attempt::Moved(error),
-            Ok(Err(error)) => roll_back(&mut tx, error, deadline).await,
+            Ok(Err(error)) => {
+                let rolled_back = leader.during_loan(&silent, deadline, tx.control("ROLLBACK"));
+                Ended {
+                    reusable: matches!(rolled_back.await, Ok(Ok(()))),
+                    attempt: after_rollback(error),
+                }
+            }
         };
         if ended.reusable {
-            held.give_back(&leader);
+            connection.give_back();
+        } else if matches!(ended.attempt, Attempt::Unknown) {
+            connection.close_after_commit();
         }
         ended.attempt
     }
 
-    async fn commit(&self, leader: &Leader, tx: &mut Tx<'_>, deadline: Instant) -> Ended {
+    async fn commit(
+        &self,
+        leader: &Leader,
+        silent: &CancellationToken,
+        tx: &mut Tx<'_>,
+        deadline: Instant,
+    ) -> Ended {
         let began = Instant::now();
         let committing = hearing(leader.commit(tx));
-        let (attempt, reusable) = match leader.during(deadline, committing).await {
+        let (attempt, reusable) = match leader.during_loan(silent, deadline, committing).await {
             Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
             Ok((Ok(Some(violation)), None)) => {
                 tracing::error!("not acknowledging a commit: {violation}");
@@ -509,28 +546,23 @@ struct Ended {
 fn lapsed(lapse: Lapse) -> Attempt {
     match lapse {
         Lapse::Late => Attempt::Failed(late()),
-        Lapse::Over => Attempt::Moved(lapse.into()),
+        Lapse::Over | Lapse::Silent => Attempt::Moved(lapse.into()),
     }
 }
 
-async fn roll_back(tx: &mut Tx<'_>, error: MetadataError, deadline: Instant) -> Ended {
+fn after_rollback(error: MetadataError) -> Attempt {
     let again = match &error {
         MetadataError::Database(error) => {
             sql_state(error).is_some_and(|state| state.starts_with("40"))
         }
         _ => false,
     };
-    let reusable = matches!(
-        timeout_at(deadline, tx.control("ROLLBACK")).await,
-        Ok(Ok(()))
-    );
-    let attempt = match error {
+    match error {
         error if again => Attempt::Again(error),
         // The connection broke, or the server is shutting down or a standby by now.
         error @ MetadataError::Unavailable(_) => Attempt::Moved(error),
         error => Attempt::Failed(error),
-    };
-    Ended { attempt, reusable }
+    }
 }
 
 fn sql_state(error: &sqlx::Error) -> Option<String> {
@@ -545,24 +577,4 @@ fn late() -> MetadataError {
 fn jitter(attempts: u32) -> Duration {
     let chance = u32::from(Uuid::new_v4().as_bytes()[0]);
     Duration::from_micros(u64::from(chance * attempts * 20))
-}
-
-/// A borrowed connection that is closed when dropped, unless it was given back: one that was left
-/// in the middle of a transaction must not be lent to anybody else.
-struct Held(Option<PoolConnection<Postgres>>);
-
-impl Held {
-    fn give_back(&mut self, leader: &Leader) {
-        if let Some(connection) = self.0.take() {
-            leader.keep(connection);
-        }
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        if let Some(connection) = &mut self.0 {
-            connection.close_on_drop();
-        }
-    }
 }

@@ -14,6 +14,7 @@ use super::cell::{Cell, of_sqlite};
 use super::frames::{Header, ImageError, ImageWriter, Source};
 use super::tables::{Schema, schema_of_postgres, schema_of_sqlite};
 use crate::engine::Snapshot;
+use crate::engine::postgres::Pooled;
 use crate::journal::Position;
 
 /// What the dumper knows and the database does not.
@@ -164,7 +165,7 @@ async fn counters_of_sqlite(
 }
 
 async fn dump_postgres(
-    connection: &mut sqlx::Transaction<'static, sqlx::Postgres>,
+    connection: &mut Pooled,
     about: &About,
     chunks: &mpsc::Sender<Bytes>,
 ) -> Result<Header, ImageError> {

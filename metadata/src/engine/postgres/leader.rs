@@ -6,25 +6,23 @@ use std::time::Duration;
 
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
-use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Connection as _, PgConnection, PgPool, Postgres};
+use sqlx::PgConnection;
+use sqlx::postgres::PgConnectOptions;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::hosts::PATIENCE;
 use super::late;
-use super::pool::{MAX_KEPT, Pool};
+use super::pool::{Pool, Pooled};
 use super::standby_rule::StandbyRule;
 use crate::config::Failover;
-use crate::engine::DEADLINE;
 use crate::error::MetadataError;
 use crate::sql::{Tx, prepared};
 
 /// Connections that were idle for longer are asked whether they still live before they are used.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
-/// The same where asking may cost a round trip to another region, if the watch's own connection has held meanwhile.
+/// The same where asking may cost a round trip to another region.
 const TRUSTED_IDLE_IN_REGIONS: Duration = Duration::from_secs(60);
 
 /// How long a new leader may take: 20 to 25 s when the old one's machine dies. Whoever asks meanwhile
@@ -39,13 +37,15 @@ const UNCONFIRMED: &str =
     "waiting for a synchronous standby to catch up with the newly started PostgreSQL leader";
 const UNLEASED: &str =
     "no standby in another region confirms that the PostgreSQL leader is still the leader";
+const SILENT: &str = "a connection to PostgreSQL went silent";
+const UNRESPONSIVE: &str = "PostgreSQL is reachable, but no pooled connection responds: check its load, its max_connections and the network";
 const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 
 /// A server for as long as it leads and does not crash.
 pub(crate) struct Leader {
     /// The lock that all its connections share.
     marker: i64,
-    pool: Pool,
+    pool: Arc<Pool>,
     standby_rule: Option<StandbyRule>,
     /// Another one leads: whatever is under way here is given up.
     over: CancellationToken,
@@ -65,12 +65,15 @@ pub(crate) enum Lapse {
     Late,
     /// Another server leads, or none.
     Over,
+    /// Its connection went silent.
+    Silent,
 }
 
 impl From<Lapse> for MetadataError {
     fn from(lapse: Lapse) -> Self {
         match lapse {
             Lapse::Late => late(),
+            Lapse::Silent => Self::Unavailable(SILENT.to_owned()),
             Lapse::Over => Self::Unavailable(AWAY.to_owned()),
         }
     }
@@ -95,19 +98,16 @@ struct View {
     is_stalled: bool,
     /// When the read lease ends, where one is needed: see `read_lease.rs`.
     lease_until: Option<Instant>,
-    /// When the watch last had to connect to the same server again.
-    reconnected: Option<Instant>,
     looks: u64,
 }
 
 impl View {
     /// How long a connection may have been idle, and be used without a ping.
     fn trusted_idle(&self) -> Duration {
-        if self.lease_until.is_none() {
-            return TRUSTED_IDLE;
+        match self.lease_until {
+            None => TRUSTED_IDLE,
+            Some(_) => TRUSTED_IDLE_IN_REGIONS,
         }
-        let unbroken = self.reconnected.map_or(Duration::MAX, |at| at.elapsed());
-        unbroken.min(TRUSTED_IDLE_IN_REGIONS)
     }
 }
 
@@ -154,6 +154,20 @@ impl Leader {
         }
     }
 
+    /// The same for work on a borrowed connection, whose token is [`Pooled::silent`].
+    pub(crate) async fn during_loan<F: Future>(
+        &self,
+        silent: &CancellationToken,
+        deadline: Instant,
+        work: F,
+    ) -> Result<F::Output, Lapse> {
+        tokio::select! {
+            biased;
+            output = work => Ok(output),
+            lapse = self.during(deadline, silent.cancelled()) => lapse.and(Err(Lapse::Silent)),
+        }
+    }
+
     /// Commits. Says why the commit may be in the leader's region alone, if a reload has allowed that since
     /// the watch last looked.
     pub(super) async fn commit(&self, tx: &mut Tx<'_>) -> Result<Option<String>, sqlx::Error> {
@@ -164,17 +178,8 @@ impl Leader {
         Ok(setting.and_then(|setting| rule.violation(&setting)))
     }
 
-    /// Takes back a connection whose work ended well.
-    pub(crate) fn keep(&self, connection: PoolConnection<Postgres>) {
-        self.pool.keep(connection);
-    }
-
     pub(super) const fn has_standby_rule(&self) -> bool {
         self.standby_rule.is_some()
-    }
-
-    pub(super) const fn pool(&self) -> &Pool {
-        &self.pool
     }
 }
 
@@ -191,7 +196,6 @@ impl Seen {
             is_exposed: false,
             is_stalled: false,
             lease_until: None,
-            reconnected: None,
             looks: 0,
         };
         Self {
@@ -279,6 +283,14 @@ impl Seen {
         }
     }
 
+    /// Fails if the watch reaches the leader and requests do not.
+    pub(super) fn pool_health(&self) -> Result<(), String> {
+        match self.advise(Need::Reads) {
+            Advice::Go(leader) if leader.pool.is_unresponsive() => Err(UNRESPONSIVE.to_owned()),
+            _ => Ok(()),
+        }
+    }
+
     /// The leader, as soon as there is one whose rows can be believed.
     pub(super) async fn leader(
         &self,
@@ -314,15 +326,10 @@ impl Seen {
         &self,
         leader: &Leader,
         deadline: Instant,
-    ) -> Result<PoolConnection<Postgres>, MetadataError> {
+    ) -> Result<Pooled, MetadataError> {
         let mut view = self.view.subscribe();
-        let trusts_kept = view.borrow().trusted_idle() >= MAX_KEPT;
-        let connection = async {
-            match trusts_kept {
-                true => leader.pool.acquire().await,
-                false => leader.pool.acquire_checked().await,
-            }
-        };
+        let trusted_idle = view.borrow().trusted_idle();
+        let connection = leader.pool.acquire(trusted_idle);
         let acquired = leader.during(deadline, async {
             tokio::select! {
                 biased;
@@ -413,7 +420,9 @@ impl Seen {
     /// Takes note that the same server goes on.
     pub(super) fn goes_on(&self) {
         self.view.send_modify(|view| {
-            view.reconnected = Some(Instant::now());
+            if let Some(leader) = &view.leader {
+                leader.pool.discard_idle();
+            }
             view.absence = (!view.is_confirmed).then(|| (Absence::Unconfirmed, Instant::now()));
         });
     }
@@ -428,7 +437,7 @@ impl Seen {
         let over = CancellationToken::new();
         let leader = Leader {
             marker,
-            pool: Pool::new(self.pool(options, marker, &over)),
+            pool: self.pool(options, marker, &over),
             standby_rule,
             over,
         };
@@ -452,34 +461,28 @@ impl Seen {
         options: &PgConnectOptions,
         marker: i64,
         over: &CancellationToken,
-    ) -> PgPool {
-        let (seen, over) = (Arc::downgrade(self), over.clone());
+    ) -> Arc<Pool> {
         // Weak, because the view owns the pool.
-        let viewer = Arc::downgrade(self);
-        PgPoolOptions::new()
-            .max_connections(self.max_connections)
-            .acquire_timeout(DEADLINE)
-            // sqlx would log a warning for every request of a burst.
-            .acquire_slow_threshold(DEADLINE)
-            .test_before_acquire(false)
-            .after_connect(move |connection, _| {
+        let (seen, over) = (Arc::downgrade(self), over.clone());
+        Pool::new(
+            options,
+            self.max_connections,
+            Box::new(move |connection| {
                 let (seen, over) = (seen.upgrade(), over.clone());
                 Box::pin(async move {
                     let seen = seen.ok_or(sqlx::Error::PoolClosed)?;
                     seen.admit(connection, marker, &over).await
                 })
-            })
-            .before_acquire(move |connection, meta| {
-                let seen = viewer.upgrade();
-                let trusted_idle = seen.map_or(TRUSTED_IDLE, |it| it.view.borrow().trusted_idle());
-                Box::pin(async move {
-                    if meta.idle_for > trusted_idle {
-                        connection.ping().await?;
-                    }
-                    Ok(true)
-                })
-            })
-            .connect_lazy_with(options.clone())
+            }),
+        )
+    }
+
+    /// See [`Pool::check`].
+    pub(super) async fn check_pool(&self, monitor: &mut PgConnection) {
+        let leader = self.view.borrow().leader.clone();
+        if let Some(leader) = leader {
+            leader.pool.check(monitor).await;
+        }
     }
 
     /// Lets a new connection in if it leads to the server that is watched.

@@ -188,6 +188,8 @@ impl LocalReads {
         loop {
             let defaults = in_time(default_modes(&mut monitor)).await?;
             self.known().defaults = defaults;
+            let checked = timeout(PATIENCE, replica.check_pool(&mut monitor)).await;
+            checked.map_err(std::io::Error::from)?;
             for _ in 0..POLLS_PER_DEFAULTS {
                 self.record(&replica, in_time(Progress::of(&mut monitor)).await?);
                 sleep(POLL_INTERVAL).await;

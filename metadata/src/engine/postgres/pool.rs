@@ -1,125 +1,405 @@
-//! The connections to a leader: sqlx's pool, and a stack of those that were just used.
+//! The connections to one server.
 //!
-//! sqlx pings every connection that it gets back, which doubles the messages of a request with one statement. A connection
-//! whose work ended well needs no ping, so it waits here for the next request. The newest is reused first, because its
-//! backend is still in the processor's cache. The stack is empty while anyone waits for the pool.
+//! sqlx's pool pings every connection that it gets back. That doubles the messages of a request with one statement, and on a
+//! silent connection it never ends. Here a connection whose work ended well is reused without a ping, the newest first,
+//! because its backend is still in the processor's cache. Silent connections are found by [`Pool::check`].
 
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sqlx::pool::PoolConnection;
-use sqlx::{PgPool, Postgres, SqlSafeStr, Transaction};
-use tokio::time::timeout;
+use futures::future::{BoxFuture, join_all};
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::BEGIN_SNAPSHOT;
+use super::hosts::PATIENCE;
+use super::loans::{self, Backend, Loans, Orphan};
+use crate::engine::DEADLINE;
 
-/// How long a connection stays on the stack at most. Then the pool checks it, and ends it if it is old.
-pub(super) const MAX_KEPT: Duration = Duration::from_millis(500);
+/// Checks and prepares a new connection. After an error another one is opened.
+type Setup =
+    dyn for<'c> Fn(&'c mut PgConnection) -> BoxFuture<'c, Result<(), sqlx::Error>> + Send + Sync;
 
 /// See the module.
 pub(super) struct Pool {
-    pool: PgPool,
-    stack: Arc<Mutex<Stack>>,
+    options: PgConnectOptions,
+    setup: Box<Setup>,
+    slots: Arc<Semaphore>,
+    state: Mutex<State>,
+    closed: CancellationToken,
 }
 
 #[derive(Default)]
-struct Stack {
-    connections: Vec<PoolConnection<Postgres>>,
-    waiters: usize,
-    has_timer: bool,
+struct State {
+    idle: Vec<Open>,
+    loans: Loans,
+    orphans: Vec<Orphan>,
+    /// Checks since a connection was requested, while no connection has completed its work.
+    unanswered_checks: Option<u32>,
 }
 
-/// Counts a caller that waits for sqlx's pool.
-struct Waiter<'p>(&'p Mutex<Stack>);
+struct Open {
+    connection: PgConnection,
+    backend: Backend,
+    opened: Instant,
+    used: Instant,
+}
 
-/// Empties the stack when dropped, also if the runtime stops: sqlx needs one to take a connection back.
-struct Timer(Arc<Mutex<Stack>>);
+/// A borrowed connection. If it is dropped, its pending responses are awaited in the background before it is reused.
+pub(crate) struct Pooled {
+    /// `None` only while it is being returned.
+    borrowed: Option<(Open, Ticket)>,
+    cleanup: Cleanup,
+}
+
+/// What a connection needs if it is dropped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cleanup {
+    Ping,
+    RollBack,
+    Close,
+}
+
+/// A connection's slot in the pool and its entry among the loans.
+struct Ticket {
+    pool: Arc<Pool>,
+    loan: u64,
+    silent: CancellationToken,
+    /// What the connection leaves behind if it is silent. `None` once it was returned.
+    orphan: Option<Orphan>,
+    _slot: OwnedSemaphorePermit,
+}
 
 impl Pool {
-    pub(super) fn new(pool: PgPool) -> Self {
-        let stack = Arc::default();
-        Self { pool, stack }
+    pub(super) fn new(options: &PgConnectOptions, size: u32, setup: Box<Setup>) -> Arc<Self> {
+        Arc::new(Self {
+            options: options.clone(),
+            setup,
+            slots: Arc::new(Semaphore::new(size as usize)),
+            state: Mutex::default(),
+            closed: CancellationToken::new(),
+        })
     }
 
-    /// The connection that was used last, or one of the pool.
-    pub(super) async fn acquire(&self) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-        let kept = lock(&self.stack).connections.pop();
-        match kept {
-            Some(connection) => Ok(connection),
-            None => self.acquire_checked().await,
+    /// A connection that was idle for longer than `trusted_idle` is pinged first. The caller limits the wait.
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        trusted_idle: Duration,
+    ) -> Result<Pooled, sqlx::Error> {
+        self.state().unanswered_checks.get_or_insert(0);
+        let mut pause = Duration::from_millis(10);
+        loop {
+            let slot = Arc::clone(&self.slots).acquire_owned().await;
+            let slot = slot.map_err(|_| sqlx::Error::PoolClosed)?;
+            let idle = self.state().idle.pop();
+            if let Some(open) = idle {
+                let is_trusted = open.used.elapsed() < trusted_idle;
+                let mut pooled = self.lend(open, slot);
+                if is_trusted || pooled.responds().await {
+                    return Ok(pooled);
+                }
+                pooled.close_on_drop();
+            } else if let Some(open) = self.connect().await? {
+                return Ok(self.lend(open, slot));
+            } else {
+                sleep(pause).await;
+                pause = MAX_PAUSE.min(2 * pause);
+            }
         }
     }
 
-    /// A connection that the pool has checked.
-    pub(super) async fn acquire_checked(&self) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-        let _waiter = Waiter::new(&self.stack);
-        // This future holds a TLS handshake. Unboxed, its callers would keep 57 kB of copies for each query.
-        Box::pin(self.pool.acquire()).await
+    /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to each query's future.
+    fn connect(&self) -> BoxFuture<'_, Result<Option<Open>, sqlx::Error>> {
+        Box::pin(async move {
+            let mut connection = match timeout(CONNECT_TIMEOUT, self.options.connect()).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(error)) if !is_transient(&error) => return Err(error),
+                Ok(Err(_)) | Err(_) => return Ok(None),
+            };
+            let prepared = timeout(CONNECT_TIMEOUT, async {
+                (self.setup)(&mut connection).await?;
+                Backend::of(&mut connection).await
+            });
+            let backend = prepared
+                .await
+                .unwrap_or_else(|late| Err(sqlx::Error::Io(late.into())));
+            let backend = backend.inspect_err(
+                |error| tracing::warn!(%error, "can't prepare a new connection to PostgreSQL"),
+            );
+            let now = Instant::now();
+            Ok(backend.ok().map(|backend| Open {
+                connection,
+                backend,
+                opened: now,
+                used: now,
+            }))
+        })
     }
 
-    /// See [`begin_snapshot`].
-    pub(super) async fn snapshot(&self) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-        begin_snapshot(self.acquire_checked().await?).await
-    }
-
-    /// Takes back a connection that has received all its responses and is in no transaction.
-    pub(super) fn keep(&self, connection: PoolConnection<Postgres>) {
-        let mut stack = lock(&self.stack);
-        if stack.waiters > 0 || self.pool.is_closed() {
-            return;
+    fn lend(self: &Arc<Self>, open: Open, slot: OwnedSemaphorePermit) -> Pooled {
+        let (loan, silent) = self.state().loans.begin(open.backend);
+        let ticket = Ticket {
+            pool: Arc::clone(self),
+            loan,
+            silent,
+            orphan: Some(open.orphan()),
+            _slot: slot,
+        };
+        Pooled {
+            borrowed: Some((open, ticket)),
+            cleanup: Cleanup::Ping,
         }
-        stack.connections.push(connection);
-        let has_timer = std::mem::replace(&mut stack.has_timer, true);
-        drop(stack);
-        if !has_timer {
-            let (timer, closed) = (Timer(Arc::clone(&self.stack)), self.pool.close_event());
+    }
+
+    /// Gives up silent and old connections. Call it every second with a working connection to the same server.
+    /// It sends nothing while all borrowed connections return promptly.
+    pub(super) async fn check(self: &Arc<Self>, monitor: &mut PgConnection) {
+        self.expire();
+        self.probe_if_unanswered();
+        // The monitor's own next statement finds out whether its connection broke.
+        if let Err(error) = self.replace_silent(monitor).await {
+            tracing::debug!(%error, "can't check for silent connections to PostgreSQL");
+        }
+    }
+
+    async fn replace_silent(&self, monitor: &mut PgConnection) -> Result<(), sqlx::Error> {
+        let overdue = self.state().loans.overdue();
+        if !overdue.is_empty() {
+            let activity = loans::activity(monitor, overdue).await?;
+            let mut state = self.state();
+            let count = state.loans.cancel_silent(&activity);
+            if count > 0 {
+                tracing::warn!(
+                    count,
+                    "replacing silent connections to PostgreSQL: check firewalls and proxies on the way"
+                );
+                state.discard_idle();
+            }
+        }
+        let orphans = std::mem::take(&mut self.state().orphans);
+        if !orphans.is_empty() {
+            loans::terminate(monitor, &orphans).await?;
+        }
+        Ok(())
+    }
+
+    fn expire(&self) {
+        let is_old = |open: &mut Open| open.used.elapsed() > MAX_IDLE;
+        for open in self.state().idle.extract_if(.., is_old) {
+            tokio::spawn(open.close());
+        }
+    }
+
+    /// One long statement in an otherwise idle process must not make the pool look unresponsive.
+    fn probe_if_unanswered(self: &Arc<Self>) {
+        let mut state = self.state();
+        state.unanswered_checks = state.unanswered_checks.map(|checks| checks + 1);
+        if state
+            .unanswered_checks
+            .is_some_and(|checks| checks % UNRESPONSIVE_CHECKS == 2)
+        {
+            let pool = Arc::clone(self);
             tokio::spawn(async move {
-                let _ = timeout(MAX_KEPT, closed).await;
-                drop(timer);
+                if let Ok(Ok(pooled)) = timeout(CONNECT_TIMEOUT, pool.acquire(Duration::ZERO)).await
+                {
+                    pooled.give_back();
+                }
             });
         }
     }
 
-    /// Waits until all connections have been returned and closed.
+    /// Whether neither a statement nor a probe has got through for several seconds.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.state().unanswered_checks >= Some(UNRESPONSIVE_CHECKS)
+    }
+
+    /// Drops the idle connections, because another connection to the server has failed.
+    pub(super) fn discard_idle(&self) {
+        self.state().discard_idle();
+    }
+
+    /// Closes the idle connections now, and the borrowed ones when they return.
     pub(super) async fn close(&self) {
-        self.pool.close().await;
+        self.slots.close();
+        self.closed.cancel();
+        let idle = std::mem::take(&mut self.state().idle);
+        join_all(idle.into_iter().map(Open::close)).await;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<'p> Waiter<'p> {
-    fn new(stack: &'p Mutex<Stack>) -> Self {
-        let mut locked = lock(stack);
-        locked.waiters += 1;
-        locked.connections.clear();
-        Self(stack)
+impl State {
+    fn discard_idle(&mut self) {
+        self.orphans
+            .extend(self.idle.drain(..).map(|open| open.orphan()));
     }
 }
 
-impl Drop for Waiter<'_> {
+impl Open {
+    const fn orphan(&self) -> Orphan {
+        Orphan {
+            backend: self.backend,
+            has_sent_commit: false,
+        }
+    }
+
+    async fn close(self) {
+        let _ = timeout(PATIENCE, self.connection.close()).await;
+    }
+}
+
+impl Pooled {
+    /// Cancelled when the connection is found silent. Its statement will then never return.
+    pub(super) fn silent(&self) -> CancellationToken {
+        self.ticket().silent.clone()
+    }
+
+    /// For a borrower that pauses between statements, which would look like a silent connection.
+    pub(super) fn allow_pauses(&self) {
+        let ticket = self.ticket();
+        ticket.pool.state().loans.end(ticket.loan);
+    }
+
+    /// Begins a transaction that reads one snapshot, and is rolled back when the connection is dropped. Can be cancelled.
+    pub(super) async fn begin_snapshot(&mut self) -> Result<(), sqlx::Error> {
+        self.cleanup = Cleanup::RollBack;
+        sqlx::raw_sql(BEGIN_SNAPSHOT)
+            .execute(&mut **self)
+            .await
+            .map(drop)
+    }
+
+    /// From now on only [`Self::give_back`] lets the connection be reused.
+    pub(super) const fn close_on_drop(&mut self) {
+        self.cleanup = Cleanup::Close;
+    }
+
+    /// Closes a connection whose COMMIT has an unknown outcome.
+    pub(super) fn close_after_commit(mut self) {
+        if let Some((_, mut ticket)) = self.borrowed.take()
+            && let Some(orphan) = &mut ticket.orphan
+        {
+            orphan.has_sent_commit = true;
+        }
+    }
+
+    /// Returns a connection that has received all its responses, and is in no transaction other than a snapshot.
+    pub(crate) fn give_back(mut self) {
+        if self.cleanup != Cleanup::RollBack
+            && let Some((open, ticket)) = self.borrowed.take()
+        {
+            ticket.give_back(open);
+        }
+    }
+
+    async fn responds(&mut self) -> bool {
+        let silent = self.silent();
+        matches!(
+            silent.run_until_cancelled(Box::pin(self.ping())).await,
+            Some(Ok(()))
+        )
+    }
+
+    fn ticket(&self) -> &Ticket {
+        &self.borrowed.as_ref().expect(BORROWED).1
+    }
+}
+
+impl Deref for Pooled {
+    type Target = PgConnection;
+
+    fn deref(&self) -> &PgConnection {
+        &self.borrowed.as_ref().expect(BORROWED).0.connection
+    }
+}
+
+impl DerefMut for Pooled {
+    fn deref_mut(&mut self) -> &mut PgConnection {
+        &mut self.borrowed.as_mut().expect(BORROWED).0.connection
+    }
+}
+
+impl Drop for Pooled {
     fn drop(&mut self) {
-        lock(self.0).waiters -= 1;
+        if let Some((open, ticket)) = self.borrowed.take()
+            && self.cleanup != Cleanup::Close
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(ticket.clean_up(open, self.cleanup));
+        }
     }
 }
 
-impl Drop for Timer {
+impl Ticket {
+    /// Keeps the slot meanwhile: closing the connection would not stop its statement, and backends would pile up.
+    async fn clean_up(self, mut open: Open, cleanup: Cleanup) {
+        let cleaning = async {
+            match cleanup {
+                Cleanup::RollBack => sqlx::raw_sql("ROLLBACK")
+                    .execute(&mut open.connection)
+                    .await
+                    .map(drop),
+                _ => open.connection.ping().await,
+            }
+        };
+        let is_clean = tokio::select! {
+            cleaned = timeout(DEADLINE, cleaning) => matches!(cleaned, Ok(Ok(()))),
+            () = self.silent.cancelled() => false,
+            () = self.pool.closed.cancelled() => false,
+        };
+        if is_clean {
+            self.give_back(open);
+        }
+    }
+
+    fn give_back(mut self, mut open: Open) {
+        self.orphan = None;
+        open.used = Instant::now();
+        let mut state = self.pool.state();
+        state.unanswered_checks = None;
+        if self.pool.closed.is_cancelled() || open.used - open.opened > MAX_AGE {
+            tokio::spawn(open.close());
+        } else {
+            state.idle.push(open);
+        }
+    }
+}
+
+impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut stack = lock(&self.0);
-        stack.has_timer = false;
-        stack.connections.clear();
+        let mut state = self.pool.state();
+        state.loans.end(self.loan);
+        state
+            .orphans
+            .extend(self.orphan.take().filter(|_| self.silent.is_cancelled()));
     }
 }
 
-/// Begins a transaction that reads one snapshot. Can be cancelled.
-///
-/// sqlx does not roll back a BEGIN that is cancelled before its response. The connection would return to the pool inside
-/// the transaction, and answer later queries from that snapshot. So BEGIN runs in a task of its own.
-pub(super) async fn begin_snapshot(
-    connection: PoolConnection<Postgres>,
-) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-    let begin = Transaction::begin(connection, Some(BEGIN_SNAPSHOT.into_sql_str()));
-    tokio::spawn(begin).await.map_err(std::io::Error::from)?
+/// Whether the server is starting, or has no free connection.
+fn is_transient(error: &sqlx::Error) -> bool {
+    match error {
+        sqlx::Error::Io(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
+        error => matches!(super::sql_state(error).as_deref(), Some("53300" | "57P03")),
+    }
 }
 
-fn lock(stack: &Mutex<Stack>) -> MutexGuard<'_, Stack> {
-    stack.lock().unwrap_or_else(PoisonError::into_inner)
-}
+const BORROWED: &str = "only methods that consume a borrowed connection take it";
+
+/// For the handshake, and again for the preparation. Each takes about six round trips.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+const MAX_IDLE: Duration = Duration::from_secs(10 * 60);
+/// A backend's caches only grow.
+const MAX_AGE: Duration = Duration::from_secs(30 * 60);
+
+/// One more than it takes to find a silent connection.
+const UNRESPONSIVE_CHECKS: u32 = 6;

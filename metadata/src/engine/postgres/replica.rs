@@ -4,26 +4,27 @@
 //! it. As with the leader, all connections share an advisory lock that a restart releases.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{PgConnection, PgPool};
+use sqlx::PgConnection;
+use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::hosts::PATIENCE;
 use super::leader::SHARE;
-use super::pool::begin_snapshot;
+use super::pool::{Pool, Pooled};
 use super::progress::Progress;
 use super::watch::new_marker;
 use crate::drive_numbers::DriveNumbers;
-use crate::engine::{Bounds, Lent, Reader, Surroundings};
+use crate::engine::{Bounds, Reader, Surroundings};
 use crate::error::MetadataError;
 use crate::session::SessionToken;
 
 /// See the module.
 pub(crate) struct Replica {
-    pool: PgPool,
+    pool: Arc<Pool>,
     surroundings: Surroundings,
     state: Mutex<ReplicaState>,
     retired: CancellationToken,
@@ -50,17 +51,17 @@ impl Replica {
             progress: Progress::of(monitor).await?,
             complete_until: None,
         };
-        let pool = PgPoolOptions::new()
-            .max_connections(max_connections)
-            .test_before_acquire(false)
-            .after_connect(move |connection, _| {
+        let pool = Pool::new(
+            options,
+            max_connections,
+            Box::new(move |connection| {
                 Box::pin(async move {
                     let share = sqlx::query_scalar(SHARE).bind(marker);
                     let is_marked: bool = share.fetch_one(connection).await?;
                     is_marked.then_some(()).ok_or(sqlx::Error::PoolClosed)
                 })
-            })
-            .connect_lazy_with(options.clone());
+            }),
+        );
         Ok(Self {
             pool,
             surroundings: Surroundings {
@@ -99,9 +100,21 @@ impl Replica {
         })
     }
 
+    /// See [`Pool::check`].
+    pub(super) async fn check_pool(&self, monitor: &mut PgConnection) {
+        self.pool.check(monitor).await;
+    }
+
+    /// Without a ping: a query that fails here is sent to the leader.
+    async fn connection(&self) -> Result<Pooled, MetadataError> {
+        Ok(self.during(self.pool.acquire(Duration::MAX)).await??)
+    }
+
     pub(super) async fn progress(&self) -> Result<Progress, MetadataError> {
-        let mut connection = self.during(self.pool.acquire()).await??;
-        Ok(self.during(Progress::of(&mut connection)).await??)
+        let mut connection = self.connection().await?;
+        let progress = self.during(Progress::of(&mut connection)).await??;
+        connection.give_back();
+        Ok(progress)
     }
 
     /// Covers all that it has shown so far.
@@ -117,18 +130,19 @@ impl Replica {
 
     /// See [`crate::engine::Engine::reader`].
     pub(crate) fn reader(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader, MetadataError>> {
-        Box::pin(async move { Ok(self.lend(self.during(self.pool.acquire()).await??)) })
+        Box::pin(async move { Ok(self.lend(self.connection().await?)) })
     }
 
     /// See [`crate::engine::Engine::snapshot`].
     pub(crate) fn snapshot(self: &Arc<Self>) -> BoxFuture<'_, Result<Reader, MetadataError>> {
         Box::pin(async move {
-            let begun = async { begin_snapshot(self.pool.acquire().await?).await };
-            Ok(self.lend(self.during(begun).await??))
+            let mut connection = self.connection().await?;
+            self.during(connection.begin_snapshot()).await??;
+            Ok(self.lend(connection))
         })
     }
 
-    fn lend(self: &Arc<Self>, connection: impl Lent + 'static) -> Reader {
+    fn lend(self: &Arc<Self>, connection: Pooled) -> Reader {
         Reader {
             surroundings: self.surroundings.clone(),
             lent: Box::new(connection),

@@ -7,9 +7,8 @@ use sqlx::PgConnection;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hosts::PATIENCE;
-use super::leader::Need;
 use super::progress::{Progress, committing};
-use super::{Held, PostgresEngine, Shared, late};
+use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
 use crate::error::MetadataError;
 use crate::session::{LogPosition, SessionToken};
@@ -64,11 +63,12 @@ impl Shared {
         &self,
         query: fn(&mut PgConnection) -> BoxFuture<'_, Result<T, sqlx::Error>>,
     ) -> Result<T, MetadataError> {
-        let (leader, connection) = self.connection(Need::Reads).await?;
-        let mut held = Held(None);
-        let asked = query(held.0.insert(connection));
-        let answer = leader.during(Instant::now() + DEADLINE, asked).await??;
-        held.give_back(&leader);
+        let (leader, mut connection) = self.connection().await?;
+        let (silent, deadline) = (connection.silent(), Instant::now() + DEADLINE);
+        let answer = leader
+            .during_loan(&silent, deadline, query(&mut connection))
+            .await??;
+        connection.give_back();
         Ok(answer)
     }
 }

@@ -38,6 +38,9 @@ const EVERY: Duration = Duration::from_secs(1);
 /// How often the warnings are brought up to date.
 const WARN_EVERY: Duration = Duration::from_secs(5);
 
+/// The pool counts time in these checks.
+const CHECK_POOL_EVERY: Duration = Duration::from_secs(1);
+
 /// A process that wants to serve, and where the answer goes.
 pub(super) struct Ask {
     pub(super) sharing: Sharing,
@@ -140,6 +143,8 @@ impl Watch {
         let _lease = AbortOnDropHandle::new(tokio::spawn(lease));
         let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut pool_ticks = interval(CHECK_POOL_EVERY);
+        pool_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
                 self.seen
@@ -189,6 +194,11 @@ impl Watch {
                     }
                     if barrier.is_due(&self.seen) {
                         barrier = self.barrier(&options, marker, leads, is_new);
+                    }
+                }
+                _ = pool_ticks.tick() => {
+                    if timeout(PATIENCE, self.seen.check_pool(&mut connection)).await.is_err() {
+                        return End::Gone;
                     }
                 }
             }

@@ -1,0 +1,169 @@
+//! Finds borrowed connections that have gone silent, as they do when a firewall forgets them.
+//!
+//! A timeout can't tell a silent connection from a statement that waits for a lock or a standby. The server can: the backend
+//! of a silent connection is gone, or it waits for its client while the client waits for it. Time is counted in checks, one
+//! a second, so a pause of this process or of the whole server condemns no connection.
+
+use std::collections::HashMap;
+
+use sqlx::{PgConnection, Row as _};
+use tokio_util::sync::CancellationToken;
+
+/// The server process of a connection. Process ids are reused, so its start time belongs to it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Backend {
+    pid: i32,
+    started_us: i64,
+}
+
+/// The backend of a connection that was given up. The server may not have noticed, so it may still hold locks.
+pub(super) struct Orphan {
+    pub(super) backend: Backend,
+    pub(super) has_sent_commit: bool,
+}
+
+/// By process id: since when a backend has waited for its client. `None` if it is busy, or the server does not say.
+type Activity = HashMap<i32, Option<i64>>;
+
+/// The borrowed connections of one pool.
+#[derive(Default)]
+pub(super) struct Loans {
+    open: HashMap<u64, Loan>,
+    last_id: u64,
+}
+
+struct Loan {
+    pid: i32,
+    silent: CancellationToken,
+    checks: u32,
+    /// What the last check found, and how many consecutive checks found the same.
+    waiting_since_us: Option<i64>,
+    sightings: u32,
+}
+
+impl Loans {
+    /// Returns the loan's id, and a token that is cancelled if its connection is silent.
+    pub(super) fn begin(&mut self, backend: Backend) -> (u64, CancellationToken) {
+        let silent = CancellationToken::new();
+        let loan = Loan {
+            pid: backend.pid,
+            silent: silent.clone(),
+            checks: 0,
+            waiting_since_us: None,
+            sightings: 0,
+        };
+        self.last_id += 1;
+        self.open.insert(self.last_id, loan);
+        (self.last_id, silent)
+    }
+
+    pub(super) fn end(&mut self, id: u64) {
+        self.open.remove(&id);
+    }
+
+    /// Begins a check. Returns the process ids of the loans that were already open at the previous one.
+    pub(super) fn overdue(&mut self) -> Vec<i32> {
+        self.open.values_mut().for_each(|loan| loan.checks += 1);
+        self.open
+            .values()
+            .filter(|loan| loan.checks > 1)
+            .map(|loan| loan.pid)
+            .collect()
+    }
+
+    /// Ends a check with the activity of the overdue loans. Returns how many of them it has cancelled.
+    pub(super) fn cancel_silent(&mut self, activity: &Activity) -> usize {
+        let mut cancelled = 0;
+        for loan in self.open.values_mut().filter(|loan| loan.checks > 1) {
+            let since_us = activity.get(&loan.pid).copied().unwrap_or(Some(GONE));
+            let is_unchanged = since_us.is_some() && since_us == loan.waiting_since_us;
+            loan.sightings = if is_unchanged { loan.sightings + 1 } else { 1 };
+            loan.waiting_since_us = since_us;
+            if loan.sightings == SIGHTINGS {
+                loan.silent.cancel();
+                cancelled += 1;
+            }
+        }
+        cancelled
+    }
+}
+
+impl Backend {
+    pub(super) async fn of(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
+        let row = sqlx::raw_sql(OWN_BACKEND)
+            .fetch_all(connection)
+            .await?
+            .pop();
+        let row = row.ok_or(sqlx::Error::RowNotFound)?;
+        Ok(Self {
+            pid: row.try_get(0)?,
+            started_us: row.try_get(1)?,
+        })
+    }
+}
+
+pub(super) async fn activity(
+    monitor: &mut PgConnection,
+    pids: Vec<i32>,
+) -> Result<Activity, sqlx::Error> {
+    let rows: Vec<(i32, Option<i64>)> = sqlx::query_as(ACTIVITY)
+        .bind(pids)
+        .fetch_all(monitor)
+        .await?;
+    Ok(rows.into_iter().collect())
+}
+
+/// Ends the backends, which frees their locks and their places among `max_connections`.
+pub(super) async fn terminate(
+    monitor: &mut PgConnection,
+    orphans: &[Orphan],
+) -> Result<(), sqlx::Error> {
+    let query = sqlx::query(TERMINATE)
+        .bind(Vec::from_iter(orphans.iter().map(|it| it.backend.pid)))
+        .bind(Vec::from_iter(
+            orphans.iter().map(|it| it.backend.started_us),
+        ))
+        .bind(Vec::from_iter(orphans.iter().map(|it| it.has_sent_commit)));
+    query.execute(monitor).await.map(drop)
+}
+
+/// They span three seconds, in which TCP retransmits a lost packet several times.
+const SIGHTINGS: u32 = 4;
+
+/// Stands for the time of a backend that no longer exists.
+const GONE: i64 = -1;
+
+const OWN_BACKEND: &str = "SELECT pid, COALESCE(CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT), 0) \
+     FROM pg_stat_get_activity(pg_backend_pid())";
+
+const ACTIVITY: &str = "SELECT pid, CASE WHEN wait_event = 'ClientRead' \
+     THEN CAST(EXTRACT(EPOCH FROM state_change) * 1000000 AS BIGINT) END \
+     FROM pg_stat_activity WHERE pid = ANY($1)";
+
+/// A COMMIT may still arrive. Terminating its backend during the wait for a standby would show a commit that no standby has.
+const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+     JOIN unnest($1, $2, $3) AS orphans (pid, started_us, has_sent_commit) USING (pid) \
+     WHERE CAST(EXTRACT(EPOCH FROM backend_start) * 1000000 AS BIGINT) = started_us \
+     AND (NOT has_sent_commit OR current_setting('synchronous_standby_names') = '')";
+
+#[cfg(test)]
+mod tests {
+    use super::{Activity, Backend, Loans};
+
+    #[test]
+    fn only_a_backend_that_is_gone_or_keeps_waiting_for_its_client_is_silent() {
+        let mut loans = Loans::default();
+        let tokens = [1, 2, 3, 4].map(|pid| loans.begin(Backend { pid, started_us: 0 }).1);
+        assert!(loans.overdue().is_empty());
+        for (check, cancelled) in (0..).zip([0, 0, 0, 2, 0]) {
+            assert_eq!(loans.overdue().len(), 4);
+            // Waiting for a lock, between ever new statements, and waiting for its client. The fourth is gone.
+            let activity = Activity::from([(1, None), (2, Some(check)), (3, Some(7))]);
+            assert_eq!(loans.cancel_silent(&activity), cancelled);
+        }
+        assert_eq!(
+            tokens.map(|it| it.is_cancelled()),
+            [false, false, true, true]
+        );
+    }
+}
