@@ -315,6 +315,7 @@ mod pinning;
 mod placement_index;
 mod placements;
 mod policies;
+mod polls;
 mod rate_limits;
 mod read_modes;
 mod reencode;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::notification::LogBounds;
+use holdfast_metadata::queues::Queue;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -71,6 +72,10 @@ impl Worker for LogTrimmer {
         } else {
             Progress::Busy
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Changes)
     }
 
     async fn wait(&mut self) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
+use holdfast_metadata::queues::Queue;
 use holdfast_types::BlobId;
 use time::OffsetDateTime;
 
@@ -134,6 +135,16 @@ impl Worker for Chore {
         } else {
             Progress::Busy
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        match self.kind {
+            Kind::ExpireUploads => Some(Queue::Uploads),
+            Kind::ExpireOutcomes => None,
+            Kind::FoldUsage => Some(Queue::UsageDeltas),
+            Kind::IndexPlacements => Some(Queue::PlacementIndex),
+            Kind::ReviewFallbacks => Some(Queue::Fallbacks),
+        }
     }
 
     async fn wait(&mut self) {

@@ -18,6 +18,7 @@ use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, PlacedOn};
 use holdfast_metadata::placement_index::{SetFilter, SetWalk};
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, FragmentStore};
 
@@ -380,8 +381,15 @@ impl Worker for Drainer {
         self.told = None;
     }
 
+    fn idle_until(&mut self) -> Option<Queue> {
+        self.drives.is_empty().then_some(Queue::LeavingDrives)
+    }
+
     /// Until other drives are to be drained, a drive has come, or a while has passed.
     async fn wait(&mut self) {
+        if self.drives.is_empty() {
+            return tokio::time::sleep(LOOK_EVERY).await;
+        }
         let until = tokio::time::Instant::now() + AGAIN;
         let known = |drives: &[Drive]| -> Vec<_> {
             drives.iter().map(|drive| (drive.id, drive.state)).collect()
@@ -389,8 +397,7 @@ impl Worker for Drainer {
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
             let others = self.wanted().await.is_ok_and(|now| now != self.drives);
-            let is_stuck = !self.drives.is_empty()
-                && known(&self.crew.mover.store.drives()) != known(&self.seen);
+            let is_stuck = known(&self.crew.mover.store.drives()) != known(&self.seen);
             if others || is_stuck {
                 return;
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
+use holdfast_metadata::queues::Queue;
 
 use crate::worker::{Progress, WorkError, Worker};
 
@@ -45,6 +46,10 @@ impl Worker for HistoryCuts {
         } else {
             Progress::Idle
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        (!self.is_any_timed).then_some(Queue::Histories)
     }
 
     async fn wait(&mut self) {
@@ -93,6 +98,10 @@ impl Worker for HistoryJobs {
         } else {
             Progress::Idle
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Histories)
     }
 
     async fn wait(&mut self) {

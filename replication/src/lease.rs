@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease};
+use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use tokio::sync::{Notify, OnceCell};
@@ -63,6 +63,8 @@ struct Inner {
     /// The region whose drives this process's workers look after, unless it is the first.
     region: Option<Region>,
     all: Mutex<BTreeMap<String, Lease>>,
+    /// The leases of all processes, and when they were read. The workers on standby share one read.
+    listed: tokio::sync::Mutex<Option<(Instant, Vec<WorkerLease>)>>,
 }
 
 /// One of them. Cheap to clone.
@@ -76,6 +78,8 @@ pub(crate) struct Lease {
 struct State {
     term: Mutex<Option<Term>>,
     lost: Notify,
+    /// Workers that share the lease would otherwise each begin a term, and end that of the one before.
+    settling: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Clone)]
@@ -143,6 +147,7 @@ impl Leases {
             dead_are_ended,
             region,
             all: Mutex::default(),
+            listed: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -184,6 +189,7 @@ impl Leases {
 
     /// Keeps a lease that is held, or takes it if nobody has it.
     pub(crate) async fn settle(&self, lease: &Lease) -> Result<Standing, MetadataError> {
+        let _settling = lease.state.settling.lock().await;
         let had = lease.term().clone();
         if let Some(term) = &had
             && term.fence.is_good()
@@ -194,6 +200,11 @@ impl Leases {
         dead_are_ended
             .get_or_try_init(|| self.0.metadata.end_leases_of_the_dead())
             .await?;
+        if had.is_none()
+            && let Some(theirs) = self.held_by_another(lease).await?
+        {
+            return Ok(theirs);
+        }
         // A term counts from here: the database begins it later.
         let asked = Instant::now();
         let take = TakeLease {
@@ -243,6 +254,34 @@ impl Leases {
                 })
             }
         }
+    }
+
+    /// The standing of a lease that another process held a moment ago, if that term has not expired.
+    async fn held_by_another(&self, lease: &Lease) -> Result<Option<Standing>, MetadataError> {
+        let Terms { term, renew_every } = self.0.terms;
+        let mut listed = self.0.listed.lock().await;
+        let recent = listed
+            .take()
+            .filter(|(read, _)| read.elapsed() < renew_every / 5);
+        let (read, all) = match recent {
+            Some(recent) => listed.insert(recent),
+            None => {
+                let all = self.0.metadata.worker_leases().await?;
+                listed.insert((Instant::now(), all))
+            }
+        };
+        let Some(row) = all.iter().find(|it| *it.name == *lease.name) else {
+            return Ok(None);
+        };
+        let (left, age) = (Duration::from_millis(row.left_ms), read.elapsed());
+        // A lease with more than a term left was renewed before the clock went back.
+        let is_theirs = row.holder != self.0.holder && age < left && left <= term;
+        Ok(is_theirs.then(|| Standing::Theirs {
+            holder_name: row.holder_name.clone(),
+            since_ms: row.since_ms,
+            // Counted from the read, so that all workers return together.
+            ask_again: left.min(renew_every).saturating_sub(age).max(SOONEST),
+        }))
     }
 
     /// Renews what is held, and tells those whose lease was taken from them.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_metadata::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleDay, LifecycleTurn};
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::watch;
 
@@ -160,6 +161,13 @@ impl Worker for Lifecycle {
             Some(failure) => Err(failure.into()),
             None => Ok(Progress::Idle),
         }
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        // A shortened day needs shorter pauses than the shared poll has.
+        let is_usual = pause(self.metadata.lifecycle_day()) == LONGEST_PAUSE;
+        let is_done = self.report.borrow().backlog == LifecycleBacklog::default();
+        (is_usual && is_done).then_some(Queue::Lifecycle)
     }
 
     async fn wait(&mut self) {

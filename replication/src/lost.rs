@@ -21,6 +21,7 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::{DriveDuty, Running};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter};
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{Drive, DriveId, FragmentIndex, FragmentStore};
 use tokio::time::Instant;
@@ -264,6 +265,12 @@ impl Worker for LostDrives {
         }
         self.walk = Some(walk);
         Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        let drives = self.store.known_drives();
+        let are_readable = self.since.is_empty() && drives.iter().all(|it| it.state.readable());
+        (are_readable && self.lost.is_empty()).then_some(Queue::LeavingDrives)
     }
 
     async fn wait(&mut self) {

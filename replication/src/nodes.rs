@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::drives::DriveDuty;
+use holdfast_metadata::membership::Membership;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_remote::{Member, Members, RemoteStore};
 use holdfast_types::{Drive, FragmentStore as _};
@@ -26,18 +27,32 @@ pub async fn read_members(
     metadata: &Metadata,
     store: &RemoteStore,
 ) -> Result<(), holdfast_metadata::MetadataError> {
+    refresh_members(metadata, store, &mut Membership::default()).await
+}
+
+/// The same for a caller that polls, and keeps the last result in `known`.
+///
+/// # Errors
+/// The metadata could not be read.
+#[boxed]
+pub async fn refresh_members(
+    metadata: &Metadata,
+    store: &RemoteStore,
+    known: &mut Membership,
+) -> Result<(), holdfast_metadata::MetadataError> {
     let began = tokio::time::Instant::now();
+    metadata.refresh_membership(known).await?;
     let mut members = Members::default();
-    for node in metadata.nodes().await? {
+    for node in &known.nodes {
         match node.address.parse() {
             Ok(address) => members.nodes.push(Member {
-                name: node.name,
+                name: node.name.clone(),
                 address,
             }),
             Err(error) => tracing::error!(node = node.name, "a node can't be reached: {error}"),
         }
     }
-    for record in metadata.drive_records().await? {
+    for record in &known.drives {
         match record.duty {
             DriveDuty::Removed => continue,
             DriveDuty::Draining => {
@@ -45,11 +60,13 @@ pub async fn read_members(
             }
             DriveDuty::InUse => {}
         }
-        members.drives.extend(record.drive);
+        members.drives.extend(record.drive.clone());
     }
-    for seen in metadata.processes().await? {
+    for seen in &known.processes {
         if seen.seen_ms_ago < STILL_THERE_MS {
-            members.reached_by_others.extend(seen.process.reaches);
+            members
+                .reached_by_others
+                .extend(seen.process.reaches.clone());
         }
     }
     store.set_members_as_of(members, began);

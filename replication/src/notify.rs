@@ -26,6 +26,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::notification::Webhook;
+use holdfast_metadata::queues::Queue;
 use holdfast_net::{Net, SystemNet};
 use holdfast_types::{Clock, Region};
 use tokio::sync::watch;
@@ -177,6 +178,10 @@ impl Worker for Notifier {
             }
         }
         Ok(Progress::Idle)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        self.running.is_empty().then_some(Queue::Webhooks)
     }
 
     async fn wait(&mut self) {

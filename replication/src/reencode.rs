@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
 use holdfast_erasure::Blobs;
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::reencode::{
     JobError, JobKind, JobProgress, JobState, MetBlob, ReencodeJob, SaveJob, Stage,
 };
@@ -318,6 +319,10 @@ impl Worker for Reencoder {
 
     fn lease_lost(&mut self) {
         self.handle.set_pending_checks(0);
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        (self.handle.status().pending_checks == 0).then_some(Queue::Reencodes)
     }
 
     async fn wait(&mut self) {

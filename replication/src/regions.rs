@@ -24,6 +24,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
+use holdfast_metadata::queues::Queue;
 
 use self::demand::Demand;
 use self::search::Search;
@@ -121,6 +122,10 @@ impl Worker for Copier {
             Progress::Idle if !self.search.goes_on() && !self.demand.has_more() => Progress::Idle,
             _ => Progress::Busy,
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Copies)
     }
 
     async fn wait(&mut self) {

@@ -6,6 +6,7 @@
 //! at any point the same debts are found, and what was written is settled, found intact, or a recorded stray.
 
 mod count;
+mod replacements;
 mod status;
 mod strays;
 
@@ -18,11 +19,12 @@ use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter};
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
 use self::count::Count;
-use self::strays::StrayPass;
+use self::strays::{StrayPass, StrayStep};
 use crate::crew::{Crew, PAGES_PER_STEP};
 use crate::marks::Marks;
 use crate::moves::{
@@ -184,12 +186,17 @@ impl Repairer {
         }
     }
 
-    async fn step_strays(&mut self) -> Result<(), WorkError> {
+    async fn step_strays(&mut self, budget_bytes: u64) -> Result<(), WorkError> {
         // An error ends the pass, so that it can't hold up the repairs.
         let Some(mut pass) = self.strays.take() else {
             return Ok(());
         };
-        if pass.step(&self.crew.mover, self.marks.as_ref()).await? {
+        let step = StrayStep {
+            mover: &self.crew.mover,
+            marks: self.marks.as_ref(),
+            budget_bytes,
+        };
+        if pass.step(&step).await? {
             self.next_strays = Instant::now() + pass.pause();
         } else {
             self.strays = Some(pass);
@@ -298,8 +305,13 @@ impl Repairer {
     async fn step(&mut self, round: &mut Round) -> Result<bool, WorkError> {
         let began = Instant::now();
         self.step_count().await?;
-        self.step_strays().await?;
-        if !round.selection.is_at_end() || !self.crew.is_idle() {
+        let has_repairs = !round.selection.is_at_end() || !self.crew.is_idle();
+        let budget_bytes = match has_repairs {
+            true => READ_BACK_BESIDE_REPAIRS_BYTES,
+            false => READ_BACK_BYTES,
+        };
+        self.step_strays(budget_bytes).await?;
+        if has_repairs {
             if Instant::now() >= round.restart {
                 self.handle
                     .change(|it| it.blocked = it.blocked.max(round.blocked));
@@ -393,6 +405,11 @@ impl Worker for Repairer {
         step.map(|_| Progress::Busy)
     }
 
+    fn idle_until(&mut self) -> Option<Queue> {
+        let status = self.handle.status();
+        (status.by_spares.is_empty() && status.blocked == 0).then_some(Queue::Repairs)
+    }
+
     /// Until a drive came or went, or a while has passed.
     async fn wait(&mut self) {
         let until = tokio::time::Instant::now() + self.pause;
@@ -438,6 +455,9 @@ impl fmt::Debug for Repairer {
 const NAME: &str = "repair";
 /// How long a new urgent debt waits behind a backlog that is being repaired.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
+/// What one step reads back before it deletes strays: a few seconds of one disk, and far less while repairs wait.
+const READ_BACK_BYTES: u64 = 512 << 20;
+const READ_BACK_BESIDE_REPAIRS_BYTES: u64 = 8 << 20;
 /// Beside busy clients rebuilds also rest within a task, because the rest between two does nothing for their latency.
 /// Four large blobs are rebuilt at once, so each rests twice four times as long as it works.
 const REST_FACTOR_AT_HALF_PACE: u32 = 8;

@@ -22,6 +22,7 @@ use crate::moves::MOVING;
 use crate::worker::{Progress, WorkError, Worker, pause_after};
 
 mod forecast;
+mod queues;
 mod table;
 mod tenure;
 
@@ -39,6 +40,7 @@ struct Running {
     stop: CancellationToken,
     table: WorkerTable,
     leases: Option<(Leases, AbortHandle)>,
+    pending: queues::Pending,
 }
 
 impl Workers {
@@ -53,8 +55,12 @@ impl Workers {
     #[must_use]
     pub fn leased(leases: Leases) -> Self {
         let table = WorkerTable::default();
-        let keeper = tokio::spawn(tenure::keep(leases.clone(), table.clone())).abort_handle();
+        let pending = queues::Pending::default();
+        let poll = queues::poll(leases.metadata().clone(), pending.clone());
+        let renew = tenure::keep(leases.clone(), table.clone());
+        let keeper = tokio::spawn(futures::future::join(poll, renew)).abort_handle();
         Self(Arc::new(Running {
+            pending,
             table,
             leases: Some((leases, keeper)),
             ..Running::default()
@@ -73,7 +79,7 @@ impl Workers {
         let leases = self.0.leases.as_ref().map(|(leases, _)| leases);
         let tenure = Tenure::new(leases, &mut *worker);
         let (all, own) = (self.0.stop.clone(), self.0.stop.child_token());
-        let ended = own.clone();
+        let (ended, pending) = (own.clone(), self.0.pending.clone());
         let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
@@ -81,6 +87,7 @@ impl Workers {
                 stop: &ended,
                 nudge: &nudge,
                 table: &table,
+                pending: &pending,
                 row,
             };
             run(worker, tenure, &seat).await;
@@ -135,6 +142,7 @@ struct Seat<'a> {
     stop: &'a CancellationToken,
     nudge: &'a Notify,
     table: &'a WorkerTable,
+    pending: &'a queues::Pending,
     row: u64,
 }
 
@@ -143,6 +151,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
         stop,
         nudge,
         table,
+        pending,
         row,
     } = *seat;
     let (mut failures, mut is_paused) = (0, false);
@@ -214,7 +223,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                         tokio::select! {
                             () = stop.cancelled() => {}
                             () = nudge.notified() => {}
-                            () = worker.wait() => {}
+                            () = queues::wait_for_work(&mut *worker, pending) => {}
                             () = tenure::lost(tenure.as_ref()) => {}
                         }
                     }

@@ -15,6 +15,7 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::audit::OwnerName;
 use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind, VersionId, VersionSelector};
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::samples::Sample;
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Placement, Region};
 use tokio::sync::watch;
@@ -263,6 +264,10 @@ impl Worker for Sampler {
         self.conclude(&sample, found).await?;
         self.metadata.settle_sample(sample).await?;
         Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        Some(Queue::Samples)
     }
 
     async fn wait(&mut self) {

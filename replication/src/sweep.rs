@@ -27,6 +27,7 @@ use holdfast_erasure::Blobs;
 use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Garbage;
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
@@ -243,6 +244,12 @@ impl Worker for Sweeper {
         }
         self.after = Some(last);
         Ok(Progress::Busy)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        let haste = self.haste.as_mut();
+        let is_short = haste.is_some_and(|it| it.check_space(&self.metadata));
+        (!is_short && self.kept_last_round == 0).then_some(Queue::Garbage)
     }
 
     async fn wait(&mut self) {

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 
 /// Whether there is more to do at once.
@@ -59,6 +60,12 @@ pub trait Worker: Send + 'static {
 
     /// Returns when there may be more to do. Dropped half-way when the process stops.
     async fn wait(&mut self);
+
+    /// After [`Worker::wait`]: the queue that must have work before another step is of use. `None` if the worker
+    /// has another reason for a step, such as a running job or a count that is not zero. Called every second.
+    fn idle_until(&mut self) -> Option<Queue> {
+        None
+    }
 
     /// The handle through which it changes the metadata, where only one process at a time may run it:
     /// the runner puts it under the worker's lease, anew with each term. `None` says that every

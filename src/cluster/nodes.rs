@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_metadata::membership::Membership;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_remote::RemoteStore;
-use holdfast_replication::read_members;
+use holdfast_replication::nodes::refresh_members;
 use holdfast_types::FragmentStore;
 use tokio::task::JoinHandle;
 
@@ -24,7 +25,8 @@ impl Nodes {
         zone: Option<String>,
     ) -> Result<Self, MetadataError> {
         let store = RemoteStore::in_zone(peers.clone(), zone);
-        read_members(metadata, &store).await?;
+        let mut known = Membership::default();
+        refresh_members(metadata, &store, &mut known).await?;
         store.look().await;
         let (looking, reading, metadata) = (store.clone(), store.clone(), metadata.clone());
         let look = tokio::spawn(async move {
@@ -37,7 +39,7 @@ impl Nodes {
         let read = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(EVERY).await;
-                if let Err(error) = read_members(&metadata, &reading).await {
+                if let Err(error) = refresh_members(&metadata, &reading, &mut known).await {
                     tracing::debug!("keeping the previous list of storage nodes: {error}");
                 }
             }

@@ -287,10 +287,14 @@ impl Cluster {
         }
     }
 
+    /// The link to the database, in a cluster that has links.
+    pub fn database_link(&self) -> &Link {
+        self.database.as_ref().expect("it is reached by a link")
+    }
+
     /// Cuts a process off from the database.
     pub fn cut_from_database(&self, name: &str, cut: Cut) {
-        let link = self.database.as_ref().expect("it is reached by a link");
-        link.cut(self.pid(name), cut);
+        self.database_link().cut(self.pid(name), cut);
     }
 
     /// Makes all links whole.

@@ -9,6 +9,7 @@ use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
 use holdfast_metadata::model::BucketId;
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::{Advance, Progress, WorkError, Worker};
 use holdfast_types::Region;
@@ -128,6 +129,10 @@ impl Worker for ImportWorker {
             }
         }
         Ok(Progress::Idle)
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        self.running.is_empty().then_some(Queue::Imports)
     }
 
     async fn wait(&mut self) {
@@ -251,6 +256,10 @@ impl Worker for LinkWorker {
         } else {
             Progress::Idle
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        (self.routes == 0).then_some(Queue::Links)
     }
 
     async fn wait(&mut self) {

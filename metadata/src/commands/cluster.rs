@@ -7,7 +7,7 @@ use crate::cluster::{ClusterProcess, MasterKeysInUse, ReadsReport, StorageNode};
 use crate::commands::locks::Lock;
 use crate::commands::{Apply, wrapping_key};
 use crate::error::MetadataError;
-use crate::sql::{Tx, values};
+use crate::sql::{Reads, Statement, Tx, values};
 
 /// Adds a node, or changes what is known of it.
 pub(crate) struct PutNode(pub(crate) StorageNode);
@@ -53,19 +53,19 @@ impl Apply for Announce {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
         let detail = super::json(&self.0)?;
-        tx.fetch_in_turn(&[Lock::wrapping_key().share()]).await?;
-        let now_ms = tx.database_now_ms().await?;
-        tx.execute(
+        let mut lock = Reads::new();
+        lock.push(Lock::wrapping_key().share());
+        let (_, now_ms) = tx.fetch_batch_and_time(lock).await?;
+        let renew = Statement::new(
             "INSERT INTO processes (id, detail, seen_ms) VALUES ($1, $2, $3) \
              ON CONFLICT (id) DO UPDATE SET detail = excluded.detail, seen_ms = excluded.seen_ms",
             values![&self.0.id, &detail, now_ms],
-        )
-        .await?;
-        tx.execute(
-            "DELETE FROM processes WHERE seen_ms < $1",
-            values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS)],
-        )
-        .await?;
+        );
+        let forget = Statement::new(
+            "DELETE FROM processes WHERE seen_ms < $1 AND id <> $2",
+            values![now_ms.saturating_sub(FORGOTTEN_AFTER_MS), &self.0.id],
+        );
+        tx.execute_all(&[renew, forget]).await?;
         let facts = wrapping_key::Facts::read(tx).await?;
         facts.note_unshared(tx).await?;
         Ok((facts.for_process(&self.0), facts.better().is_some()))

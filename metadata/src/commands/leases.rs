@@ -9,7 +9,7 @@ use crate::commands::locks::{self, Lock};
 use crate::error::MetadataError;
 use crate::lease::{Fence, LeaseAnswer, TakeLease};
 use crate::queries::leases::{LeaseRow, read_lease};
-use crate::sql::{Statement, Tx, values};
+use crate::sql::{Reads, Statement, Tx, values};
 use crate::tables::move_tasks;
 
 /// The lease of this name, as [`read_lease`] takes it.
@@ -119,7 +119,9 @@ impl Apply for RenewLeases {
     type Outcome = Vec<(String, u64)>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError> {
-        let until_ms = tx.database_now_ms().await?.saturating_add(self.term_ms);
+        // As a batch, the read shares its round trip with BEGIN.
+        let (_, now_ms) = tx.fetch_batch_and_time(Reads::new()).await?;
+        let until_ms = now_ms.saturating_add(self.term_ms);
         let rows = tx
             .fetch(
                 "UPDATE worker_leases SET until_ms = $2 WHERE holder = $1 AND until_ms > 0 \

@@ -14,7 +14,7 @@ use crate::commands::sealing::AdmitMasterKeys;
 use crate::commands::settings::PutSetting;
 use crate::error::MetadataError;
 use crate::queries::{access, cluster};
-use crate::sql::{Tx, values};
+use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// Has the key's name.
 const SETTING: &str = "wrapping_master_key";
@@ -82,10 +82,19 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) async fn read(tx: &mut Tx<'_>) -> Result<Self, MetadataError> {
-        let known = known_keys(tx).await?;
+        let mut reads = Reads::new();
+        let known = reads.add(Statement::new(KNOWN_KEYS, &[]));
+        let decided = reads.add(Statement::new(
+            "SELECT value FROM settings WHERE name = $1",
+            values![SETTING],
+        ));
+        let processes = reads.add(Statement::new(cluster::PROCESSES, &[]));
+        let (mut fetched, now_ms) = tx.fetch_batch_and_time(reads).await?;
+        let known = read_known_keys(&fetched.take(known))?;
+        let decided = fetched.row(decided).map(|row| row.text(0)).transpose()?;
         let is_retired = |key: &String| known.iter().any(|it| it.name == *key && it.is_retired);
-        let decided = decided(tx).await?.filter(|key| !is_retired(key));
-        let processes = cluster::processes(tx).await?.into_iter();
+        let decided = decided.filter(|key| !is_retired(key));
+        let processes = cluster::read_processes(&fetched.take(processes), now_ms)?.into_iter();
         let held = processes.filter(SeenProcess::may_serve).map(|seen| {
             let keys = seen.process.master_keys.into_iter().flatten();
             keys.filter(|key| !is_retired(key)).collect()
@@ -169,17 +178,13 @@ struct KnownKey {
     wraps: bool,
 }
 
-async fn known_keys(tx: &mut Tx<'_>) -> Result<Vec<KnownKey>, MetadataError> {
-    let rows = tx
-        .fetch(
-            "SELECT master_key, retired, (SELECT COUNT(*) FROM (SELECT 1 FROM blobs \
-             WHERE blobs.master_key = master_keys.master_key LIMIT 1) AS wrapped) + \
-             (SELECT COUNT(*) FROM (SELECT 1 FROM access_keys WHERE root_fingerprint IS NULL \
-             AND substr(sealed_secret, 1, 16) = master_keys.master_key LIMIT 1) AS sealed) \
-             FROM master_keys ORDER BY admitted_ms, master_key",
-            values![],
-        )
-        .await?;
+const KNOWN_KEYS: &str = "SELECT master_key, retired, (SELECT COUNT(*) FROM (SELECT 1 FROM blobs \
+    WHERE blobs.master_key = master_keys.master_key LIMIT 1) AS wrapped) + \
+    (SELECT COUNT(*) FROM (SELECT 1 FROM access_keys WHERE root_fingerprint IS NULL \
+    AND substr(sealed_secret, 1, 16) = master_keys.master_key LIMIT 1) AS sealed) \
+    FROM master_keys ORDER BY admitted_ms, master_key";
+
+fn read_known_keys(rows: &[Row]) -> Result<Vec<KnownKey>, MetadataError> {
     rows.iter()
         .map(|row| {
             Ok(KnownKey {

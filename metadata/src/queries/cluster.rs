@@ -2,7 +2,7 @@
 
 use crate::cluster::{ClusterProcess, GatewayReads, ProcessRole, SeenProcess, StorageNode};
 use crate::error::MetadataError;
-use crate::sql::{Tx, values};
+use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// All nodes, by name.
 pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>, MetadataError> {
@@ -14,16 +14,16 @@ pub(crate) async fn nodes(tx: &mut Tx<'_>) -> Result<Vec<StorageNode>, MetadataE
 
 /// All processes that were seen within a day.
 pub(crate) async fn processes(tx: &mut Tx<'_>) -> Result<Vec<SeenProcess>, MetadataError> {
-    let rows = tx
-        .fetch(
-            "SELECT detail, seen_ms FROM processes ORDER BY id",
-            values![],
-        )
-        .await?;
-    if rows.is_empty() {
-        return Ok(Vec::new());
-    }
-    let now_ms = tx.database_now_ms().await?;
+    let mut reads = Reads::new();
+    let rows = reads.add(Statement::new(PROCESSES, &[]));
+    let (mut fetched, now_ms) = tx.fetch_batch_and_time(reads).await?;
+    read_processes(&fetched.take(rows), now_ms)
+}
+
+pub(crate) const PROCESSES: &str = "SELECT detail, seen_ms FROM processes ORDER BY id";
+
+/// Reads the rows of [`PROCESSES`].
+pub(crate) fn read_processes(rows: &[Row], now_ms: u64) -> Result<Vec<SeenProcess>, MetadataError> {
     rows.iter()
         .map(|row| {
             Ok(SeenProcess {

@@ -19,7 +19,7 @@ pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Vec<DriveRecord>, Metadat
     rows.iter().map(record).collect()
 }
 
-fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
+pub(crate) fn record(row: &Row) -> Result<DriveRecord, MetadataError> {
     let id = DriveId::try_from(row.bytes(0)?.as_slice())
         .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
     let duty = row.text(1)?;

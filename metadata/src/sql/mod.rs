@@ -199,14 +199,21 @@ impl<'c> Tx<'c> {
         if self.clock_is_set || self.dialect() == Dialect::Sqlite {
             return Ok(self.now_ms);
         }
-        let row = self
-            .fetch_one(
-                "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)",
-                values![],
-            )
-            .await?;
-        row.ok_or_else(|| MetadataError::Corrupt("the database has no time".to_owned()))?
-            .number(0)
+        read_clock(self.fetch_one(CLOCK, values![]).await?)
+    }
+
+    /// Runs `reads`, and then reads [`Tx::database_now_ms`] in the same round trip.
+    pub(crate) async fn fetch_batch_and_time(
+        &mut self,
+        mut reads: Reads<'_>,
+    ) -> Result<(Fetched, u64), MetadataError> {
+        if self.clock_is_set || self.dialect() == Dialect::Sqlite {
+            return Ok((self.fetch_batch(&reads).await?, self.now_ms));
+        }
+        let clock = reads.add(Statement::new(CLOCK, &[]));
+        let mut fetched = self.fetch_batch(&reads).await?;
+        let now_ms = read_clock(fetched.row(clock))?;
+        Ok((fetched, now_ms))
     }
 
     /// When bytes that are let go now may leave their drives.
@@ -428,6 +435,13 @@ impl<'c> Tx<'c> {
             None => Ok(()),
         }
     }
+}
+
+const CLOCK: &str = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)";
+
+fn read_clock(row: Option<Row>) -> Result<u64, MetadataError> {
+    row.ok_or_else(|| MetadataError::Corrupt("the database has no time".to_owned()))?
+        .number(0)
 }
 
 fn postgres_arguments(values: &[Value<'_>]) -> Result<PgArguments, sqlx::Error> {

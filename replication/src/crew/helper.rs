@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::move_tasks::CLAIM_MS;
+use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::FragmentStore;
 
@@ -146,6 +147,11 @@ impl Worker for MoveWorker {
             true => Progress::Busy,
             false => Progress::Idle,
         })
+    }
+
+    fn idle_until(&mut self) -> Option<Queue> {
+        let is_busy = self.last_task.is_some_and(|at| at.elapsed() < BUSY_FOR);
+        (!is_busy).then_some(Queue::MoveTasks)
     }
 
     async fn wait(&mut self) {

@@ -70,7 +70,8 @@ impl Haste {
     }
 
     /// Must be called often: a drive that refuses a write too large for it is full for a second at most.
-    pub(super) fn check_space(&mut self, metadata: &Metadata) {
+    /// Returns whether space is short.
+    pub(super) fn check_space(&mut self, metadata: &Metadata) -> bool {
         let now_ms = metadata.now_ms();
         // The embedded database often shares a disk with the drives, and has a reserve of its own.
         let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
@@ -91,6 +92,7 @@ impl Haste {
                 );
             }
         }
+        is_short
     }
 }
 

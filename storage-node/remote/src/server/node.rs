@@ -4,7 +4,7 @@
 //! folder without one could become a drive, and is made one only when the cluster asks for it by its
 //! path: it may be a mount point whose disk is not there.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -141,7 +141,8 @@ impl Node {
         let unopened = self.unopened().clone();
         let paths = drives.iter().map(|it| &it.path);
         let paths = paths.chain(unopened.iter().map(|it| &it.path));
-        let is_drive = |folder: &&PathBuf| paths.clone().any(|it| Path::new(it) == **folder);
+        let paths: HashSet<&Path> = paths.map(Path::new).collect();
+        let is_drive = |folder: &&PathBuf| paths.contains(folder.as_path());
         let new_folders = self.config.folders.iter().filter(|it| !is_drive(it));
         NodeView {
             protocol: PROTOCOL,
@@ -283,8 +284,9 @@ impl Node {
     /// disks were mounted since. Those of another cluster are left alone.
     async fn open_new(&self) -> Result<(), NodeError> {
         let mut found = Vec::new();
+        let open: HashSet<PathBuf> = self.drives().into_iter().map(|it| it.path.into()).collect();
         for folder in &self.config.folders {
-            if self.is_open(folder) {
+            if open.contains(folder) {
                 continue;
             }
             match folders::find(folder).await {
@@ -404,10 +406,6 @@ impl Node {
             })
             .await
         });
-    }
-
-    fn is_open(&self, folder: &Path) -> bool {
-        self.drive_in(folder).is_some()
     }
 
     fn drive_in(&self, folder: &Path) -> Option<Drive> {

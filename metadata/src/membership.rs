@@ -1,0 +1,78 @@
+//! The nodes, drives and processes of a cluster by one statement, which every process sends each second.
+//!
+//! Drives are many and rarely change. So their rows are sent only if their digest differs from the reader's.
+
+use crate::cluster::{SeenProcess, StorageNode};
+use crate::drives::DriveRecord;
+use crate::error::MetadataError;
+use crate::queries::duty;
+use crate::sql::{Row, Tx, values};
+
+/// The parts of a cluster at one moment. Empty by default.
+#[derive(Debug, Default)]
+pub struct Membership {
+    /// By name.
+    pub nodes: Vec<StorageNode>,
+    /// By id, removed ones included.
+    pub drives: Vec<DriveRecord>,
+    /// Those that were seen within a day.
+    pub processes: Vec<SeenProcess>,
+    drives_digest: Vec<u8>,
+}
+
+impl Membership {
+    /// Replaces it with the result of a later [`read`].
+    pub(crate) fn update(&mut self, mut newer: Self) {
+        if newer.drives_digest == self.drives_digest {
+            newer.drives = std::mem::take(&mut self.drives);
+        }
+        *self = newer;
+    }
+
+    fn add(&mut self, row: &Row, now_ms: u64) -> Result<(), MetadataError> {
+        match row.str(5)? {
+            "drive" => self.drives.push(duty::record(row)?),
+            "node" => self.nodes.push(row.json(3)?),
+            "process" => self.processes.push(SeenProcess {
+                process: row.json(3)?,
+                seen_ms_ago: now_ms.saturating_sub(row.number(2)?),
+            }),
+            _ => self.drives_digest = row.bytes(0)?,
+        }
+        Ok(())
+    }
+}
+
+/// Rows have the columns of [`duty::record`], and then their kind.
+macro_rules! members {
+    ($digest:literal) => {
+        concat!(
+            "WITH summary AS MATERIALIZED (SELECT ",
+            $digest,
+            " AS digest) SELECT drive_id, duty, duty_since_ms, detail, COALESCE(class, 'default'), 'drive' \
+             FROM drives WHERE (SELECT digest FROM summary) <> $1 \
+             UNION ALL SELECT NULL, NULL, NULL, detail, NULL, 'node' FROM nodes \
+             UNION ALL SELECT NULL, NULL, seen_ms, detail, NULL, 'process' FROM processes \
+             UNION ALL SELECT digest, NULL, NULL, NULL, NULL, 'digest' FROM summary"
+        )
+    };
+}
+
+/// The current membership, without drives if `known` has the same.
+pub(crate) async fn read(tx: &mut Tx<'_>, known: &Membership) -> Result<Membership, MetadataError> {
+    let sql = tx.dialect().pick(
+        members!("randomblob(16)"),
+        // Another order of the rows only causes another read.
+        members!("(SELECT sha256(COALESCE(string_agg(record_send(drives), ''), '')) FROM drives)"),
+    );
+    let mut members = Membership::default();
+    let rows = tx.fetch(sql, values![&known.drives_digest]).await?;
+    for row in rows {
+        members.add(&row, tx.now_ms())?;
+    }
+    members
+        .nodes
+        .sort_by(|one, other| one.name.cmp(&other.name));
+    members.drives.sort_by_key(|record| record.id);
+    Ok(members)
+}
