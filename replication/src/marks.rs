@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures::{StreamExt as _, stream};
 use holdfast_metadata::marks::MarkRecords;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mark::{Mark, MarkStore};
@@ -76,7 +75,7 @@ impl Marks {
         drives: Vec<DriveId>,
     ) -> Result<Vec<DriveId>, MetadataError> {
         let before = self.records().await?;
-        let marks = self.read(drives.clone()).await;
+        let marks = self.store.read_all(drives.clone()).await;
         // The marker may have noted a drive and marked it again between the two reads.
         let after = self.records().await?;
         let is_behind = |drive: &DriveId| {
@@ -104,25 +103,11 @@ impl Marks {
         };
         Ok(records)
     }
-
-    async fn read(&self, drives: Vec<DriveId>) -> BTreeMap<DriveId, io::Result<Option<Mark>>> {
-        let reads = drives
-            .into_iter()
-            .map(|drive| async move { (drive, self.store.read(drive).await) });
-        let reads: Vec<_> = reads.collect();
-        stream::iter(reads)
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await
-    }
 }
 
 fn counter(mark: Option<Mark>) -> u64 {
     mark.map_or(0, |mark| mark.counter)
 }
-
-/// Drives whose marks are read or written at once.
-const AT_ONCE: usize = 128;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! The marks of the drives of this machine.
 //!
-//! A mark is the name of an empty file in `fence/`. The new file is durable before the old one is removed, and
-//! the highest counter counts, so a crash leaves the old mark or the new one.
+//! A mark is the name of an empty file in `fence/`. It advances by a rename, so a crash leaves the old mark or the
+//! new one. If there are several, the highest counter counts.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,9 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_types::mark::{Mark, MarkStore};
-use holdfast_types::{DriveId, Shelf};
+use futures::future::join_all;
+use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
+use holdfast_types::{DriveId, Shelf as _};
 
+use crate::shelf::DriveShelf;
 use crate::{LocalStore, ShelfFolder};
 
 /// A [`MarkStore`] over local drives.
@@ -34,11 +36,10 @@ impl LocalMarks {
     async fn on_disk<T: Send + 'static>(
         &self,
         drive: DriveId,
-        work: impl FnOnce(&dyn Shelf) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&DriveShelf) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let shelves = self.store.shelves(ShelfFolder::Fence);
-        let shelf = shelves.into_iter().find(|shelf| shelf.drive() == drive);
-        let shelf = shelf.ok_or_else(|| io::Error::other("the node has no such drive"))?;
+        let local = self.store.drive(drive).map_err(io::Error::other)?;
+        let shelf = DriveShelf::new(local, ShelfFolder::Fence);
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(locks.entry(drive).or_default())
@@ -47,7 +48,7 @@ impl LocalMarks {
             let guard = lock.lock_owned().await;
             let working = tokio::task::spawn_blocking(move || {
                 let _until_done = guard;
-                work(&*shelf)
+                work(&shelf)
             });
             working.await.map_err(io::Error::other)?
         });
@@ -58,7 +59,7 @@ impl LocalMarks {
 #[async_trait]
 impl MarkStore for LocalMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
-        self.on_disk(drive, |shelf| Ok(newest(&shelf.list()?)))
+        self.on_disk(drive, |shelf| Ok(newest(&shelf.list_without_limit()?)))
             .await
     }
 
@@ -66,16 +67,33 @@ impl MarkStore for LocalMarks {
         self.on_disk(drive, move |shelf| advance(shelf, from, to))
             .await
     }
+
+    async fn read_all(&self, drives: Vec<DriveId>) -> ReadMarks {
+        let read = |drive| async move { (drive, self.read(drive).await) };
+        let reads: Vec<_> = drives.into_iter().map(read).collect();
+        join_all(reads).await.into_iter().collect()
+    }
+
+    async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
+        let advance = |MarkChange { drive, from, to }| async move {
+            self.advance(drive, from, to).await.ok().map(|()| drive)
+        };
+        let writes: Vec<_> = changes.into_iter().map(advance).collect();
+        join_all(writes).await.into_iter().flatten().collect()
+    }
 }
 
-fn advance(shelf: &dyn Shelf, from: Option<Mark>, to: Mark) -> io::Result<()> {
-    let names = shelf.list()?;
+fn advance(shelf: &DriveShelf, from: Option<Mark>, to: Mark) -> io::Result<()> {
+    let names = shelf.list_without_limit()?;
     if newest(&names) != from || from.is_some_and(|from| from.counter >= to.counter) {
         return Err(io::Error::other("the drive's mark has changed"));
     }
     let name = format!("mark-{}-{}", to.epoch, to.counter);
-    shelf.create()?.publish(&name)?;
     let mut older = names.iter().filter(|name| parse(name).is_some());
+    match older.next() {
+        Some(old) => shelf.rename(old, &name)?,
+        None => shelf.create()?.publish(&name)?,
+    }
     older.try_for_each(|name| shelf.remove(name))
 }
 

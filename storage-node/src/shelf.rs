@@ -87,6 +87,24 @@ impl DriveShelf {
     pub(crate) const fn new(drive: Arc<LocalDrive>, folder: ShelfFolder) -> Self {
         Self { drive, folder }
     }
+
+    /// [`Shelf::list`] for a caller with a time limit of its own, which saves a thread.
+    pub(crate) fn list_without_limit(&self) -> io::Result<Vec<String>> {
+        let core = self.drive.core_to_read().map_err(unavailable)?;
+        list(&*core.tree().volume, self.folder).map_err(|failure| core.fail_io(failure))
+    }
+
+    /// Durably gives a file a name that no other has.
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let core = self.drive.core_to_keep().map_err(unavailable)?;
+        let (from, to) = (path(self.folder, from)?, path(self.folder, to)?);
+        let _here = core.enter_io()?;
+        let renamed = core.tree().volume.rename_no_replace(&from, &to);
+        renamed
+            .during(Op::Rename, &to)
+            .and_then(|()| core.tree().sync_folder(self.folder.name()))
+            .map_err(|failure| core.fail_io(failure))
+    }
 }
 
 impl Shelf for DriveShelf {
@@ -100,11 +118,8 @@ impl Shelf for DriveShelf {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let (drive, folder) = (Arc::clone(&self.drive), self.folder);
-        ask(&self.drive.place(), move || {
-            let core = drive.core_to_read().map_err(unavailable)?;
-            list(&*core.tree().volume, folder).map_err(|failure| core.fail_io(failure))
-        })
+        let shelf = Self::new(Arc::clone(&self.drive), self.folder);
+        ask(&self.drive.place(), move || shelf.list_without_limit())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn ShelfRead>> {

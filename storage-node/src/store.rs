@@ -448,7 +448,7 @@ impl LocalStore {
         drives.values().cloned().collect()
     }
 
-    fn drive(&self, id: DriveId) -> Result<Arc<LocalDrive>, StoreError> {
+    pub(crate) fn drive(&self, id: DriveId) -> Result<Arc<LocalDrive>, StoreError> {
         let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
         drives
             .get(&id)
@@ -522,6 +522,19 @@ impl FragmentStore for LocalStore {
         limit: usize,
     ) -> Result<Vec<FragmentId>, StoreError> {
         self.drive(drive)?.list(after, limit).await
+    }
+
+    async fn check_files(&self, drive: DriveId, check: u64) -> Result<bool, StoreError> {
+        let drive = self.drive(drive)?;
+        let step = drive.check_files(check).await;
+        if step.is_ok() || !drive.is_index_damaged() {
+            return step;
+        }
+        // A small index is rebuilt at once, and the caller need not skip the drive.
+        let damaged = Arc::clone(&drive);
+        let rebuild = tokio::task::spawn_blocking(move || damaged.refresh());
+        let _in_time = tokio::time::timeout(REFRESH_PATIENCE, rebuild).await;
+        drive.check_files(check).await
     }
 
     fn drives(&self) -> Vec<Drive> {

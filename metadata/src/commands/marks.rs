@@ -4,6 +4,8 @@
 //! checks the caller's premises in its own transaction and does nothing if they no longer hold. All are safe to
 //! repeat.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
 use holdfast_types::DriveId;
 use holdfast_types::mark::{Epoch, Mark};
@@ -13,7 +15,7 @@ use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::marks::{Claim, EPOCH_ROW, MarkRequest};
 use crate::queries::marks;
-use crate::sql::{Statement, Tx, Writes, values};
+use crate::sql::{Column, ListSql, Reads, Statement, Tx, list, values};
 
 /// Gives the epoch an id if it has none: in a new database, or one of an older release.
 pub(crate) struct NameEpoch;
@@ -44,42 +46,84 @@ impl Apply for IssueMarks {
     type Outcome = Vec<bool>;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Vec<bool>, MetadataError> {
-        if !lock_if(tx, self.epoch, Claim::Held).await? {
-            return Ok(vec![false; self.requests.len()]);
+        let mut granted = HashSet::new();
+        for (sql, is_first) in [(&ISSUE_FIRST, true), (&ISSUE_NEXT, false)] {
+            let rows: Vec<_> = (self.requests.iter())
+                .filter(|it| (it.record.issued == 0) == is_first)
+                .map(|it| listed_request(it, tx.now_ms()))
+                .collect();
+            if !rows.is_empty() {
+                let rows = list(rows)?;
+                granted.extend(change_if_held(tx, self.epoch, sql, &rows).await?);
+            }
         }
-        let now_ms = tx.now_ms();
-        let writes = self.requests.iter().map(|request| issue(request, now_ms));
-        let changed = execute_in_batches(tx, writes.collect()).await?;
-        Ok(changed.into_iter().map(|rows| rows == 1).collect())
+        Ok(self
+            .requests
+            .iter()
+            .map(|it| granted.contains(&it.drive))
+            .collect())
     }
 }
 
-fn issue(request: &MarkRequest, now_ms: u64) -> Statement<'_> {
-    let (drive, record) = (request.drive.as_bytes().as_slice(), request.record);
-    if record.issued == 0 {
-        return Statement::new(
-            "INSERT INTO drive_marks (drive_id, issued, acknowledged, issued_ms, behind_ms) \
-             VALUES ($1, $2, 0, $3, 0) ON CONFLICT (drive_id) DO NOTHING",
-            values![drive, request.next_counter(), now_ms],
-        );
-    }
-    // `acknowledged` falls with the drive, or one that can't be written would be behind again in every round.
-    let behind_ms = if request.is_behind() { now_ms } else { 0 };
-    Statement::new(
-        "UPDATE drive_marks SET issued = $2, issued_ms = $3, acknowledged = $4, \
-         behind_ms = CASE WHEN $5 > 0 THEN $5 ELSE behind_ms END \
-         WHERE drive_id = $1 AND issued = $6 AND acknowledged = $7",
-        values![
-            drive,
-            request.next_counter(),
-            now_ms,
-            record.acknowledged.min(request.counter),
-            behind_ms,
-            record.issued,
-            record.acknowledged
-        ],
+/// The condition of every statement of [`change_if_held`].
+macro_rules! is_held {
+    () => {
+        "EXISTS (SELECT 1 FROM meta WHERE name = $2 AND meta.value = $3)"
+    };
+}
+
+const REQUEST: &[Column] = &[
+    Column::Bytes("id"),
+    Column::Number("old_issued"),
+    Column::Number("old_acknowledged"),
+    Column::Number("new_issued"),
+    Column::Number("new_acknowledged"),
+    Column::Number("now_ms"),
+    Column::Number("is_behind"),
+];
+
+fn listed_request(request: &MarkRequest, now_ms: u64) -> (String, u64, u64, u64, u64, u64, u8) {
+    (
+        hex::encode(request.drive.as_bytes()),
+        request.record.issued,
+        request.record.acknowledged,
+        request.next_counter().min(MAX_COUNTER),
+        // It falls with the drive, or one that can't be written would be behind again in every round.
+        request.record.acknowledged.min(request.counter),
+        now_ms,
+        request.is_behind().into(),
     )
 }
+
+static ISSUE_FIRST: ListSql = ListSql::new(
+    REQUEST,
+    concat!(
+        "INSERT INTO drive_marks (drive_id, issued, acknowledged, issued_ms, behind_ms) \
+         SELECT id, new_issued, 0, now_ms, 0 FROM listed WHERE ",
+        is_held!(),
+        " ON CONFLICT (drive_id) DO NOTHING RETURNING drive_id"
+    ),
+);
+
+static ISSUE_NEXT: ListSql = ListSql::new(
+    REQUEST,
+    concat!(
+        "UPDATE drive_marks SET issued = new_issued, issued_ms = now_ms, acknowledged = new_acknowledged, \
+         behind_ms = CASE WHEN is_behind = 1 THEN now_ms ELSE behind_ms END FROM listed \
+         WHERE drive_id = id AND issued = old_issued AND acknowledged = old_acknowledged AND ",
+        is_held!(),
+        " RETURNING drive_id"
+    ),
+);
+
+static ACKNOWLEDGE: ListSql = ListSql::new(
+    &[Column::Bytes("id"), Column::Number("counter")],
+    concat!(
+        "UPDATE drive_marks SET acknowledged = counter FROM listed \
+         WHERE drive_id = id AND acknowledged < counter AND issued >= counter AND ",
+        is_held!()
+    ),
+);
 
 /// Records counters that are durable on their drives.
 pub(crate) struct AcknowledgeMarks {
@@ -92,17 +136,11 @@ impl Apply for AcknowledgeMarks {
     type Outcome = ();
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
-        if !lock_if(tx, self.epoch, Claim::Held).await? {
-            return Ok(());
-        }
-        let writes = self.counters.iter().map(|(drive, counter)| {
-            Statement::new(
-                "UPDATE drive_marks SET acknowledged = $2 \
-                 WHERE drive_id = $1 AND acknowledged < $2 AND issued >= $2",
-                values![drive.as_bytes().as_slice(), *counter],
-            )
-        });
-        execute_in_batches(tx, writes.collect()).await?;
+        let rows =
+            list(self.counters.iter().map(|(drive, counter)| {
+                (hex::encode(drive.as_bytes()), MAX_COUNTER.min(*counter))
+            }))?;
+        change_if_held(tx, self.epoch, &ACKNOWLEDGE, &rows).await?;
         Ok(())
     }
 }
@@ -192,12 +230,7 @@ impl Apply for NoteCompared {
 /// Locks the epoch's row if it still says this; whether it does.
 async fn lock_if(tx: &mut Tx<'_>, epoch: Epoch, claim: Claim) -> Result<bool, MetadataError> {
     let row = claim.row(epoch.id);
-    let found = tx
-        .fetch_one(
-            "SELECT name FROM meta WHERE name = $1 AND value = $2 FOR UPDATE",
-            values![EPOCH_ROW, &row],
-        )
-        .await?;
+    let found = tx.fetch_one(LOCK_EPOCH, values![EPOCH_ROW, &row]).await?;
     Ok(found.is_some())
 }
 
@@ -216,23 +249,24 @@ async fn set(tx: &mut Tx<'_>, name: &str, value: &str) -> Result<(), MetadataErr
     Ok(())
 }
 
-/// How many rows each write changed.
-async fn execute_in_batches(
+/// Locks the epoch's row and runs `change` on a list of drives, in one round trip. The drives that it returned.
+async fn change_if_held(
     tx: &mut Tx<'_>,
-    writes: Vec<Statement<'_>>,
-) -> Result<Vec<u64>, MetadataError> {
-    let mut changed = Vec::with_capacity(writes.len());
-    for batch in writes.chunks(BATCH) {
-        let mut writes = Writes::new();
-        let handles: Vec<_> = batch
-            .iter()
-            .map(|write| writes.add(write.clone()))
-            .collect();
-        let mut counts = tx.execute_batch(&writes).await?;
-        changed.extend(handles.into_iter().map(|handle| counts.take(handle)));
-    }
-    Ok(changed)
+    epoch: Epoch,
+    change: &'static ListSql,
+    rows: &str,
+) -> Result<Vec<DriveId>, MetadataError> {
+    let (sql, held) = (change.text(tx.dialect()), Claim::Held.row(epoch.id));
+    let mut batch = Reads::new();
+    batch.push(Statement::lock(LOCK_EPOCH, values![EPOCH_ROW, &held]));
+    let changed = batch.add(Statement::new(sql, values![rows, EPOCH_ROW, &held]));
+    let changed = tx.fetch_batch(&batch).await?.take(changed);
+    changed
+        .iter()
+        .map(|row| Ok(DriveId::from_bytes(row.uuid(0)?.into_bytes())))
+        .collect()
 }
 
-/// Writes in one statement of PostgreSQL, which prepares each size once.
-const BATCH: usize = 32;
+const LOCK_EPOCH: &str = "SELECT name FROM meta WHERE name = $1 AND value = $2 FOR UPDATE";
+/// The largest BIGINT. A damaged mark on one drive must not fail the statement of all.
+const MAX_COUNTER: u64 = u64::MAX >> 1;

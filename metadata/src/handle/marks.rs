@@ -19,7 +19,7 @@ impl Metadata {
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
     pub async fn mark_records(&self) -> Result<Option<MarkRecords>> {
-        query!(self.snapshot, marks::records())
+        query!(self.reader, marks::records())
     }
 
     /// Gives the epoch an id if it has none.

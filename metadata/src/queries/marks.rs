@@ -7,20 +7,24 @@ use holdfast_types::{BlobId, DriveId, Region};
 use crate::error::MetadataError;
 use crate::journal::FIRST_EPOCH;
 use crate::marks::{Claim, EPOCH_ROW, MarkRecord, MarkRecords};
-use crate::sql::{Tx, values};
+use crate::sql::{Row, Tx, values};
+
+/// The columns of [`read_epoch`], from the epoch's row.
+macro_rules! epoch_columns {
+    () => {
+        "value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
+         (SELECT value FROM meta WHERE name = 'reconcile_pending')"
+    };
+}
 
 /// The epoch and the claim, without the drives; `None` before the first process has given the epoch an id.
 pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
-    let row = tx
-        .fetch_one(
-            "SELECT value, (SELECT value FROM meta WHERE name = 'cluster_epoch'), \
-             (SELECT value FROM meta WHERE name = 'reconcile_pending') FROM meta WHERE name = $1",
-            values![EPOCH_ROW],
-        )
-        .await?;
-    let Some(row) = row else {
-        return Ok(None);
-    };
+    let sql = concat!("SELECT ", epoch_columns!(), " FROM meta WHERE name = $1");
+    let row = tx.fetch_one(sql, values![EPOCH_ROW]).await?;
+    row.as_ref().map(read_epoch).transpose()
+}
+
+fn read_epoch(row: &Row) -> Result<MarkRecords, MetadataError> {
     let corrupt = || MetadataError::Corrupt("can't read the epoch in table meta".to_owned());
     let number = |column| -> Result<Option<u64>, MetadataError> {
         let text = row.optional_text(column)?;
@@ -28,7 +32,7 @@ pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, Metada
         parsed.transpose()
     };
     let (id, claim) = Claim::parse_row(&row.text(0)?).ok_or_else(corrupt)?;
-    Ok(Some(MarkRecords {
+    Ok(MarkRecords {
         epoch: Epoch {
             number: number(1)?.unwrap_or(FIRST_EPOCH),
             id,
@@ -36,33 +40,35 @@ pub(crate) async fn epoch(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, Metada
         claim,
         reconcile_pending_since_ms: number(2)?,
         drives: std::collections::BTreeMap::new(),
-    }))
+    })
 }
 
-/// The same with the drives.
+/// The same with the drives. One statement, so both are of one moment.
 pub(crate) async fn records(tx: &mut Tx<'_>) -> Result<Option<MarkRecords>, MetadataError> {
-    let Some(mut records) = epoch(tx).await? else {
-        return Ok(None);
-    };
-    let rows = tx
-        .fetch(
-            "SELECT marks.drive_id, issued, acknowledged, issued_ms, \
-             CASE WHEN drives.duty = 'removed' THEN 0 ELSE behind_ms END \
-             FROM drive_marks AS marks LEFT JOIN drives ON drives.drive_id = marks.drive_id",
-            values![],
-        )
-        .await?;
-    for row in rows {
+    let sql = concat!(
+        "SELECT drive_id, issued, acknowledged, issued_ms, CASE WHEN behind_ms = 0 THEN 0 \
+         WHEN (SELECT duty FROM drives WHERE drives.drive_id = marks.drive_id) = 'removed' THEN 0 \
+         ELSE behind_ms END, NULL, NULL, NULL FROM drive_marks AS marks \
+         UNION ALL SELECT NULL, NULL, NULL, NULL, NULL, ",
+        epoch_columns!(),
+        " FROM meta WHERE name = $1"
+    );
+    let (mut epoch, mut drives) = (None, Vec::new());
+    for row in tx.fetch(sql, values![EPOCH_ROW]).await? {
+        let Some(drive) = row.optional_uuid(0)? else {
+            epoch = Some(read_epoch(&row.without(5))?);
+            continue;
+        };
         let record = MarkRecord {
             issued: row.number(1)?,
             acknowledged: row.number(2)?,
             issued_ms: row.number(3)?,
             behind_since_ms: Some(row.number(4)?).filter(|ms| *ms > 0),
         };
-        let drive = DriveId::from_bytes(row.uuid(0)?.into_bytes());
-        records.drives.insert(drive, record);
+        drives.push((DriveId::from_bytes(drive.into_bytes()), record));
     }
-    Ok(Some(records))
+    let drives = drives.into_iter().collect();
+    Ok(epoch.map(|epoch| MarkRecords { drives, ..epoch }))
 }
 
 /// The highest counter that was issued to a drive.

@@ -2,6 +2,7 @@
 //!
 //! The rules are in `docs/internals/adr/0014-marks.md`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::str::FromStr;
@@ -30,6 +31,20 @@ pub struct Mark {
     pub counter: u64,
 }
 
+/// The replacement of one drive's mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkChange {
+    /// The drive.
+    pub drive: DriveId,
+    /// The mark that it must have.
+    pub from: Option<Mark>,
+    /// Its new mark.
+    pub to: Mark,
+}
+
+/// The results of [`MarkStore::read`] for several drives.
+pub type ReadMarks = BTreeMap<DriveId, io::Result<Option<Mark>>>;
+
 /// The marks on a set of drives.
 #[async_trait]
 pub trait MarkStore: Send + Sync + 'static {
@@ -44,6 +59,12 @@ pub trait MarkStore: Send + Sync + 'static {
     /// # Errors
     /// If the drive has another mark than `from`: overwriting it would hide that the drive went back.
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()>;
+
+    /// Reads the marks of several drives at once.
+    async fn read_all(&self, drives: Vec<DriveId>) -> ReadMarks;
+
+    /// Advances the marks of several drives at once. Returns the drives whose new marks are known to be durable.
+    async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId>;
 
     /// Names this epoch in all later requests to storage nodes.
     fn use_epoch(&self, _epoch: Epoch) {}

@@ -8,17 +8,16 @@ use std::io;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use futures::{StreamExt as _, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::marks::{Claim, MarkRecords, MarkRequest};
-use holdfast_types::mark::Mark;
+use holdfast_types::mark::{Mark, MarkChange};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Drive, DriveId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{AT_ONCE, Marks, counter};
+use super::{Marks, counter};
 
 /// Why a process must not serve.
 #[derive(Debug, thiserror::Error)]
@@ -151,15 +150,20 @@ impl Marker {
 
     async fn compare(&self, records: &MarkRecords, round: Round) -> Result<Claim, MetadataError> {
         let metadata = &self.marks.metadata;
+        let now_ms = metadata.now_ms();
+        let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
+        let is_own = |drive: &Drive| drive.region == *metadata.region();
+        // A drive that has just become due takes the half due ones along, so that all come to share one round.
+        let leads =
+            |drive: &Drive| is_own(drive) && (PERIOD_MS..2 * PERIOD_MS).contains(&age_ms(drive));
+        let own_ms = match self.marks.fragments.known_drives().iter().any(leads) {
+            true => PERIOD_MS / 2,
+            false => PERIOD_MS,
+        };
         let is_due = |drive: &Drive| {
             // A region's own processes come first, so that marks rarely cross the link.
-            let periods = if drive.region == *metadata.region() {
-                1
-            } else {
-                2
-            };
-            let age_ms = metadata.now_ms().abs_diff(records.of(drive.id).issued_ms);
-            round == Round::Check || age_ms >= periods * PERIOD_MS
+            let due_ms = if is_own(drive) { own_ms } else { 2 * PERIOD_MS };
+            round == Round::Check || age_ms(drive) >= due_ms
         };
         let (found, _) = self.read(is_due).await;
         if let Some(why) = superseded(records, &found) {
@@ -205,7 +209,7 @@ impl Marker {
         };
         let requests: Vec<MarkRequest> = found.iter().map(request).collect();
         let granted = metadata.issue_marks(epoch, requests.clone()).await?;
-        let mut writes = Vec::new();
+        let (mut changes, mut counters) = (Vec::new(), BTreeMap::new());
         for (request, _) in requests.iter().zip(granted).filter(|it| it.1) {
             let (drive, counter) = (request.drive, request.next_counter());
             if request.is_behind() {
@@ -216,15 +220,15 @@ impl Marker {
                      drive meanwhile"
                 );
             }
-            let mark = Mark { epoch, counter };
-            let write = self.marks.store.advance(drive, found[&drive], mark);
-            writes.push(async move { write.await.ok().map(|()| (drive, counter)) });
+            let (from, to) = (found[&drive], Mark { epoch, counter });
+            changes.push(MarkChange { drive, from, to });
+            counters.insert(drive, counter);
         }
-        let written: Vec<_> = stream::iter(writes)
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        let durable: Vec<_> = written.into_iter().flatten().collect();
+        let written = self.marks.store.advance_all(changes).await;
+        let durable: Vec<_> = written
+            .iter()
+            .filter_map(|it| counters.remove_entry(it))
+            .collect();
         if durable.is_empty() {
             return Ok(());
         }
@@ -282,11 +286,14 @@ impl Marker {
 
     /// The marks of some readable drives, and whether any answered, if only that it keeps no marks.
     async fn read(&self, is_wanted: impl Fn(&Drive) -> bool) -> (Found, bool) {
-        let mut drives = self.marks.fragments.drives();
-        drives.retain(|drive| drive.state.readable() && is_wanted(drive));
-        let drives = drives.into_iter().map(|drive| drive.id).collect();
+        let known = self.marks.fragments.known_drives();
+        let drives = known
+            .iter()
+            .filter(|drive| drive.state.readable() && is_wanted(drive))
+            .map(|drive| drive.id)
+            .collect();
         let (mut found, mut has_answer) = (Found::new(), false);
-        for (drive, mark) in self.marks.read(drives).await {
+        for (drive, mark) in self.marks.store.read_all(drives).await {
             match mark {
                 Ok(mark) => {
                     found.insert(drive, mark);
@@ -363,7 +370,7 @@ impl Drop for RunningMarker {
 }
 
 const TICK: Duration = Duration::from_secs(1);
-/// A drive is marked when its last mark is this old. A mark costs it three syncs.
+/// A drive is marked when its last mark is this old. A mark costs it one sync.
 pub(super) const PERIOD_MS: u64 = 2000;
 /// A database in use marks a drive at least three times meanwhile.
 const QUIET: Duration = Duration::from_secs(10);

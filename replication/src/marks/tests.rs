@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_metadata::marks::Claim;
-use holdfast_types::mark::Epoch;
+use futures::future::join_all;
+use holdfast_metadata::marks::{Claim, MarkRequest};
+use holdfast_types::mark::{Epoch, MarkChange, ReadMarks};
 use holdfast_types::{BlobId, Clock, DriveState, SystemClock};
 use uuid::Uuid;
 
@@ -45,6 +46,20 @@ impl MarkStore for MemoryMarks {
             true => Err(io::Error::other("no reply")),
             false => Ok(()),
         }
+    }
+
+    async fn read_all(&self, drives: Vec<DriveId>) -> ReadMarks {
+        let read = |drive| async move { (drive, self.read(drive).await) };
+        let reads: Vec<_> = drives.into_iter().map(read).collect();
+        join_all(reads).await.into_iter().collect()
+    }
+
+    async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
+        let advance = |MarkChange { drive, from, to }| async move {
+            self.advance(drive, from, to).await.ok().map(|()| drive)
+        };
+        let writes: Vec<_> = changes.into_iter().map(advance).collect();
+        join_all(writes).await.into_iter().flatten().collect()
     }
 
     fn session(&self, _: DriveId) -> Option<u64> {
@@ -182,6 +197,38 @@ async fn lost_messages_offline_drives_and_older_nodes_raise_no_alarm() {
         (None, 0)
     );
     assert!(after.of(drive).acknowledged > before.of(drive).acknowledged + 10);
+}
+
+#[tokio::test]
+async fn a_counter_is_granted_once_and_only_in_the_held_epoch() {
+    let marked = Marked::new().await;
+    let (before, metadata) = (marked.records().await, &marked.world.metadata);
+    let requests = [marked.world.drive(0), DriveId::generate()].map(|drive| MarkRequest {
+        drive,
+        record: before.of(drive),
+        counter: before.of(drive).issued,
+    });
+    let foreign = Epoch {
+        id: Uuid::new_v4(),
+        ..before.epoch
+    };
+    for (epoch, is_granted) in [
+        (foreign, false),
+        (before.epoch, true),
+        (before.epoch, false),
+    ] {
+        let granted = metadata.issue_marks(epoch, requests.to_vec()).await;
+        assert_eq!(granted.unwrap(), [is_granted; 2]);
+    }
+    let new = requests[1].drive;
+    for (epoch, counter, recorded) in [(foreign, 1, 0), (before.epoch, 2, 0), (before.epoch, 1, 1)]
+    {
+        metadata
+            .acknowledge_marks(epoch, vec![(new, counter)])
+            .await
+            .unwrap();
+        assert_eq!(marked.records().await.of(new).acknowledged, recorded);
+    }
 }
 
 #[tokio::test]

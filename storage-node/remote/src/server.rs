@@ -17,7 +17,7 @@ use holdfast_net::server::{
     HttpService, Limits, Refusal, RequestBody, RequestId, Transport, serve,
 };
 use holdfast_types::{FragmentId, FragmentStore as _};
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
@@ -83,9 +83,11 @@ impl NodeApi {
             )));
         };
         let segments: Vec<&str> = path.split('/').collect();
-        // A process of any epoch may read these two: they tell it that it must stop.
-        let is_open =
-            head.method == Method::GET && matches!(segments[..], ["node"] | ["drives", _, "mark"]);
+        // A process of any epoch may read the node and the marks: they tell it that it must stop.
+        let is_open = matches!(
+            (&head.method, &segments[..]),
+            (&Method::GET, ["node"] | ["drives", _, "mark"]) | (&Method::POST, ["marks", "read"])
+        );
         if !is_open && let Some(store) = self.node.store() {
             self.marks.admit(&store, &head.headers).await?;
         }
@@ -101,10 +103,29 @@ impl NodeApi {
                 self.marks.advance(&store, drive, read(body).await?).await?;
                 Ok(Answer::json(&()))
             }
+            (&Method::POST, ["marks", "read"]) => {
+                let (store, drives) = (self.node.opened_store()?, read(body).await?);
+                Ok(Answer::json(&self.marks.read_all(&store, drives).await))
+            }
+            (&Method::POST, ["marks", "advance"]) => {
+                let (store, changes) = (self.node.opened_store()?, read(body).await?);
+                Ok(Answer::json(&self.marks.advance_all(&store, changes).await))
+            }
             (&Method::POST, ["drives", drive, "reads"]) => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
                 fragments::read_many(&*store, drive, read(body).await?).await
+            }
+            (&Method::POST, ["drives", drive, "file-checks", check]) => {
+                let drive = drive.parse().map_err(Failure::invalid)?;
+                let check = check.parse().map_err(Failure::invalid)?;
+                let store = self.node.opened_store()?;
+                let is_finished = store.check_files(drive, check).await?;
+                let mut response = Answer::done();
+                if !is_finished {
+                    *response.status_mut() = StatusCode::ACCEPTED;
+                }
+                Ok(response)
             }
             (&Method::GET, ["node"]) => {
                 let mut view = self.node.view();

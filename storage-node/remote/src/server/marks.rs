@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::join_all;
 use holdfast_storage_node::{LocalMarks, LocalStore};
-use holdfast_types::mark::{Epoch, Mark, MarkStore as _};
+use holdfast_types::mark::{Epoch, Mark, MarkChange, MarkStore as _};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, DriveState, FragmentStore as _};
 use http::HeaderMap;
@@ -83,6 +83,31 @@ impl Marks {
         Ok(())
     }
 
+    /// The marks of those drives that can be read.
+    pub(super) async fn read_all(
+        &self,
+        store: &Arc<LocalStore>,
+        drives: Vec<DriveId>,
+    ) -> Vec<(DriveId, Option<Mark>)> {
+        let marks = self.load(store).await.read_all(drives).await.into_iter();
+        let readable = marks.filter_map(|(drive, mark)| Some((drive, mark.ok()?)));
+        readable.inspect(|(_, mark)| self.learn(*mark)).collect()
+    }
+
+    /// Returns the drives whose new marks are durable. The first of them sets the node's epoch.
+    pub(super) async fn advance_all(
+        &self,
+        store: &Arc<LocalStore>,
+        changes: Vec<MarkChange>,
+    ) -> Vec<DriveId> {
+        let advance = |MarkChange { drive, from, to }| async move {
+            let advanced = self.advance(store, drive, AdvanceMark { from, to }).await;
+            advanced.ok().map(|()| drive)
+        };
+        let writes: Vec<_> = changes.into_iter().map(advance).collect();
+        join_all(writes).await.into_iter().flatten().collect()
+    }
+
     /// Reads all marks the first time. A drive that comes later is read with the first request for its mark.
     async fn load(&self, store: &Arc<LocalStore>) -> &LocalMarks {
         let load = || async {
@@ -146,6 +171,18 @@ mod tests {
         advance(Some(first), second).await.unwrap();
         let late = advance(Some(first), mark(2, 8, 11)).await;
         assert!(late.is_err(), "it expected another mark");
+        let (unknown, from, second) = (DriveId::generate(), Some(second), mark(2, 8, 11));
+        let changes = [unknown, id].map(|drive| MarkChange {
+            drive,
+            from,
+            to: second,
+        });
+        assert_eq!(marks.advance_all(&store, changes.to_vec()).await, [id]);
+        assert!(marks.advance_all(&store, changes.to_vec()).await.is_empty());
+        assert_eq!(
+            marks.read_all(&store, vec![unknown, id]).await,
+            [(id, Some(second))]
+        );
 
         for marks in [&marks, &Marks::default()] {
             let admits = async |epoch: String| {
