@@ -326,7 +326,7 @@ pub(crate) enum AdminCommand {
     Status(crate::admin::StatusArgs),
     /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
     Ready(ReadyArgs),
-    /// Check a running store for damage. Changes nothing.
+    /// Check a running store for damage, and queue bad fragments for repair.
     Verify(AdminVerifyArgs),
     /// Back up, restore, move and reconcile the metadata.
     #[command(subcommand)]

@@ -107,7 +107,8 @@ async fn look(admin: &Admin, _: &Call<api::GetVerification>) -> Reply<VerifyView
 
 async fn begin(admin: &Admin, call: &Call<api::StartVerification>) -> Reply<VerifyView> {
     let BeginVerify { depth } = call.body_or_default()?;
-    let begun = admin.verification.begin(depth).ok_or_else(|| {
+    let workers = admin.upkeep.workers.clone();
+    let begun = admin.verification.begin(depth, workers).ok_or_else(|| {
         AdminError::exists(
             "a verification is already running: follow it with `holdfast admin verify --last`, \
              or stop it with --stop",

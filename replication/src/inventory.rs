@@ -13,7 +13,7 @@
 //! the drive. One that seems unknown is judged under its blob's lock. A drive that is not online, or
 //! stops being so, is skipped until it is back. A fragment that its placement lacks is adopted
 //! (`adopt`), and drives that went back in time are compared first (`behind`). A cycle continues after a
-//! restart (`checkpoint`).
+//! restart (`checkpoint`). It begins by having each drive compare its index with its folders (`file_check`).
 
 mod adopt;
 mod behind;
@@ -66,6 +66,8 @@ pub struct InventoryReport {
     pub unreadable: u64,
     /// Drives that were not online for a part of the cycle.
     pub skipped: BTreeSet<DriveId>,
+    /// Online drives that failed to check their folders: only their indexes were compared.
+    pub unchecked: BTreeSet<DriveId>,
 }
 
 /// When an unknown fragment is judged, and how long it lies.
@@ -100,6 +102,10 @@ pub struct Inventory {
     last: watch::Sender<InventoryReport>,
     /// When the next cycle begins.
     due: Instant,
+    /// When the folders of all drives must be checked again, even in a repeated cycle.
+    files_due: Instant,
+    /// Whether the next cycle begins early because the last one skipped a drive.
+    is_repeat: bool,
     /// `None` until the first step under a lease has read it.
     checkpoint: Option<Checkpoint>,
     saved_ms: u64,
@@ -130,6 +136,8 @@ impl Inventory {
             cycle: None,
             last,
             due: Instant::now(),
+            files_due: Instant::now(),
+            is_repeat: false,
             checkpoint: None,
             saved_ms: 0,
             recent_to_repeat: None,
@@ -187,7 +195,9 @@ impl Worker for Inventory {
     }
 
     fn lease_lost(&mut self) {
-        (self.cycle, self.checkpoint) = (None, None);
+        (self.cycle, self.checkpoint, self.is_repeat) = (None, None, false);
+        // The next holder reports them.
+        self.last.send_modify(|last| last.unchecked.clear());
     }
 
     /// After `Idle` the next call begins a cycle, as `admin worker run` asks, unless `wait` has ended for other work.
@@ -228,6 +238,7 @@ impl Worker for Inventory {
             }
             tokio::time::sleep(left.min(LOOK_EVERY)).await;
             if self.calls_for_repeat(&self.last.borrow()) {
+                self.is_repeat = true;
                 return;
             }
             if let Some((after, report)) = &self.recent_to_repeat
@@ -245,6 +256,12 @@ impl Worker for Inventory {
 
     fn doing(&self) -> String {
         let (words, report) = match &self.cycle {
+            Some(cycle) if cycle.files.drives_left() > 0 => {
+                return format!(
+                    "checking the folders of {} drives",
+                    cycle.files.drives_left()
+                );
+            }
             Some(cycle) => ("compared so far", cycle.report.clone()),
             None => ("compared", self.last.borrow().clone()),
         };
@@ -256,7 +273,7 @@ impl Worker for Inventory {
             report.noted + report.in_quarantine + report.surplus_kept,
             report.noted,
             report.young,
-            report.skipped.len(),
+            report.skipped.union(&report.unchecked).count(),
             match report.unreadable {
                 0 => String::new(),
                 blobs => format!(", {blobs} blobs with unreadable placements skipped"),

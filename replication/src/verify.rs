@@ -1,5 +1,6 @@
 //! Checks that what was stored is there and that all rows and fragments agree, and says what breaks
-//! which invariant, with the names of the objects that it concerns. Changes nothing.
+//! which invariant, with the names of the objects that it concerns. On a live store it queues bad
+//! fragments for repair and records its result for the status (`record`).
 //!
 //! It runs on a stopped store, opened only to be looked at, and on a live one beside the requests.
 //! The rows of one page are read in one snapshot; what disagrees with a drive is looked at again
@@ -12,6 +13,7 @@ mod fragments;
 mod journal;
 mod judge;
 mod progress;
+mod record;
 mod report;
 mod rows;
 mod versions;
@@ -32,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use self::content::{Content, Hashed, Reader};
 use self::judge::Severity;
 pub use self::progress::{Phase, Progress, Watch};
+pub use self::record::Inconsistencies;
 pub use self::report::{
     Concerned, Depth, DriveFound, Finding, Findings, Invariant, KEPT, Looked, NotChecked, Report,
 };
@@ -104,6 +107,8 @@ impl Verifier {
             report: Report::new(depth, self.clock.now_ms()),
             patience: self.patience,
             worked_since: Instant::now(),
+            wrong_hashes: 0,
+            record_error: None,
         };
         let size = self.metadata.audit_size().await?;
         watch.change(|progress| progress.is_total_estimated = size.is_estimate);
@@ -123,6 +128,9 @@ impl Verifier {
             "account isolation is enforced on each request and can't be checked in stored data. \
              A permitted copy may share data with its source, even across accounts",
         );
+        if self.is_live {
+            run.record_result().await;
+        }
         run.report.ended_ms = self.clock.now_ms();
         watch.begin(Phase::Ended, 0);
         Ok(run.report)
@@ -149,6 +157,10 @@ struct Run<'v> {
     /// How long suspects may still be waited for, all together.
     patience: Duration,
     worked_since: Instant,
+    /// Objects that were read completely and do not match their hashes.
+    wrong_hashes: u64,
+    /// Why a debt could not be recorded.
+    record_error: Option<MetadataError>,
 }
 
 impl Run<'_> {
@@ -265,7 +277,9 @@ impl Run<'_> {
             blobs: &self.of.blobs,
         };
         let content = Content::of_audit(version);
-        let wrong = match reader.hash(&content, attributes).await? {
+        let hashed = reader.hash(&content, attributes).await?;
+        let has_wrong_hash = matches!(hashed, Hashed::Other(_));
+        let wrong = match hashed {
             Hashed::Same { bytes } => {
                 self.report.looked.hashed += 1;
                 self.report.looked.hashed_bytes += bytes;
@@ -286,6 +300,7 @@ impl Run<'_> {
         if self.of.is_live && self.is_gone(version).await? {
             return Ok(());
         }
+        self.wrong_hashes += u64::from(has_wrong_hash);
         if versions::is_locked(version, self.of.clock.now_ms()) {
             let what = format!("it is locked, and {}", wrong.join("; "));
             self.rows_finding(Invariant::I17, what, Some(name(version)));

@@ -32,6 +32,9 @@ pub use sim::{Fault, Hang, Hanging, SimDisk, SimOp, Survival};
 /// Pages are the unit in which a disk writes: nothing smaller is ever assumed to be untouched.
 pub const PAGE: usize = 4096;
 
+/// The names in a folder, a few at a time.
+pub type NamePages = Box<dyn Iterator<Item = io::Result<Vec<String>>> + Send>;
+
 /// A place where a drive may be.
 pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Opens what is there now.
@@ -84,6 +87,14 @@ pub trait Volume: Send + Sync + 'static {
     /// # Errors
     /// `NotFound`; else what the operating system says.
     fn list(&self, path: &str) -> io::Result<Vec<String>>;
+
+    /// [`Volume::list`] for a folder of any size. Names that are added or removed meanwhile may be left out.
+    ///
+    /// # Errors
+    /// The same.
+    fn list_pages(&self, path: &str) -> io::Result<NamePages> {
+        Ok(Box::new(std::iter::once(Ok(self.list(path)?))))
+    }
 
     /// Makes a folder's names durable.
     ///

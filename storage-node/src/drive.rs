@@ -7,6 +7,7 @@
 
 pub(crate) mod blocks;
 mod compact;
+mod file_check;
 mod health;
 mod index;
 mod lanes;
@@ -85,6 +86,7 @@ pub(crate) struct Core {
     lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
     /// Removals in one folder go one after the other.
     removals: [Mutex<()>; 16],
+    file_checks: file_check::FileChecks,
 }
 
 impl Core {
@@ -665,7 +667,9 @@ impl LocalDrive {
         }
         let after = after.cloned();
         on_thread(&self.health, &self.lanes.reads, move || {
-            (core.index.list(after.as_ref(), limit)).map_err(|failure| core.fail_index(failure))
+            let entries = core.index.entries(after.as_ref(), limit);
+            let entries = entries.map_err(|failure| core.fail_index(failure))?;
+            Ok(entries.into_iter().map(|(id, _)| id).collect())
         })
         .await
     }

@@ -14,6 +14,7 @@ use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
+use holdfast_replication::verify::Inconsistencies;
 use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
 
@@ -76,6 +77,7 @@ pub(crate) struct Records {
     pub(crate) regions_down: Vec<(Region, u64)>,
     pub(crate) reconcile_pending_since_ms: Option<u64>,
     pub(crate) lost_versions: u64,
+    pub(crate) inconsistencies: Inconsistencies,
     /// Drives that were rolled back and have not been checked yet.
     pub(crate) rolled_back: BTreeSet<DriveId>,
     /// Drives that are being drained or replaced.
@@ -95,6 +97,8 @@ pub(crate) struct Background {
     pub(crate) drive_gone_seconds: u64,
     pub(crate) zone_gone_seconds: u64,
     pub(crate) blocked_fragments: u64,
+    /// Drives whose folders the last inventory could not check.
+    pub(crate) unchecked_drives: BTreeSet<DriveId>,
     pub(crate) wrong_parity: u64,
     pub(crate) damaged_writes: u64,
     /// The drives that delay this process's writes, and by how much.
@@ -191,12 +195,23 @@ impl Observer<'_> {
 impl Records {
     /// The queries run together, because each may cost a round trip to another region.
     async fn read(metadata: &Metadata) -> Result<Self, MetadataError> {
-        let (processes, regions, regions_down, reconcile, lost_versions, backups, marks, drives) = tokio::join!(
+        let (
+            processes,
+            regions,
+            regions_down,
+            reconcile,
+            lost_versions,
+            inconsistencies,
+            backups,
+            marks,
+            drives,
+        ) = tokio::join!(
             metadata.processes(),
             metadata.regions(),
             metadata.regions_down(),
             metadata.reconcile_pending(),
             metadata.count_lost_versions(),
+            Inconsistencies::read(metadata),
             metadata.backups(),
             metadata.mark_records(),
             metadata.drive_records(),
@@ -207,6 +222,7 @@ impl Records {
             regions_down: regions_down?,
             reconcile_pending_since_ms: reconcile?,
             lost_versions: lost_versions?,
+            inconsistencies: inconsistencies?,
             rolled_back: marks?
                 .iter()
                 .flat_map(|it| it.behind())
@@ -275,6 +291,7 @@ impl Admin {
             drive_gone_seconds: sources.drive_gone_seconds,
             zone_gone_seconds: sources.zone_gone_seconds,
             blocked_fragments: self.upkeep.repair.status().blocked,
+            unchecked_drives: self.metrics.inventory.borrow().unchecked.clone(),
             wrong_parity: self.metrics.parity.borrow().wrong,
             slow_drives_ms: self.metrics.blobs.slow_drives(),
             damaged_writes: self.metrics.samples.borrow().failed,

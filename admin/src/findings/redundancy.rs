@@ -1,6 +1,7 @@
 //! Findings about the stored data of this region: the census, rolled-back drives and damage.
 
 use holdfast_replication::Risk;
+use holdfast_replication::verify::Depth;
 use holdfast_types::Region;
 
 use super::Severity::{Critical, Warning};
@@ -16,6 +17,8 @@ pub(super) fn findings(facts: &Facts, has_database: bool) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     findings.extend(damage(background));
+    findings.extend(inconsistencies(facts));
+    findings.extend(unchecked(facts, background));
     findings.extend(rolled_back(facts));
     if !facts.is_offline(&facts.region) {
         let unreadable = background
@@ -72,6 +75,7 @@ fn is_in_doubt(facts: &Facts, background: &Background) -> bool {
     let mut records = facts.records.iter();
     records.any(|it| it.reconcile_pending_since_ms.is_some() || !it.rolled_back.is_empty())
         || damage(background).is_some()
+        || inconsistencies(facts).is_some()
 }
 
 /// How many more drive failures the worst blobs survive.
@@ -201,6 +205,40 @@ fn rolled_back(facts: &Facts) -> Option<Finding> {
             folders,
             ..Subject::default()
         })
+    })
+}
+
+fn unchecked(facts: &Facts, background: &Background) -> Option<Finding> {
+    let places: Vec<String> = (facts.drives.iter())
+        .filter(|it| it.state.is_well() && background.unchecked_drives.contains(&it.id))
+        .map(|it| format!("{}:{}", it.node, it.path))
+        .collect();
+    (!places.is_empty()).then(|| {
+        Finding::new(
+            Warning,
+            Code::RedundancyUnknown,
+            format!("the inventory could not check the folders of {}", listed(&places)),
+            "Files may be missing there.",
+            "Check these disks and the logs of their processes, then run `holdfast admin worker run inventory`.",
+        )
+    })
+}
+
+fn inconsistencies(facts: &Facts) -> Option<Finding> {
+    let found = facts.records.as_ref().ok()?.inconsistencies;
+    let flag = if found.depth == Depth::Deep {
+        " --deep"
+    } else {
+        ""
+    };
+    (found.count > 0).then(|| {
+        Finding::new(
+            Critical,
+            Code::DataDamaged,
+            format!("a verification found {} that repair can't fix", count(found.count, "broken item")),
+            "Some metadata is inconsistent, or objects do not match their hashes. Reads of these objects may fail.",
+            format!("`holdfast admin verify{flag}` names the items, and clears this finding once it finds none."),
+        )
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
 use tokio_util::sync::CancellationToken;
 
@@ -43,8 +44,8 @@ impl LiveVerification {
         }
     }
 
-    /// Begins one; `None` if one goes on.
-    pub(crate) fn begin(&self, depth: Depth) -> Option<VerifyView> {
+    /// Begins one; `None` if one is running. If it finds damage, it wakes the repair and the census among `workers`.
+    pub(crate) fn begin(&self, depth: Depth, workers: WorkerTable) -> Option<VerifyView> {
         let mut inner = self.inner();
         if inner
             .last
@@ -65,6 +66,9 @@ impl LiveVerification {
         tokio::spawn(async move {
             let result = verifier.run(depth, &watch, &stop).await;
             tell(&result);
+            if result.as_ref().is_ok_and(|report| !report.is_whole()) {
+                let _are_here = ["repair", "census"].map(|name| workers.wake(name));
+            }
             // Before it is said to have ended: who waits for that may close the rooms.
             drop(verifier);
             if let Some(last) = &mut hold(&shared).last {

@@ -223,6 +223,16 @@ pub trait FragmentStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<FragmentId>, StoreError>;
 
+    /// Does one short step of comparing a drive's index with its files, and returns whether the comparison is
+    /// finished. From then on [`FragmentStore::list`] omits the fragments whose files were gone at the first step.
+    /// `check` is a random number, the same for all steps.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Io`.
+    async fn check_files(&self, _drive: DriveId, _check: u64) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
     /// The drives of this store as they are now.
     fn drives(&self) -> Vec<Drive>;
 

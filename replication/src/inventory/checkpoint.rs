@@ -15,6 +15,7 @@ use super::behind::RECENT_MS;
 use super::cycle::Cycle;
 use super::walk::{NEWEST, OLDEST};
 use super::{Inventory, InventoryReport};
+use crate::file_check::FileCheck;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
@@ -43,7 +44,29 @@ impl Inventory {
         if let Some(behind) = &mut self.behind {
             behind.begin_cycle(reconcile_pending_since_ms);
         }
-        Ok(Cycle::after(OLDEST, InventoryReport::default()))
+        let mut cycle = Cycle::after(OLDEST, InventoryReport::default());
+        cycle.files = self.begin_file_check(&mut cycle.report);
+        Ok(cycle)
+    }
+
+    /// A cycle that only repeats the last one checks the folders of the drives that were skipped.
+    fn begin_file_check(&mut self, report: &mut InventoryReport) -> FileCheck {
+        let is_repeat = std::mem::take(&mut self.is_repeat) && Instant::now() < self.files_due;
+        if !is_repeat {
+            self.files_due = self.due;
+        }
+        let (mut drives, last) = (Vec::new(), self.last.borrow());
+        for drive in self.store.drives() {
+            if !drive.state.is_well() {
+                report.skipped.insert(drive.id);
+            } else if !is_repeat
+                || last.skipped.contains(&drive.id)
+                || last.unchecked.contains(&drive.id)
+            {
+                drives.push(drive.id);
+            }
+        }
+        FileCheck::of(drives)
     }
 
     /// The first work under a lease: the rest of an interrupted cycle, a new one if it is due, or else a pass over the
@@ -88,7 +111,8 @@ impl Inventory {
     /// Saves the position of a cycle that is between two pages, every few seconds.
     pub(super) async fn save_position(&mut self, cycle: &Cycle) -> Result<(), MetadataError> {
         let is_time = self.clock.now_ms().abs_diff(self.saved_ms) >= SAVE_EVERY_MS;
-        if !is_time || cycle.page.is_some() || cycle.recent_after.is_some() {
+        let is_between_pages = cycle.page.is_none() && cycle.files.drives_left() == 0;
+        if !is_time || !is_between_pages || cycle.recent_after.is_some() {
             return Ok(());
         }
         self.save(Some((cycle.passed, cycle.report.clone()))).await

@@ -10,6 +10,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::walk::{Expected, NEWEST, Walk, Walks, expected_by};
 use super::{Inventory, InventoryReport, PAGE};
+use crate::file_check::FileCheck;
 use crate::worker::{Progress, WorkError};
 
 /// A cycle that is under way.
@@ -21,6 +22,8 @@ pub(super) struct Cycle {
     pub(super) page: Option<Page>,
     /// Where it began, if it only covers the newest blobs.
     pub(super) recent_after: Option<BlobId>,
+    /// Comes before the first page.
+    pub(super) files: FileCheck,
     placements: PlacementWalk,
     walks: Walks,
     pages: u64,
@@ -56,6 +59,7 @@ impl Cycle {
             passed,
             page: None,
             recent_after: None,
+            files: FileCheck::of(Vec::new()),
             placements: PlacementWalk::of_newest_from(BlobId::from_bytes(next.to_be_bytes())),
             walks: Walks::default(),
             pages: 0,
@@ -93,6 +97,16 @@ impl Page {
 impl Inventory {
     /// Visits the page's drives up to the first that needs a request. A step that fails can be repeated.
     pub(super) async fn step(&self, cycle: &mut Cycle) -> Result<Progress, WorkError> {
+        for drive in cycle.files.step(&*self.store).await {
+            // A skipped drive causes another cycle as soon as it is online, which must not go on for ever.
+            match self.is_online(drive) {
+                true => cycle.report.unchecked.insert(drive),
+                false => cycle.report.skipped.insert(drive),
+            };
+        }
+        if cycle.files.drives_left() > 0 {
+            return Ok(Progress::Busy);
+        }
         let mut page = match cycle.page.take() {
             Some(page) => page,
             None => self.next_page(cycle).await?,

@@ -19,7 +19,8 @@ use holdfast_types::{
 use super::judge::{self, Held, Judgement, Seen, Severity};
 use super::progress::Phase;
 use super::report::{Depth, Finding, Invariant};
-use super::{OWNERS, Run, VerifyError, concerned};
+use super::{OWNERS, Run, VerifyError, concerned, record};
+use crate::file_check::FileCheck;
 
 /// Where the walk over one drive's fragments is.
 struct Cursor {
@@ -43,6 +44,8 @@ impl Run<'_> {
                 after: None,
             })
             .collect();
+        let drives = cursors.iter().map(|it| it.drive).collect();
+        self.check_files(FileCheck::of(drives)).await?;
         let mut after = None;
         loop {
             self.go_on().await?;
@@ -64,6 +67,19 @@ impl Run<'_> {
                 None => return Ok(()),
             }
         }
+    }
+
+    async fn check_files(&mut self, mut check: FileCheck) -> Result<(), VerifyError> {
+        while check.drives_left() > 0 {
+            for drive in check.step(&*self.of.store).await {
+                let why = format!(
+                    "the folders of drive {drive} could not be checked: verify again when it is online"
+                );
+                self.report.skip(Invariant::I6, &why);
+            }
+            self.go_on().await?;
+        }
+        Ok(())
     }
 
     /// Lists what each drive has of the page's ids; judges what no placement names.
@@ -200,18 +216,23 @@ impl Run<'_> {
         mut judged: Vec<Judgement>,
     ) -> Result<(), VerifyError> {
         if self.of.is_live {
+            let mut debts = Vec::new();
             for pause in RECHECKS {
                 let Some(now) = self.of.metadata.audit_blob(blob).await? else {
                     return Ok(());
                 };
                 let held = self.look(&now, &Lists::ask(&self.of.store.drives())).await;
                 judged = judge::judge(&now, &held);
+                debts = record::new_debts(&now, &held, &self.of.region);
                 let is_broken = judged
                     .iter()
                     .any(|judgement| judgement.severity == Severity::Broken);
                 if !is_broken || !self.may_wait(pause).await {
                     break;
                 }
+            }
+            if !judged.is_empty() {
+                self.record_debts(debts).await;
             }
         }
         let objects = match judged.iter().find(|judgement| self.has_room(judgement)) {

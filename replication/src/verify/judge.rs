@@ -235,7 +235,7 @@ fn redundancy(
         let noted = if noted {
             ""
         } else {
-            ", and no repair is queued"
+            ", and no repair was queued before"
         };
         let (index, drive) = (held.index.0, held.drive);
         let _ = write!(what, "; fragment {index} on drive {drive} {why}{noted}");

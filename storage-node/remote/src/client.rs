@@ -5,6 +5,7 @@
 //! is a hint for order and patience: a node that does not answer here may answer others, and is asked
 //! once more before a request fails for want of its drives ([`FragmentStore::look_again`]).
 
+mod checks;
 mod link;
 mod round_trips;
 mod seen;
@@ -508,6 +509,10 @@ impl FragmentStore for RemoteStore {
                 return Ok(ids);
             }
         }
+    }
+
+    async fn check_files(&self, drive: DriveId, check: u64) -> Result<bool, StoreError> {
+        self.request_file_check(drive, check).await
     }
 
     fn drives(&self) -> Vec<Drive> {

@@ -20,7 +20,10 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, preadv, retry_on_intr};
 
-use super::{Cache, Disk, DiskFile, Space, Stamp, Volume, direct};
+use super::{Cache, Disk, DiskFile, NamePages, Space, Stamp, Volume, direct};
+
+/// A few blocks of a folder, each of which may cost a seek.
+const NAMES_PER_PAGE: usize = 256;
 
 /// A folder of this machine.
 #[derive(Debug, Clone)]
@@ -111,16 +114,22 @@ impl Volume for RealVolume {
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        let folder = self.open_folder(path)?;
         let mut names = Vec::new();
-        for entry in Dir::read_from(&folder)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if name != "." && name != ".." {
-                names.push(name);
-            }
+        for page in self.list_pages(path)? {
+            names.extend(page?);
         }
         Ok(names)
+    }
+
+    fn list_pages(&self, path: &str) -> io::Result<NamePages> {
+        let mut names = Dir::new(self.open_folder(path)?)?
+            .map(|entry| io::Result::Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .filter(|name| !matches!(name.as_deref(), Ok("." | "..")))
+            .fuse();
+        Ok(Box::new(std::iter::from_fn(move || {
+            let page: io::Result<Vec<String>> = names.by_ref().take(NAMES_PER_PAGE).collect();
+            (!page.as_ref().is_ok_and(Vec::is_empty)).then_some(page)
+        })))
     }
 
     fn sync_folder(&self, path: &str) -> io::Result<()> {

@@ -174,7 +174,7 @@ impl Index {
         inner.packed = inner.packed.saturating_sub(1);
     }
 
-    /// The answer of [`Index::list`], if there are no runs.
+    /// The ids of [`Index::entries`], if there are no runs.
     pub(super) fn peek_list(
         &self,
         after: Option<&FragmentId>,
@@ -185,12 +185,12 @@ impl Index {
         inner.runs.is_empty().then(|| ids.collect())
     }
 
-    /// Up to `limit` ids after `after`. May block on the disk.
-    pub(super) fn list(
+    /// Up to `limit` entries after `after`. May block on the disk.
+    pub(super) fn entries(
         &self,
         after: Option<&FragmentId>,
         limit: usize,
-    ) -> Result<Vec<FragmentId>, Failure> {
+    ) -> Result<Vec<(FragmentId, Slot)>, Failure> {
         let (recent, runs): (Vec<Entry>, _) = {
             let inner = self.read();
             let recent = inner.recent_after(after, limit);
@@ -198,15 +198,20 @@ impl Index {
             (recent.collect(), inner.runs.clone())
         };
         let mut merged = Merged::new(recent, &runs, after.map(Key::of))?;
-        let mut ids = Vec::new();
-        while ids.len() < limit
+        let mut entries = Vec::new();
+        while entries.len() < limit
             && let Some((key, slot)) = merged.next()?
         {
-            if slot.is_some() {
-                ids.push(key.id().ok_or_else(|| run::damaged(INDEX))?);
+            if let Some(slot) = slot {
+                entries.push((key.id().ok_or_else(|| run::damaged(INDEX))?, slot));
             }
         }
-        Ok(ids)
+        Ok(entries)
+    }
+
+    /// How many fragments have a file of their own.
+    pub(super) fn file_count(&self) -> u64 {
+        self.read().files
     }
 
     /// How many fragments there are.

@@ -53,7 +53,7 @@ fn open(core: &Core, id: &FragmentId, path: &str) -> Result<Arc<dyn DiskFile>, S
 /// Takes a fragment whose file is gone from the index, so that it is listed no more and can be
 /// written anew. While the index has it nobody can begin to write it, and under the lock nobody
 /// can remove it either: what is not there now was taken away by someone else.
-fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
+pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     let _one_by_one = core.removal(id);
     let is_gone = matches!(core.slot(id), Ok(Some(Slot::File)))
         && core
@@ -71,9 +71,17 @@ fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
 /// Where a fragment is. A saved index can miss a file, for example one that an operator put back: it is added.
 pub(super) fn find(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
     let slot = core.slot(id)?;
-    let exists = || core.tree.volume.open(&path(id)).is_ok();
-    if slot.is_some() || !core.index.has_runs() || !exists() {
+    if slot.is_some() || !core.index.has_runs() {
         return Ok(slot);
+    }
+    adopt(core, id)
+}
+
+/// Adds a fragment that the index lacks, if its file exists. Returns its slot.
+pub(super) fn adopt(core: &Core, id: &FragmentId) -> Result<Option<Slot>, StoreError> {
+    let exists = || core.tree.volume.open(&path(id)).is_ok();
+    if !exists() {
+        return Ok(None);
     }
     // With both, the file is neither created nor removed meanwhile.
     let _one_by_one = core.removal(id);

@@ -120,6 +120,7 @@ pub(super) fn open(
         retired: RwLock::new(false),
         lock: Mutex::new(Some(lock)),
         removals: Default::default(),
+        file_checks: Default::default(),
     });
     let log = Log::start(Arc::clone(&core), recovered)
         .map_err(|error| Absent::faulty(format!("{place}: can't start its log thread: {error}")))?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_types::Buffer;
 
 use super::outstanding::Outstanding;
-use crate::disk::{Cache, Disk, DiskFile, Space, Stamp, Volume};
+use crate::disk::{Cache, Disk, DiskFile, NamePages, Space, Stamp, Volume};
 
 /// See the module.
 pub(super) struct WatchedDisk {
@@ -95,6 +95,15 @@ impl Volume for WatchedVolume {
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let _call = self.calls.begin("listing a folder");
         self.volume.list(path)
+    }
+
+    fn list_pages(&self, path: &str) -> io::Result<NamePages> {
+        let _call = self.calls.begin("opening a folder");
+        let (mut pages, calls) = (self.volume.list_pages(path)?, Arc::clone(&self.calls));
+        Ok(Box::new(std::iter::from_fn(move || {
+            let _call = calls.begin("listing a folder");
+            pages.next()
+        })))
     }
 
     fn sync_folder(&self, path: &str) -> io::Result<()> {

@@ -12,6 +12,7 @@ mod conformance;
 mod crash;
 mod drive_set;
 mod faults;
+mod file_check;
 mod hanging;
 mod index;
 mod model;

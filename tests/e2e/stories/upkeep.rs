@@ -67,6 +67,8 @@ fn fragment_files(server: &Server, drive: usize) -> Vec<PathBuf> {
 #[test]
 fn a_flipped_bit_and_a_deleted_file_are_found_without_a_reader() {
     let mut server = start("upkeep-scrub");
+    // It would find the deleted file before the scrub does.
+    server.admin_does(&["worker", "pause", "inventory"]);
     let client = server.client().persisting();
     client.create_bucket(BUCKET);
     let objects = put_objects(&client, "scrubbed");

@@ -89,7 +89,7 @@ fn fewer_than_k_whole_fragments_are_broken_and_fewer_than_n_are_thin() {
         assert_eq!(severity, expected, "{at}");
         let whole = format!("{} of 6 fragments are intact, 4 are needed", 5 - at);
         assert!(what.starts_with(&whole), "{what}");
-        assert!(what.contains("and no repair is queued"), "{what}");
+        assert!(what.contains("and no repair was queued before"), "{what}");
     }
 }
 
@@ -125,7 +125,7 @@ fn a_debt_is_mentioned_and_an_unwritten_fragment_counts_as_missing() {
     let (_, severity, what) = only(&owed, &held);
     assert_eq!(severity, Severity::Degraded);
     assert!(what.contains("1 were not written"), "{what}");
-    assert!(!what.contains("no repair is queued"), "{what}");
+    assert!(!what.contains("no repair was queued before"), "{what}");
 }
 
 #[test]

@@ -1,1 +1,124 @@
+//! Damage to the drives of a running store is found without a reader, reported and repaired.
 
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::stories::model::faults::{data_files, write_in_place};
+use crate::support::random::Random;
+use crate::support::server::Server;
+
+const BUCKET: &str = "checked";
+const DEADLINE: Duration = Duration::from_secs(40);
+/// No check runs unless the test starts it.
+const CONFIG: &str = "[storage_node]\nreserve_bytes = 0\n[worker]\nsample_share = 0.0\n";
+/// The fragments of such an object are files.
+const LARGE: usize = 1_700_000;
+
+fn start(server: Server) -> Server {
+    let mut server = server.with_config(CONFIG);
+    server.restart();
+    server.client().persisting().create_bucket(BUCKET);
+    server
+}
+
+fn put(server: &mut Server, prefix: &str, count: usize, body: &[u8]) {
+    let client = server.client().persisting();
+    for number in 0..count {
+        client.put(BUCKET, &format!("{prefix}/{number}"), body);
+    }
+    server.wait_until_whole(DEADLINE);
+}
+
+/// The drives of a node, or one drive of `serve`: together they have one fragment of each large object.
+fn drives_of(server: &mut Server, number: usize) -> Vec<PathBuf> {
+    if !server.is_cluster() {
+        return vec![server.drive(number)];
+    }
+    let node = server.cluster().process(&format!("n{number}"));
+    vec![node.drive(1), node.drive(2)]
+}
+
+fn files(drives: &[PathBuf], folder: &str) -> Vec<PathBuf> {
+    drives
+        .iter()
+        .flat_map(|drive| data_files(&drive.join(folder)))
+        .collect()
+}
+
+fn flip_last_bit(file: &Path) {
+    let bytes = fs::read(file).unwrap();
+    let last = bytes.len() - 1;
+    write_in_place(file, &[bytes[last] ^ 1], last as u64);
+}
+
+fn await_finding(server: &mut Server, code: &str) -> Value {
+    let mut found = None;
+    server.wait_until(code, DEADLINE, |server| {
+        server.admin_does(&["worker", "run", "census"]);
+        let status = server.admin_json(&["status"]);
+        let mut findings = status["findings"].as_array().unwrap().iter();
+        found = findings.find(|it| it["code"] == code).cloned();
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+fn repair(server: &mut Server) {
+    server.admin_does(&["worker", "resume", "repair"]);
+    // A quick verification sees the queued repairs, and finds no rot by itself.
+    server.wait_until_whole(DEADLINE);
+    server
+        .verify_live(&["--deep"])
+        .assert_whole("after the repair");
+}
+
+fn deleted_files_are_rebuilt(server: Server) {
+    let mut server = start(server);
+    put(&mut server, "large", 3, &Random::new(1).bytes(LARGE));
+    put(&mut server, "packed", 3, &Random::new(2).bytes(100_000));
+    // Three losses are more than 4+2 survives without repairs in between.
+    for (number, folder) in [
+        (1, "fragments"),
+        (3, "fragments"),
+        (5, "fragments"),
+        (2, "segments"),
+    ] {
+        let drives = drives_of(&mut server, number);
+        let lost = files(&drives, folder);
+        assert!(!lost.is_empty(), "{number} has {folder}");
+        lost.iter().for_each(|file| fs::remove_file(file).unwrap());
+        server.admin_does(&["worker", "run", "inventory"]);
+        server.wait_until("the repair has begun", DEADLINE, |server| {
+            server.admin_does(&["repair", "run"]);
+            !files(&drives, folder).is_empty()
+        });
+        server.wait_until_whole(DEADLINE);
+    }
+    server.end_whole(DEADLINE);
+}
+
+#[test]
+fn the_inventory_finds_deleted_files_on_one_machine() {
+    deleted_files_are_rebuilt(Server::prepare("deleted-files"));
+}
+
+#[test]
+fn the_inventory_finds_deleted_files_in_a_cluster() {
+    deleted_files_are_rebuilt(Server::prepare("deleted-files-cluster").in_cluster());
+}
+
+#[test]
+fn the_results_of_a_verification_reach_the_status_and_the_repair() {
+    let mut server = start(Server::prepare("verify-repairs"));
+    put(&mut server, "large", 1, &Random::new(1).bytes(LARGE));
+    server.admin_does(&["worker", "pause", "repair"]);
+    fs::remove_file(&files(&drives_of(&mut server, 1), "fragments")[0]).unwrap();
+    assert_eq!(server.verify_live(&["--quick"]).degraded(), 1);
+    await_finding(&mut server, "redundancy-reduced");
+    flip_last_bit(&files(&drives_of(&mut server, 2), "fragments")[0]);
+    assert_eq!(server.verify_live(&["--deep"]).degraded(), 1);
+    repair(&mut server);
+}
