@@ -20,6 +20,8 @@ use crate::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
 
 /// The name of the worker that repairs.
 const REPAIR: &str = "repair";
+/// The worker that runs where the drives are, which in a cluster is on the storage nodes.
+pub(crate) const SCRUB: &str = "scrub";
 
 /// What all workers of a name shall do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,6 +164,9 @@ impl Upkeep {
     /// Tells all workers of a name what to do. Kept over restarts.
     pub(crate) async fn order(&self, worker: &str, order: WorkerOrder) -> Result<(), NotDone> {
         let unknown = || NotDone::NotFound(format!("there is no worker {worker}"));
+        if order == WorkerOrder::Run && worker == SCRUB {
+            return self.drives.host.request_scrub().await;
+        }
         if order == WorkerOrder::Run {
             return self.workers.wake(worker).then_some(()).ok_or_else(unknown);
         }

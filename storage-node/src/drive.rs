@@ -305,6 +305,8 @@ pub(crate) struct LocalDrive {
     running: RwLock<Option<Arc<Running>>>,
     space: Mutex<Space>,
     scrub: Mutex<ScrubProgress>,
+    /// An operator has requested a scrub cycle that has not begun yet.
+    pub(crate) is_scrub_requested: AtomicBool,
     /// One refresh at a time: a drive that hangs must not collect threads. Holds when to open a
     /// drive again that could not be scanned.
     refreshing: Mutex<Option<Instant>>,
@@ -335,6 +337,7 @@ impl LocalDrive {
             running: RwLock::default(),
             space: Mutex::default(),
             scrub: Mutex::default(),
+            is_scrub_requested: AtomicBool::new(false),
             refreshing: Mutex::default(),
         }
     }

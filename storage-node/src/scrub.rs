@@ -14,6 +14,7 @@ pub(crate) mod cursor;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -97,6 +98,8 @@ pub struct Scrub {
     saved: Instant,
     due: Instant,
     is_away: bool,
+    /// Whether this cycle is limited only by the share of the time, because an operator waits for it.
+    is_urgent: bool,
     share_percent: u8,
 }
 
@@ -119,6 +122,7 @@ impl Scrub {
             saved: Instant::now(),
             due: Instant::now(),
             is_away: false,
+            is_urgent: false,
             share_percent: Self::USUAL_SHARE_PERCENT,
         }
     }
@@ -199,11 +203,16 @@ impl Scrub {
     async fn try_step(&mut self, report: &dyn ScrubReport) -> Result<Moved, Stop> {
         let now_ms = self.clock.now_ms();
         self.load(now_ms).await?;
+        if self.drive.is_scrub_requested.load(Ordering::SeqCst) {
+            self.follow_request(now_ms);
+        }
         if self.is_resting(now_ms) {
             self.show().await;
             return Ok(Moved::Done);
         }
-        self.begin_if_due(now_ms);
+        if self.known.as_ref().is_some_and(|it| it.cursor.is_done) {
+            self.begin_cycle(now_ms);
+        }
         let Some((fragment, first)) = self.next_fragment().await? else {
             self.end_cycle().await?;
             return Ok(Moved::Done);
@@ -274,13 +283,28 @@ impl Scrub {
         })
     }
 
-    fn begin_if_due(&mut self, now_ms: u64) {
-        if let Some(Known { cursor, .. }) = &mut self.known
-            && cursor.is_done
+    /// Begins the requested cycle. A cycle that is well under way is finished first: otherwise regular requests would
+    /// keep the scrub from ever reaching the newest fragments.
+    fn follow_request(&mut self, now_ms: u64) {
+        self.is_urgent = true;
+        if let Some(Known { cursor, .. }) = &self.known
+            && (cursor.is_done || now_ms.abs_diff(cursor.now.began_ms) < RESTART_WITHIN_MS)
         {
+            self.drive.is_scrub_requested.store(false, Ordering::SeqCst);
+            self.begin_cycle(self.clock.now_ms());
+        }
+    }
+
+    fn begin_cycle(&mut self, now_ms: u64) {
+        self.page.clear();
+        (self.listed, self.reading, self.segment) = (None, None, None);
+        if let Some(Known { cursor, .. }) = &mut self.known {
             *cursor = Cursor {
                 cycles: cursor.cycles,
-                before: Some(std::mem::take(&mut cursor.now)),
+                before: match cursor.is_done {
+                    true => Some(std::mem::take(&mut cursor.now)),
+                    false => cursor.before.take(),
+                },
                 now: Pass {
                     began_ms: now_ms,
                     marks: Vec::new(),
@@ -357,7 +381,7 @@ impl Scrub {
 
     async fn end_cycle(&mut self) -> Result<(), StoreError> {
         let total = self.drive.fragment_count()?;
-        self.listed = None;
+        (self.listed, self.is_urgent) = (None, false);
         if let Some(Known { cursor, .. }) = &mut self.known {
             cursor.is_done = true;
             cursor.cycles += 1;
@@ -410,7 +434,7 @@ impl Scrub {
 
     /// How long reading so many bytes should take, to be done in time and not much sooner.
     fn pace(&self, bytes: u64) -> Duration {
-        let Some(Known { cursor, .. }) = &self.known else {
+        let Some(Known { cursor, .. }) = self.known.as_ref().filter(|_| !self.is_urgent) else {
             return Duration::ZERO;
         };
         let total = self.drive.fragment_count().unwrap_or(0);
@@ -511,6 +535,8 @@ const CYCLE_SHARE: (u64, u64) = (3, 4);
 const LEAST_BYTES_PER_SECOND: u64 = 1 << 20;
 /// The length of fragments before the first was read.
 const UNKNOWN_FRAGMENT_BYTES: u64 = 1 << 20;
+/// A request restarts a cycle that is younger than this. Each worker of a cluster passes the same request on.
+const RESTART_WITHIN_MS: u64 = 60_000;
 /// Ids that are listed at once.
 const PAGE: usize = 500;
 /// How often its place is noted: so much is read again after a crash.

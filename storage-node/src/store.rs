@@ -4,6 +4,7 @@ mod first_look;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -317,6 +318,13 @@ impl LocalStore {
     pub fn scrub(&self, id: DriveId, clock: &Arc<dyn Clock>) -> Option<Scrub> {
         let drive = self.drive(id).ok()?;
         Some(Scrub::new(drive, Arc::clone(clock)))
+    }
+
+    /// Has each drive's scrub read all fragments now, as fast as its share of the time allows.
+    pub fn request_scrub(&self) {
+        for drive in self.all() {
+            drive.is_scrub_requested.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Takes one more drive into the store, if it is well. Its folder must have been formatted.

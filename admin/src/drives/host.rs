@@ -65,6 +65,9 @@ pub trait DriveHost: Send + Sync + 'static {
     /// Uses the class that was just recorded for a drive.
     async fn set_class(&self, drive: DriveId, class: DriveClass);
 
+    /// Starts a scrub cycle on every drive.
+    async fn request_scrub(&self) -> Result<(), NotDone>;
+
     /// What each drive of this process has done, and how far its scrub is.
     fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         Vec::new()

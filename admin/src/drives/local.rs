@@ -17,7 +17,7 @@ use holdfast_types::{
 use tokio_util::sync::CancellationToken;
 
 use super::host::{DriveHost, NewFolder, Taken};
-use crate::upkeep::NotDone;
+use crate::upkeep::{NotDone, SCRUB};
 
 /// See the module.
 pub struct LocalDrives {
@@ -140,6 +140,16 @@ impl DriveHost for LocalDrives {
 
     async fn set_class(&self, drive: DriveId, class: DriveClass) {
         self.store.set_class(drive, class);
+    }
+
+    async fn request_scrub(&self) -> Result<(), NotDone> {
+        if self.workers.table().orders(SCRUB).paused {
+            return Err(NotDone::Conflict(
+                "the scrub is paused: run `holdfast admin worker resume scrub` first".to_owned(),
+            ));
+        }
+        self.store.request_scrub();
+        Ok(())
     }
 
     fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {

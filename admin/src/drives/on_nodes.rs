@@ -138,6 +138,19 @@ impl DriveHost for NodeDrives {
         self.see_changes().await;
     }
 
+    async fn request_scrub(&self) -> Result<(), NotDone> {
+        self.see_changes().await;
+        let errors = self.store.request_scrub().await;
+        if errors.is_empty() {
+            return Ok(());
+        }
+        Err(NotDone::Conflict(format!(
+            "the scrub started on all nodes except these: {}. Repeat the command when they are \
+             online and run release 0.12 or later",
+            errors.join("; ")
+        )))
+    }
+
     async fn set_class(&self, _: DriveId, _: DriveClass) {
         self.see_changes().await;
     }

@@ -137,6 +137,13 @@ impl NodeApi {
                 let drives = self.node.take_folders(cluster, folders).await;
                 Ok(Answer::json(&drives.map_err(Failure::invalid)?))
             }
+            (&Method::POST, ["scrub"]) => {
+                read::<()>(body).await?;
+                if let Some(store) = self.node.store() {
+                    store.request_scrub();
+                }
+                Ok(Answer::json(&()))
+            }
             (&Method::GET, ["findings"]) => Ok(Answer::json(&self.node.findings.all())),
             (&Method::POST, ["findings", "noted"]) => {
                 self.node.findings.noted(read(body).await?);

@@ -177,6 +177,27 @@ fn a_sector_that_can_not_be_read_is_a_bad_fragment_and_not_a_bad_drive() {
 }
 
 #[test]
+fn a_request_starts_a_cycle_restarts_a_young_one_and_follows_an_older_one() {
+    run(async {
+        let lab = Lab::new();
+        let store = lab.open().await;
+        put_all(&lab, &store).await;
+        let (clock, notes) = (clock(), Notes::default());
+        let mut scrub = scrub(&store, &clock);
+        cycle(&mut scrub, &notes).await;
+        for (later_ms, cycles) in [(1000, [16, 0, 0]), (DAY_MS, [15, 16, 0])] {
+            store.request_scrub();
+            assert_eq!(scrub.step(&notes).await, Ok(ScrubStep::More));
+            clock.advance_ms(later_ms);
+            store.request_scrub();
+            for pieces in cycles {
+                assert_eq!(cycle(&mut scrub, &notes).await, pieces);
+            }
+        }
+    });
+}
+
+#[test]
 fn damage_that_is_not_noted_is_told_again() {
     run(async {
         let lab = Lab::new();

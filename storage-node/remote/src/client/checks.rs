@@ -1,13 +1,39 @@
 //! Requests about the checks that nodes run on their own drives.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use futures::future::join_all;
 use holdfast_types::{DriveId, StoreError};
 use http::{Method, StatusCode};
+use tokio::time::timeout;
 
+use super::link::Link;
 use super::sent::Sent;
-use super::{AskError, RemoteStore};
+use super::{AskError, RemoteStore, read};
 use crate::message::{Failure, PROTOCOL, io_error};
 
+/// An operator waits for this.
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl RemoteStore {
+    /// Starts a scrub cycle on the nodes of all regions. Returns an error message for each node that did not confirm it.
+    #[boxed]
+    pub async fn request_scrub(&self) -> Vec<String> {
+        let links: Vec<Arc<Link>> = read(&self.shared.links).values().cloned().collect();
+        let mut requests = Vec::new();
+        for link in links {
+            requests.push(async move {
+                match timeout(SCRUB_TIMEOUT, link.tell::<()>("scrub", &())).await {
+                    Ok(response) => response.err().map(|error| error.to_string()),
+                    Err(_) => Some(format!("node {} did not respond", link.name())),
+                }
+            });
+        }
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
     /// See [`holdfast_types::FragmentStore::check_files`].
     pub(super) async fn request_file_check(
         &self,

@@ -122,3 +122,18 @@ fn the_results_of_a_verification_reach_the_status_and_the_repair() {
     assert_eq!(server.verify_live(&["--deep"]).degraded(), 1);
     repair(&mut server);
 }
+
+#[test]
+fn worker_run_scrub_starts_a_pass_on_one_machine() {
+    let mut server = start(Server::prepare("run-scrub"));
+    put(&mut server, "large", 1, &Random::new(1).bytes(LARGE));
+    flip_last_bit(&files(&drives_of(&mut server, 1), "fragments")[0]);
+    server.admin_does(&["worker", "run", "scrub"]);
+    server.wait_until("the scrub finds the rot", DEADLINE, |server| {
+        server.metric("holdfast_drive_scrub_findings_total") > 0
+    });
+    repair(&mut server);
+    server.admin_does(&["worker", "pause", "scrub"]);
+    let error = server.admin_refuses(&["worker", "run", "scrub"]);
+    assert!(error.contains("worker resume scrub"), "{error}");
+}
