@@ -69,6 +69,7 @@ pub enum Code {
     NodeOffline,
     DriveOffline,
     DriveReadOnly,
+    DriveDamaged,
     DriveDraining,
     DriveConflict,
     DriveRolledBack,

@@ -70,8 +70,9 @@ impl Admin {
         let mut page = Page(requests);
         // These query the database. Each has a deadline, so that an outage does not fail the scrape that reports it.
         let mut rollbacks = Page(String::new());
-        let (facts, on_demand, (), ()) = tokio::join!(
+        let (facts, drive_stats, on_demand, (), ()) = tokio::join!(
             self.gather_facts(),
+            self.upkeep.drives.host.stats(),
             regions::demand_usage(self),
             buckets::show(self, &mut page),
             metadata::show_rollbacks(self, &mut rollbacks),
@@ -79,7 +80,7 @@ impl Admin {
         page.0.push_str(&rollbacks.0);
         findings::show(&facts, &mut page);
         data_path::show(&self.metrics.blobs, &mut page);
-        drives::show(self, &mut page);
+        drives::show(self, drive_stats, &mut page);
         repair::show(self, &mut page);
         let background = facts.background.unwrap_or_default();
         history::show(&background.history, &mut page);

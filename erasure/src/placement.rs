@@ -255,13 +255,21 @@ pub(crate) fn pick<'a>(
         let least_used: Vec<usize> = (0..rest.len())
             .filter(|&at| Some(load(&rest_sites[at])) == least)
             .collect();
-        let at = choose(&rest, &least_used);
+        let at = choose(&rest, &prefer_undamaged(&rest, least_used));
         for domain in rest_sites.swap_remove(at) {
             used[domain] += 1;
         }
         picked.push(rest.swap_remove(at));
     }
     picked
+}
+
+/// The positions `among` without those of damaged drives, unless all are damaged.
+pub(crate) fn prefer_undamaged(drives: &[&Drive], mut among: Vec<usize>) -> Vec<usize> {
+    if among.iter().any(|&at| !drives[at].is_damaged()) {
+        among.retain(|&at| !drives[at].is_damaged());
+    }
+    among
 }
 
 /// The zone and the node of a drive, as numbers: names would be compared thousands of times.

@@ -289,8 +289,9 @@ impl Blobs {
         let mut plan = index.plan(&want, avoid, &shared.rng)?;
         let planned = plan.chosen.iter().flatten().map(|drive| drive.id);
         let slow = shared.slow_drives.to_avoid(planned);
-        if !slow.is_empty() {
-            let is_unwanted = |drive: &Drive| slow.contains(&drive.id) || avoid(drive.id);
+        if !slow.is_empty() || plan.chosen.iter().flatten().any(Drive::is_damaged) {
+            let is_unwanted =
+                |drive: &Drive| slow.contains(&drive.id) || drive.is_damaged() || avoid(drive.id);
             plan.substitute(&drives, &want, is_unwanted, &shared.rng);
         }
         Ok(plan)

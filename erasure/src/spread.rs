@@ -20,7 +20,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 
-use crate::placement::{Group, room_for, weighted};
+use crate::placement::{Group, prefer_undamaged, room_for, weighted};
 use crate::pools::Pools;
 use crate::quorum::domain_of;
 use crate::what_if::as_if_well;
@@ -277,6 +277,7 @@ impl<'a> Lie<'a> {
     fn take(&mut self, among: &[usize], rng: &mut StdRng) -> DriveId {
         let sites = &self.over.sites;
         let drives: Vec<&Drive> = self.free.iter().map(|&at| &sites[at].drive).collect();
+        let among = &prefer_undamaged(&drives, among.to_vec());
         let chosen = match self.group {
             Some(group) => group.choose(&drives, among),
             None => weighted(&drives, among, rng),

@@ -7,6 +7,7 @@
 
 pub(crate) mod blocks;
 mod compact;
+mod damage;
 mod file_check;
 mod health;
 mod index;
@@ -266,6 +267,7 @@ impl Core {
         found: Option<Box<FragmentId>>,
     ) -> StoreError {
         self.counters.bad_headers.one();
+        self.health.note_damage(id);
         tracing::debug!(drive = %self.id, fragment = %id, what, "fragment is corrupt");
         StoreError::Corrupt {
             drive: self.id,

@@ -6,8 +6,8 @@
 //! more than its share of the time (a quarter unless told otherwise), reads a megabyte at most at
 //! once, and waits in the same line as every reader. Where it is stands in a small file on the drive (`cursor`).
 //!
-//! What is bad is told to a [`ScrubReport`], and told again until it is taken: the walk does not go
-//! past a fragment whose damage nobody has noted.
+//! What is bad is told to a [`ScrubReport`], and told again until it is taken. The saved position never
+//! passes a fragment whose damage is not recorded durably.
 
 pub(crate) mod cursor;
 
@@ -20,6 +20,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use holdfast_types::{Clock, DriveId, FragmentId, StoreError};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::drive::LocalDrive;
@@ -54,10 +55,19 @@ pub trait ScrubReport: Send + Sync {
         fragment: &FragmentId,
         finding: Finding,
     ) -> Result<(), NotTaken>;
+
+    /// Waits until a drive's findings are recorded durably, if [`ScrubReport::bad`] only queues them.
+    ///
+    /// # Errors
+    /// [`NotTaken`] if some are still queued.
+    async fn flush(&self, _drive: DriveId) -> Result<(), NotTaken> {
+        Ok(())
+    }
 }
 
 /// How far a drive's scrub is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ScrubProgress {
     /// Whole cycles that were done.
     pub cycles: u64,
@@ -214,9 +224,14 @@ impl Scrub {
             self.begin_cycle(now_ms);
         }
         let Some((fragment, first)) = self.next_fragment().await? else {
+            report.flush(self.drive.id()).await?;
             self.end_cycle().await?;
             return Ok(Moved::Done);
         };
+        if first == 0 && self.saved.elapsed() >= SAVE_EVERY {
+            report.flush(self.drive.id()).await?;
+            self.save().await;
+        }
         if !self.drive.is_listed(&fragment).await? {
             // Deleted since the page was listed.
             self.verified(fragment, false).await?;
@@ -239,7 +254,10 @@ impl Scrub {
                 bytes = read;
                 None
             }
-            Looked::Corrupt => Some(Finding::Corrupt),
+            Looked::Corrupt => {
+                self.drive.note_corrupt(&fragment);
+                Some(Finding::Corrupt)
+            }
             Looked::NotFound => Some(Finding::Missing),
         };
         if let Some(finding) = finding {
@@ -373,9 +391,6 @@ impl Scrub {
             cursor.after = Some(fragment);
         }
         self.show().await;
-        if self.saved.elapsed() >= SAVE_EVERY {
-            self.save().await;
-        }
         Ok(())
     }
 

@@ -442,12 +442,12 @@ impl LocalStore {
             .collect()
     }
 
-    /// How far each drive's scrub is.
+    /// Each drive's counters, and how far its scrub is.
     #[must_use]
-    pub fn scrub_progress(&self) -> Vec<(DriveId, ScrubProgress)> {
+    pub fn stats_and_scrubs(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
         let drives = self.all().into_iter();
         drives
-            .map(|drive| (drive.id(), drive.scrub_progress()))
+            .map(|drive| (drive.id(), drive.stats(), drive.scrub_progress()))
             .collect()
     }
 

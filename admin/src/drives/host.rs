@@ -68,10 +68,8 @@ pub trait DriveHost: Send + Sync + 'static {
     /// Starts a scrub cycle on every drive.
     async fn request_scrub(&self) -> Result<(), NotDone>;
 
-    /// What each drive of this process has done, and how far its scrub is.
-    fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
-        Vec::new()
-    }
+    /// Each drive's counters, and how far its scrub is.
+    async fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)>;
 
     /// A folder of small files on each drive, for threads that may block.
     fn shelves(&self, _: ShelfFolder) -> Vec<Arc<dyn Shelf>> {

@@ -152,13 +152,8 @@ impl DriveHost for LocalDrives {
         Ok(())
     }
 
-    fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
-        let scrubs: HashMap<DriveId, ScrubProgress> =
-            self.store.scrub_progress().into_iter().collect();
-        let all = self.store.stats().into_iter();
-        let scrub = |drive| scrubs.get(&drive).copied().unwrap_or_default();
-        all.map(|(drive, stats)| (drive, stats, scrub(drive)))
-            .collect()
+    async fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
+        self.store.stats_and_scrubs()
     }
 
     fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {

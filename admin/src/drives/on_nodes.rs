@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_replication::read_members;
-use holdfast_storage_node::ShelfFolder;
 use holdfast_storage_node::disk::Space;
+use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
 use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FragmentStore as _, Shelf};
 
 use super::host::{DriveHost, NewFolder, Taken};
@@ -149,6 +149,10 @@ impl DriveHost for NodeDrives {
              online and run release 0.12 or later",
             errors.join("; ")
         )))
+    }
+
+    async fn stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
+        self.store.drive_stats().await
     }
 
     async fn set_class(&self, _: DriveId, _: DriveClass) {

@@ -20,6 +20,7 @@ enum Trouble {
     Faulty,
     NotResponding,
     Failed,
+    Damaged,
     Full,
     NearlyFull,
     Draining,
@@ -140,7 +141,8 @@ fn drives(facts: &Facts) -> Vec<Finding> {
     let is_offline = |name: &str| facts.nodes.iter().any(|it| it.name == name && !it.online);
     let mut groups: BTreeMap<(Trouble, &str), Vec<&Drive>> = BTreeMap::new();
     for drive in facts.drives.iter().filter(|it| !is_offline(&it.node)) {
-        if let Some(trouble) = Trouble::of(drive) {
+        let damage = drive.is_damaged().then_some(Trouble::Damaged);
+        for trouble in damage.into_iter().chain(Trouble::of(drive)) {
             groups
                 .entry((trouble, &drive.node))
                 .or_default()
@@ -228,6 +230,17 @@ fn drive_group(facts: &Facts, trouble: Trouble, drives: &[&Drive]) -> Finding {
             );
             Finding::new(Warning, Code::DriveReadOnly, &state, no_writes, next_step)
         }
+        Trouble::Damaged => Finding::new(
+            Warning,
+            Code::DriveDamaged,
+            format!("{named} {}", first.reason),
+            "More of its data may be lost. New data goes to other drives where that costs no protection.",
+            format!(
+                "Run `holdfast admin worker run scrub` and `holdfast admin worker run inventory` to find \
+                 all damage, and check the kernel's log. If the disk is healthy, restart its process \
+                 after the repair. If not, mount an empty one and run {replace}"
+            ),
+        ),
         Trouble::Full => Finding::new(Warning, Code::SpaceLow, &state, no_writes, add),
         Trouble::NearlyFull => {
             let (free, capacity) = (bytes(first.free_bytes), bytes(first.capacity_bytes));

@@ -1,7 +1,7 @@
 //! The drives: how each is, and what it has done.
 
 use holdfast_storage_node::{DriveStats, ScrubProgress};
-use holdfast_types::{Drive, DriveState};
+use holdfast_types::{Drive, DriveId, DriveState};
 
 use super::{Page, Row, counter, gauge, label, seconds_since};
 use crate::Admin;
@@ -165,9 +165,12 @@ pub(super) fn show_states(drives: Vec<Drive>, page: &mut Page) {
     );
 }
 
-pub(super) fn show(admin: &Admin, page: &mut Page) {
+pub(super) fn show(
+    admin: &Admin,
+    stats: Vec<(DriveId, DriveStats, ScrubProgress)>,
+    page: &mut Page,
+) {
     show_states(admin.drives.drives(), page);
-    let stats = admin.upkeep.drives.host.stats();
     let done = stats.iter();
     page.show_each(
         &DONE,

@@ -59,7 +59,7 @@ impl DriveTree {
                 node,
                 capacity_bytes: drive.capacity_bytes.max(1),
                 room_bytes: match drive.state {
-                    DriveState::Online => drive.free_bytes,
+                    DriveState::Online if !drive.is_damaged() => drive.free_bytes,
                     _ => 0,
                 },
             });

@@ -31,6 +31,16 @@ fn place_on(drives: &[Drive], layout: &str, protect: FailureDomain) -> Result<Pl
     )
 }
 
+#[test]
+fn a_damaged_drive_is_used_only_where_no_other_is_as_well_placed() {
+    let mut drives = [drive_in("a", "1"), drive_in("a", "1"), drive_in("b", "2")];
+    drives[0].reason = Drive::DAMAGED.to_owned();
+    drives[2].reason = Drive::DAMAGED.to_owned();
+    let candidates: Vec<&Drive> = drives.iter().collect();
+    let picked = pick(&candidates, &[], 2, Order::ByZone, &mut |_, among| among[0]);
+    assert_eq!(picked, [&drives[1], &drives[2]]);
+}
+
 fn per_zone<'a>(drives: impl IntoIterator<Item = &'a Drive>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for drive in drives {

@@ -114,7 +114,7 @@ pub struct Drive {
     pub class: DriveClass,
     /// How it is.
     pub state: DriveState,
-    /// Why it is so, in words for an operator; empty when online.
+    /// Why it is so, in words for an operator; empty when online, unless it is damaged.
     pub reason: String,
     /// Where its node has it: for people only, never used to find a fragment.
     pub path: String,
@@ -127,6 +127,14 @@ pub struct Drive {
 impl Drive {
     /// How the reason of a drive begins that is read-only because it has no room.
     pub const FULL: &str = "full: ";
+    /// How the reason of a damaged drive begins. It is no state, so that older releases can read it.
+    pub const DAMAGED: &str = "damaged: ";
+
+    /// Whether it works but has lost many fragments, so that new ones should go to other drives.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.state == DriveState::Online && self.reason.starts_with(Self::DAMAGED)
+    }
 
     /// Whether it takes no writes because it has no room.
     #[must_use]

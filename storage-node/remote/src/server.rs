@@ -144,6 +144,9 @@ impl NodeApi {
                 }
                 Ok(Answer::json(&()))
             }
+            (&Method::GET, ["stats"]) => {
+                Ok(Answer::json(&self.node.opened_store()?.stats_and_scrubs()))
+            }
             (&Method::GET, ["findings"]) => Ok(Answer::json(&self.node.findings.all())),
             (&Method::POST, ["findings", "noted"]) => {
                 self.node.findings.noted(read(body).await?);

@@ -180,6 +180,7 @@ impl Source<'_> {
                 *block = None;
                 core.counters.bad_blocks.one();
                 let id = &self.header.id;
+                core.health.note_damage(id);
                 tracing::debug!(drive = %core.id, fragment = %id, block = number, "bad block");
             }
         }

@@ -7,10 +7,12 @@
 use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
-use holdfast_types::{Drive, DriveId, DriveState, StoreError};
+use holdfast_types::{Drive, DriveId, DriveState, FragmentId, StoreError};
 use rustix::io::Errno;
 
+use super::damage::Damage;
 use super::outstanding::Outstanding;
 use crate::counters::Counters;
 use crate::failure::{Failure, Op};
@@ -38,6 +40,7 @@ struct Wrong {
     /// No room: until there is.
     full: Option<String>,
     read_errors: u32,
+    damage: Damage,
     /// Until the index is rebuilt.
     is_index_damaged: bool,
 }
@@ -101,6 +104,7 @@ impl Health {
         reason(&wrong.failing, DriveState::Faulty)
             .or_else(|| reason(&wrong.broken, DriveState::ReadOnly))
             .or_else(|| reason(&wrong.full, DriveState::ReadOnly))
+            .or_else(|| Some((DriveState::Online, wrong.damage.reason(Instant::now)?)))
             .unwrap_or((DriveState::Online, String::new()))
     }
 
@@ -188,6 +192,11 @@ impl Health {
 
     pub(crate) fn clear_full(&self) {
         self.wrong().full = None;
+    }
+
+    /// Counts a fragment that is corrupt or has disappeared.
+    pub(super) fn note_damage(&self, id: &FragmentId) {
+        self.wrong().damage.note(id, Instant::now());
     }
 
     pub(crate) fn note_good_read(&self) {

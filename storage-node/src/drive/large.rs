@@ -65,6 +65,7 @@ pub(super) fn forget_vanished(core: &Core, id: &FragmentId, path: &str) {
     if is_gone {
         tracing::warn!(drive = %core.id, fragment = %id, "the fragment's file disappeared");
         core.index.set_file(id.clone(), false);
+        core.health.note_damage(id);
     }
 }
 

@@ -139,6 +139,7 @@ fn open(core: &Core, id: &FragmentId, mut packed: Packed) -> Result<Opened, Stor
         }
     }
     core.check_in_place()?;
+    core.health.note_damage(id);
     Err(core.not_found(id))
 }
 

@@ -111,6 +111,11 @@ impl LocalDrive {
         }
     }
 
+    /// Records damage that the scrub found. Unlike a read, it also counts a fragment that can't be read.
+    pub(crate) fn note_corrupt(&self, id: &FragmentId) {
+        self.health.note_damage(id);
+    }
+
     /// Counts a fragment whose last block was looked at, or that was found bad.
     pub(crate) fn count_looked(&self, found_bad: bool) {
         self.counters.scrubbed_fragments.one();

@@ -37,6 +37,8 @@ fn storage_failures_are_reported_once_at_their_widest_extent() {
         ("both drives of a node", |it| it.drives[..2].iter_mut().for_each(|it| it.state = DriveState::Faulty),
          &["warning drive-offline"], &["drives /disk0, /disk1 on node n1 are faulty"]),
         ("broken rows", |it| it.rows().inconsistencies.count = 2, &["critical data-damaged"], &["2 broken items"]),
+        ("rotting drive", |it| it.drives[0].reason = Drive::DAMAGED.to_owned(),
+         &["warning drive-damaged"], &["drive /disk0 on node n1 is damaged"]),
         ("failed sync", |it| it.drives[0].state = DriveState::ReadOnly, &["warning drive-read-only"], &[]),
         ("full", |it| (it.drives[0].state, it.drives[0].reason) = (DriveState::ReadOnly, Drive::FULL.to_owned()),
          &["warning space-low"], &["drive add PATH --node n1"]),

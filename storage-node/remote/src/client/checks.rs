@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
+use holdfast_storage_node::{DriveStats, ScrubProgress};
 use holdfast_types::{DriveId, StoreError};
 use http::{Method, StatusCode};
 use tokio::time::timeout;
@@ -16,8 +17,33 @@ use crate::message::{Failure, PROTOCOL, io_error};
 
 /// An operator waits for this.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(5);
+/// Well below Prometheus' 10 s for a scrape.
+const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RemoteStore {
+    /// The counters and scrub positions of the drives that this store shows. Nodes that do not respond in time, and
+    /// those before release 0.12, are left out.
+    #[boxed]
+    pub async fn drive_stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
+        let mut links: Vec<Arc<Link>> = read(&self.shared.links).values().cloned().collect();
+        links.retain(|link| link.view().is_ok_and(|node| self.shows(&node.region)));
+        let mut requests = Vec::new();
+        for link in links {
+            requests.push(async move {
+                let response = timeout(STATS_TIMEOUT, link.read_json("stats")).await;
+                let mut drives: Vec<(DriveId, DriveStats, ScrubProgress)> =
+                    response.ok().and_then(Result::ok).unwrap_or_default();
+                // A node also reports removed drives, and copies of another node's.
+                drives.retain(|it| {
+                    self.link(it.0)
+                        .is_ok_and(|owner| owner.name() == link.name())
+                });
+                drives
+            });
+        }
+        join_all(requests).await.concat()
+    }
+
     /// Starts a scrub cycle on the nodes of all regions. Returns an error message for each node that did not confirm it.
     #[boxed]
     pub async fn request_scrub(&self) -> Vec<String> {

@@ -1,9 +1,9 @@
-//! What the scrub found and no worker has noted yet.
+//! The scrubs' findings that no worker has recorded yet.
 //!
-//! A node has no database. So its scrub waits at a bad fragment until a worker has fetched the finding
-//! and noted it as a debt; a finding that is lost with the node is found again.
+//! A node has no database, so a worker fetches its findings in batches and records them as debts. A scrub waits when
+//! the batch is full, and before it saves its position: a finding that is lost with the node is found again.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,30 +24,39 @@ pub struct BadFragment {
     pub is_missing: bool,
 }
 
-/// See the module. At most one for each drive: a scrub waits until its finding was noted.
+/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    waiting: Mutex<BTreeMap<DriveId, BadFragment>>,
+    waiting: Mutex<BTreeSet<BadFragment>>,
     noted: Notify,
 }
 
 impl Findings {
     pub(super) fn all(&self) -> Vec<BadFragment> {
-        self.waiting().values().cloned().collect()
+        self.waiting().iter().cloned().collect()
     }
 
     pub(super) fn noted(&self, findings: Vec<BadFragment>) {
         for finding in findings {
-            let mut waiting = self.waiting();
-            if waiting.get(&finding.drive) == Some(&finding) {
-                waiting.remove(&finding.drive);
-            }
+            self.waiting().remove(&finding);
         }
         self.noted.notify_waiters();
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<DriveId, BadFragment>> {
+    fn waiting(&self) -> MutexGuard<'_, BTreeSet<BadFragment>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), NotTaken> {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        loop {
+            let change = self.noted.notified();
+            if holds() {
+                return Ok(());
+            }
+            let change = tokio::time::timeout_at(deadline, change).await;
+            change.map_err(|_| NotTaken("no worker has collected the findings yet".to_owned()))?;
+        }
     }
 }
 
@@ -59,60 +68,53 @@ impl ScrubReport for Findings {
         fragment: &FragmentId,
         finding: Finding,
     ) -> Result<(), NotTaken> {
-        let bad = BadFragment {
+        self.wait_until(|| self.waiting().len() < BATCH).await?;
+        self.waiting().insert(BadFragment {
             drive,
             fragment: fragment.clone(),
             is_missing: finding == Finding::Missing,
-        };
-        self.waiting().insert(drive, bad);
-        let noted = async {
-            loop {
-                let change = self.noted.notified();
-                if !self.waiting().contains_key(&drive) {
-                    return;
-                }
-                change.await;
-            }
-        };
-        let noted = tokio::time::timeout(PATIENCE, noted).await;
-        noted.map_err(|_| NotTaken("no worker has collected the finding yet".to_owned()))
+        });
+        Ok(())
+    }
+
+    async fn flush(&self, drive: DriveId) -> Result<(), NotTaken> {
+        self.wait_until(|| self.waiting().iter().all(|it| it.drive != drive))
+            .await
     }
 }
 
-/// How long a scrub waits at a finding before it looks at the fragment again: it may be gone.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// A worker records a batch in one transaction. Concurrent scrubs may each add one more.
+const BATCH: usize = 500;
+/// How long a scrub waits before it repeats its step.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use holdfast_types::{BlobId, FragmentIndex, Generation, Region};
+    use holdfast_types::BlobId;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_scrub_goes_on_once_its_finding_was_noted() {
-        let findings = Arc::new(Findings::default());
-        let drive = DriveId::generate();
-        let fragment = FragmentId {
-            blob: BlobId::generate(),
-            region: Region::parse("north").unwrap(),
-            generation: Generation(1),
-            index: FragmentIndex(0),
+    async fn a_scrub_waits_only_for_a_full_batch_and_for_a_flush() {
+        let (findings, drive) = (Findings::default(), DriveId::generate());
+        let report = async || {
+            let fragment = format!("{}.north.1.0", BlobId::generate()).parse().unwrap();
+            findings.bad(drive, &fragment, Finding::Corrupt).await
         };
-        let not_asked_for = findings.bad(drive, &fragment, Finding::Corrupt).await;
-        assert!(not_asked_for.is_err());
-        let scrub = Arc::clone(&findings);
-        let told = tokio::spawn(async move { scrub.bad(drive, &fragment, Finding::Missing).await });
-        while !findings.all().iter().any(|bad| bad.is_missing) {
-            tokio::task::yield_now().await;
+        for _ in 0..BATCH {
+            report().await.unwrap();
         }
-        let mut other = findings.all();
-        other[0].is_missing = false;
-        findings.noted(other);
-        assert_eq!(findings.all().len(), 1, "another finding was noted");
+        assert!(report().await.is_err());
+        let mut other = findings.all().remove(0);
+        other.is_missing = true;
+        findings.noted(vec![other]);
+        assert_eq!(findings.all().len(), BATCH, "another finding was noted");
+
+        let (reported, ()) = tokio::join!(report(), async { findings.noted(findings.all()) });
+        assert_eq!((reported, findings.all().len()), (Ok(()), 1));
+        assert!(findings.flush(drive).await.is_err());
+        assert_eq!(findings.flush(DriveId::generate()).await, Ok(()));
         findings.noted(findings.all());
-        assert_eq!(told.await.unwrap(), Ok(()));
-        assert_eq!(findings.all(), []);
+        assert_eq!(findings.flush(drive).await, Ok(()));
     }
 }

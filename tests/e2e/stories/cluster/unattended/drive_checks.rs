@@ -137,3 +137,72 @@ fn worker_run_scrub_starts_a_pass_on_one_machine() {
     let error = server.admin_refuses(&["worker", "run", "scrub"]);
     assert!(error.contains("worker resume scrub"), "{error}");
 }
+
+/// The segment and offset of each copy of a small object's bytes on a drive.
+fn copies(drive: &Path, body: &[u8]) -> Vec<(PathBuf, u64)> {
+    let mut found = Vec::new();
+    for file in data_files(&drive.join("segments")) {
+        let bytes = fs::read(&file).unwrap_or_default();
+        let matches = (0..)
+            .zip(bytes.windows(body.len()))
+            .filter(|it| it.1 == body);
+        found.extend(matches.map(|(at, _)| (file.clone(), at)));
+    }
+    found
+}
+
+#[test]
+fn a_rotting_drive_of_a_cluster_is_scrubbed_named_and_avoided() {
+    let mut server = start(Server::prepare("rotting-drive").in_cluster());
+    server.admin_does(&["worker", "pause", "rebalance"]);
+    let drive = server.cluster().process("n1").drive(1);
+    let (body, mut rotten) = (Random::new(1).bytes(200), Vec::new());
+    while rotten.len() < 60 {
+        put(&mut server, &rotten.len().to_string(), 150, &body);
+        rotten = copies(&drive, &body);
+    }
+    // No worker collects the findings: the scrub must not wait for that.
+    server.admin_does(&["worker", "pause", "nodes"]);
+    for (file, at) in &rotten {
+        write_in_place(file, &[!body[0]], *at);
+    }
+    server.admin_does(&["worker", "run", "scrub"]);
+    let finding = await_finding(&mut server, "drive-damaged");
+    assert_eq!(finding["subject"]["nodes"][0], "n1");
+    assert_eq!(finding["subject"]["folders"][0].as_str(), drive.to_str());
+    server.admin_does(&["worker", "resume", "nodes"]);
+    // Both workers export each of the 12 drives, whose first cycle ran at their start.
+    server.wait_until("the metrics show the pass", DEADLINE, |server| {
+        let damage = [
+            "holdfast_drive_scrub_findings_total",
+            "holdfast_drive_bad_blocks_total",
+        ];
+        damage.iter().all(|name| server.metric(name) >= 2 * 50)
+            && server.metric("holdfast_drive_scrub_cycles_total") >= 2 * 2 * 12
+    });
+    await_repairs(&mut server, 50);
+    server.wait_until_every_byte_is_whole(DEADLINE);
+
+    // The drive would get a copy of one object in four.
+    let (client, mut random) = (server.client().persisting(), Random::new(2));
+    server.wait_until("new objects avoid the drive", DEADLINE, |_| {
+        let body = random.bytes(200);
+        for _ in 0..50 {
+            client.put(BUCKET, "new", &body);
+        }
+        copies(&drive, &body).is_empty()
+    });
+
+    server.cluster().process("n6").kill();
+    let error = server.admin_refuses(&["worker", "run", "scrub"]);
+    assert!(
+        error.contains("except these: ") && error.contains("node n6"),
+        "{error}"
+    );
+}
+
+fn await_repairs(server: &mut Server, fragments: u64) {
+    server.wait_until("the findings are repaired", DEADLINE, |server| {
+        server.admin_json(&["repair", "status"])["repaired_fragments"].as_u64() >= Some(fragments)
+    });
+}

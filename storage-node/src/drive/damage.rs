@@ -1,0 +1,64 @@
+//! Decides whether a drive has lost so many fragments that new data should go elsewhere.
+//!
+//! It counts different fragments, so one bad sector that is read again and again does not mark a drive. A restart
+//! clears the count.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use holdfast_types::{Drive, FragmentId};
+
+/// More than one bad sector can hold.
+const MANY: usize = 50;
+/// The time in which they must be found, and for which the drive then counts as damaged.
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+#[derive(Default)]
+pub(super) struct Damage {
+    /// The latest bad fragments, oldest first.
+    found: VecDeque<(FragmentId, Instant)>,
+    damaged_until: Option<Instant>,
+}
+
+impl Damage {
+    pub(super) fn note(&mut self, id: &FragmentId, now: Instant) {
+        self.found
+            .retain(|(other, at)| other != id && now < *at + WEEK);
+        self.found.push_back((id.clone(), now));
+        if self.found.len() >= MANY {
+            self.found.pop_front();
+            self.damaged_until = Some(now + WEEK);
+        }
+    }
+
+    /// The drive's reason while it counts as damaged. It is constant, because each change is written to the metadata.
+    pub(super) fn reason(&self, now: impl FnOnce() -> Instant) -> Option<String> {
+        (self.damaged_until? > now()).then(|| {
+            format!(
+                "{}at least {MANY} fragments were found corrupt or missing within a week",
+                Drive::DAMAGED
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::BlobId;
+
+    use super::*;
+
+    #[test]
+    fn many_different_fragments_within_a_week_mark_a_drive_for_a_week() {
+        let id = || -> FragmentId { format!("{}.here.0.0", BlobId::generate()).parse().unwrap() };
+        let (mut damage, start, same) = (Damage::default(), Instant::now(), id());
+        (0..2 * MANY).for_each(|_| damage.note(&same, start));
+        assert_eq!(damage.reason(|| start), None);
+        let later = start + WEEK;
+        (1..MANY).for_each(|_| damage.note(&id(), later));
+        assert_eq!(damage.reason(|| later), None);
+        damage.note(&id(), later);
+        assert!(damage.reason(|| later + WEEK / 2).is_some());
+        assert_eq!(damage.reason(|| later + WEEK), None);
+    }
+}
