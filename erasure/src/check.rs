@@ -34,7 +34,7 @@ pub enum FragmentCheck {
 }
 
 impl Blobs {
-    /// Reads a fragment through on a drive. Memory: a run of its blocks, out of the reads' budget.
+    /// Verifies every block of a fragment, on its drive's node. Memory: a run of its blocks, out of the reads' budget.
     #[boxed]
     pub async fn check_fragment(
         &self,
@@ -51,8 +51,12 @@ impl Blobs {
             Err(busy) => return FragmentCheck::Unreadable(busy.to_string()),
         };
         while let Some(run) = runs.next_long() {
-            if let Err(check) = self.read_run(drive, &header, run).await {
-                return check;
+            let (store, count) = (&self.shared.store, run.end - run.start);
+            let read = store.first_bad_block(drive, &header, run.start, count);
+            match in_time(drive, read).await {
+                Ok(None) => {}
+                Ok(Some(number)) => return corrupt_block(number),
+                Err(check) => return check,
             }
         }
         FragmentCheck::Good
@@ -67,22 +71,10 @@ impl Blobs {
     ) -> Result<Vec<Bytes>, FragmentCheck> {
         let (first, count) = (run.start, run.end - run.start);
         let read = self.shared.store.read_once(drive, header, first, count);
-        let read = match timeout(DEADLINE, read).await {
-            Ok(Ok(read)) => read,
-            Ok(Err(error)) => return Err(verdict(&error)),
-            Err(_) => {
-                let after = DEADLINE.as_secs();
-                return Err(FragmentCheck::Unreadable(format!(
-                    "drive {drive} did not respond within {after} s"
-                )));
-            }
-        };
+        let read = in_time(drive, read).await?;
         let mut blocks = Vec::with_capacity(read.blocks.len());
         for (block, number) in read.blocks.into_iter().zip(first..) {
-            blocks.push(
-                block
-                    .ok_or_else(|| FragmentCheck::Corrupt(format!("block {number} is corrupt")))?,
-            );
+            blocks.push(block.ok_or_else(|| corrupt_block(number))?);
         }
         Ok(blocks)
     }
@@ -169,6 +161,23 @@ impl Blobs {
         let picked = picked.into_iter().map(|drive| drive.id);
         indices.iter().copied().zip(picked).collect()
     }
+}
+
+async fn in_time<T>(
+    drive: DriveId,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, FragmentCheck> {
+    match timeout(DEADLINE, read).await {
+        Ok(read) => read.map_err(|error| verdict(&error)),
+        Err(_) => Err(FragmentCheck::Unreadable(format!(
+            "drive {drive} did not respond within {} s",
+            DEADLINE.as_secs()
+        ))),
+    }
+}
+
+fn corrupt_block(number: u64) -> FragmentCheck {
+    FragmentCheck::Corrupt(format!("block {number} is corrupt"))
 }
 
 fn verdict(error: &StoreError) -> FragmentCheck {

@@ -100,6 +100,31 @@ pub struct Stray {
     pub fragment: FragmentId,
 }
 
+/// The next strays of one drive whose time has come, in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StrayPage {
+    /// Damaged rows are left out.
+    pub strays: Vec<DueStray>,
+    /// Whether no more follow.
+    pub is_last: bool,
+}
+
+/// An entry of a [`StrayPage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DueStray {
+    /// The fragment.
+    pub fragment: FragmentId,
+    /// Whether its deletion was decided earlier, and not finished.
+    pub is_doomed: bool,
+}
+
+impl StrayPage {
+    pub(crate) const EMPTY: Self = Self {
+        strays: Vec::new(),
+        is_last: true,
+    };
+}
+
 /// Whether a stray may be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StrayVerdict {

@@ -1,10 +1,11 @@
-//! Repairs and moves fragments of live blobs, a batch at a time: plan, reserve, write, settle.
+//! Repairs and moves fragments of live blobs, a batch at a time: plan, reserve, write, read back, settle.
 //!
 //! Each target is a recorded stray before the first byte is written there, and one transaction puts the targets into
 //! the placements if these are still as they were read. The old fragment stays as a stray until the grace is over and
-//! the new one was seen. So whatever dies between two steps, each placement names drives that have its fragments.
+//! the new one was read again. So whatever dies between two steps, each placement names drives that have its fragments.
 
 mod chunks;
+mod old_copy;
 mod plan;
 mod selection;
 mod write;
@@ -28,6 +29,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::chunks::{Chunks, Targets, chunk_bytes, is_large_cluster};
 pub(crate) use self::selection::Selection;
+pub(crate) use self::write::read_back_result;
 
 /// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete could hit what
 /// another process has just put there, so only the holder deletes, and drives remember the generation under which
@@ -145,6 +147,7 @@ pub(crate) struct Mover {
 struct Run<'a> {
     metadata: &'a Metadata,
     blobs: Blobs,
+    store: &'a Arc<dyn FragmentStore>,
     states: HashMap<DriveId, DriveState>,
     role: Role,
     window: Semaphore,
@@ -186,6 +189,7 @@ impl Mover {
         let run = Run {
             metadata: &self.metadata,
             blobs: blobs.yielding(task.style.rest_factor),
+            store: &self.store,
             states: drives.iter().map(|it| (it.id, it.state)).collect(),
             role,
             window: Semaphore::new(match self.store.is_remote() {

@@ -7,7 +7,8 @@ use holdfast_types::{BlobId, BlobLocation, Generation, Layout, Region};
 
 use super::{Metadata, Result};
 use crate::drive_numbers::{DriveNumbers, PackedPlacement, UnknownNumber};
-use crate::placement_index::current::{self, Placed};
+use crate::error::MetadataError;
+use crate::placement_index::current::{self, Current, Placed};
 use crate::placement_index::read::{self, SetRow};
 use crate::placement_index::update::UpdateIndex;
 use crate::placement_index::{MemberWalk, Members, PlacementSet, SetFilter, SetWalk, Stage};
@@ -242,10 +243,29 @@ impl Metadata {
         Ok(self.read_placed(&self.inner.region, blobs).await?.0)
     }
 
-    /// The same in any region, and the number that can't be read.
+    /// The same in all regions.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`; `Corrupt` if one of the placements can't be read.
+    #[boxed]
+    pub async fn placed_everywhere(&self, blobs: &[BlobId]) -> Result<Vec<OwedBlob>> {
+        let found = query!(self.reader, current::of_blobs(blobs))?;
+        match self.unpack_current(found).await? {
+            (placed, 0) => Ok(placed),
+            _ => Err(MetadataError::Corrupt(
+                "a placement can't be read: `holdfast admin verify` names its object".to_owned(),
+            )),
+        }
+    }
+
+    /// The placements in any one region, and the number that can't be read.
     async fn read_placed(&self, region: &Region, blobs: &[BlobId]) -> Result<(Vec<OwedBlob>, u64)> {
         let mut found = query!(self.reader, current::of_blobs(blobs))?;
         found.retain(|it| it.region == region.as_str());
+        self.unpack_current(found).await
+    }
+
+    async fn unpack_current(&self, mut found: Vec<Current>) -> Result<(Vec<OwedBlob>, u64)> {
         found.sort_by_key(|it| it.blob);
         let readable: Vec<(BlobId, &Placed)> = found
             .iter()

@@ -9,10 +9,10 @@ use crate::commands::repair::{ReserveAll, SettleAll};
 use crate::commands::strays::{ForgetStrays, JudgeStrays};
 use crate::queries::housekeeping;
 use crate::repair::{
-    OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
+    OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray, StrayPage,
     StrayVerdict,
 };
-use crate::tables::{debts, placements, strays};
+use crate::tables::{debts, strays};
 
 /// Debts that a page of [`Metadata::owed_page`] has at least room for: two placements of the widest
 /// layout, so that a page always holds one blob whole.
@@ -116,8 +116,27 @@ impl Metadata {
         after: Option<&Stray>,
         limit: usize,
     ) -> Result<Vec<Stray>> {
+        let after = after.map(|stray| &stray.fragment);
+        let page = self.stray_page(drive, after, limit).await?;
+        let fragments = page.strays.into_iter().map(|it| it.fragment);
+        Ok(fragments
+            .map(|fragment| Stray { drive, fragment })
+            .collect())
+    }
+
+    /// The same with the state of each.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn stray_page(
+        &self,
+        drive: DriveId,
+        after: Option<&FragmentId>,
+        limit: usize,
+    ) -> Result<StrayPage> {
         let Some(number) = self.inner.drives.number(drive) else {
-            return Ok(Vec::new());
+            return Ok(StrayPage::EMPTY);
         };
         query!(
             self.reader,
@@ -134,15 +153,25 @@ impl Metadata {
         query!(self.reader, strays::count())
     }
 
-    /// For each fragment, the drive that a live blob's placement names for it.
+    /// A blob's strays in all regions, except the doomed ones.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
     #[boxed]
-    pub async fn homes_of(&self, fragments: &[FragmentId]) -> Result<Vec<Option<DriveId>>> {
-        let homes = query!(self.reader, placements::homes(fragments))?;
-        self.named(|numbers| homes.iter().map(|home| numbers.drive(*home)).collect())
-            .await
+    pub async fn strays_of(&self, blob: BlobId) -> Result<Vec<Stray>> {
+        let numbered = query!(self.reader, strays::undoomed(&blob))?;
+        self.named(|numbers| {
+            let mut all = Vec::new();
+            for (number, fragment) in numbered.iter().cloned() {
+                all.extend(
+                    numbers
+                        .drive(number)?
+                        .map(|drive| Stray { drive, fragment }),
+                );
+            }
+            Ok(all)
+        })
+        .await
     }
 
     /// Asks whether a stray may be deleted. `Doomed` is for ever.

@@ -10,7 +10,7 @@ use crate::error::MetadataError;
 use crate::model::{
     BucketId, Change, ChangeCursor, ChangeEvent, ChangeKind, Garbage, Usage, VersionId,
 };
-use crate::repair::Stray;
+use crate::repair::StrayPage;
 use crate::sql::{Row, Tx, oldest_running, values};
 use crate::tables::placements::concerns_region;
 use crate::tables::strays;
@@ -82,11 +82,11 @@ pub(crate) async fn due_strays(
     tx: &mut Tx<'_>,
     drive: DriveId,
     number: u32,
-    after: Option<&Stray>,
+    after: Option<&FragmentId>,
     limit: usize,
-) -> Result<Vec<Stray>, MetadataError> {
+) -> Result<StrayPage, MetadataError> {
     match horizon::due_ms(tx).await? {
-        horizon::NOTHING => Ok(Vec::new()),
+        horizon::NOTHING => Ok(StrayPage::EMPTY),
         due_ms => strays::due_page(tx, drive, number, after, due_ms, limit).await,
     }
 }

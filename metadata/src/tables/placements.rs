@@ -242,31 +242,6 @@ pub(crate) async fn drive_of(
     Ok(drives.and_then(|drives| number_at(&drives, fragment.index)))
 }
 
-static OF_LIVE_BLOBS: ListSql = ListSql::new(
-    BLOB,
-    "SELECT blob_id, region, generation, drives FROM placements WHERE blob_id {IN_LIST} \
-     AND (SELECT state FROM blobs WHERE blobs.blob_id = placements.blob_id) = 'live'",
-);
-
-/// For each fragment, the number of the drive that its placement names. 0 if there is none, or the blob is not live.
-pub(crate) async fn homes(
-    tx: &mut Tx<'_>,
-    fragments: &[FragmentId],
-) -> Result<Vec<u32>, MetadataError> {
-    let blobs: Vec<BlobId> = fragments.iter().map(|it| it.blob).collect();
-    let (sql, blobs) = (OF_LIVE_BLOBS.text(tx.dialect()), blob_list(&blobs)?);
-    let mut placed: HashMap<Key, Vec<u8>> = HashMap::new();
-    for row in tx.fetch(sql, values![&blobs]).await? {
-        let key = (row.blob(0)?, row.text(1)?, Generation(row.small(2)?));
-        placed.insert(key, row.bytes(3)?);
-    }
-    let home = |id: &FragmentId| {
-        let drives = placed.get(&(id.blob, id.region.as_str().to_owned(), id.generation))?;
-        number_at(drives, id.index)
-    };
-    Ok(fragments.iter().map(|id| home(id).unwrap_or(0)).collect())
-}
-
 /// A placement's blob, region and generation.
 type Key = (BlobId, String, Generation);
 

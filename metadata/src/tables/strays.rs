@@ -19,7 +19,7 @@ use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
 use super::{listed_fragment, place_after, read_fragment};
 use crate::error::MetadataError;
-use crate::repair::Stray;
+use crate::repair::{DueStray, StrayPage};
 use crate::sql::{Column, Dialect, ListSql, Row, Statement, Tx, list, values};
 
 /// Strays of a removed drive that one transaction forgets.
@@ -298,6 +298,13 @@ pub(crate) fn of_blob<'v>(blob: &'v BlobId, region: &'v Region) -> Statement<'v>
     )
 }
 
+/// A blob's strays in all regions, except the doomed ones.
+pub(crate) async fn undoomed(tx: &mut Tx<'_>, blob: &BlobId) -> Result<OnDrives, MetadataError> {
+    let sql = "SELECT blob_id, region, generation, fragment_index, drive_number FROM strays \
+               WHERE drive_number IN (SELECT drive_number FROM drives) AND blob_id = $1 AND doomed = 0";
+    read_keys(&tx.fetch(sql, values![blob]).await?)
+}
+
 /// The reservations of all fragments of one generation of a blob.
 pub(crate) struct Reservation<'v> {
     pub(crate) blob: &'v BlobId,
@@ -497,14 +504,14 @@ pub(crate) async fn due_page(
     tx: &mut Tx<'_>,
     drive: DriveId,
     number: u32,
-    after: Option<&Stray>,
+    after: Option<&FragmentId>,
     due_ms: u64,
     limit: usize,
-) -> Result<Vec<Stray>, MetadataError> {
-    let (blob, region, generation, index) = place_after(after.map(|stray| &stray.fragment));
+) -> Result<StrayPage, MetadataError> {
+    let (blob, region, generation, index) = place_after(after);
     let rows = tx
         .fetch(
-            "SELECT blob_id, region, generation, fragment_index FROM strays \
+            "SELECT blob_id, region, generation, fragment_index, doomed FROM strays \
              WHERE drive_number = $1 \
              AND (blob_id, region, generation, fragment_index) > ($2, $3, $4, $5) \
              AND (not_before_ms <= $6 OR doomed = 1) \
@@ -512,10 +519,16 @@ pub(crate) async fn due_page(
             values![number, blob, region, generation, index, due_ms, limit],
         )
         .await?;
-    let mut page = Vec::new();
+    let mut page = StrayPage {
+        strays: Vec::new(),
+        is_last: rows.len() < limit,
+    };
     for row in &rows {
         match read_fragment(row) {
-            Ok(fragment) => page.push(Stray { drive, fragment }),
+            Ok(fragment) => page.strays.push(DueStray {
+                fragment,
+                is_doomed: row.truth(4)?,
+            }),
             Err(error) => {
                 tracing::warn!(%drive, %error, "a damaged row of the table `strays` is skipped");
             }

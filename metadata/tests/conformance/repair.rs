@@ -206,10 +206,22 @@ async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
     let unknown = stray(BlobId::generate(), old).fragment;
 
     let all = vec![recent, placed, due, unknown, last_copy];
-    let homes = world.metadata.homes_of(&all).await.unwrap();
+    let mut homes = Vec::new();
+    for fragment in &all {
+        let placed = world.metadata.placed_everywhere(&[fragment.blob]).await;
+        homes.push(
+            placed
+                .unwrap()
+                .pop()
+                .and_then(|it| it.blob.placement.drives[2]),
+        );
+    }
     assert_eq!(homes, [Some(new), Some(old), Some(new), None, Some(new)]);
     let verdicts = world.metadata.judge_strays(old, None, all.clone()).await;
     assert_eq!(verdicts.unwrap(), [Kept, Placed, Doomed, Kept, Kept]);
+    assert_eq!(world.metadata.strays_of(all[2].blob).await.unwrap(), []);
+    let usable = world.metadata.strays_of(all[4].blob).await.unwrap();
+    assert_eq!(usable, [stray(all[4].blob, old)]);
     world.metadata.forget_strays(old, all).await.unwrap();
     let left = world.metadata.stray_count().await.unwrap();
     assert_eq!(left, 2, "only the doomed one is forgotten");

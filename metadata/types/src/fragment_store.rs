@@ -182,6 +182,23 @@ pub trait FragmentStore: Send + Sync + 'static {
         self.read(drive, header, first, count).await
     }
 
+    /// [`FragmentStore::read_once`] without the bytes, which need not leave a remote drive's node. Returns the number
+    /// of the first block that does not match its checksum.
+    ///
+    /// # Errors
+    /// The same.
+    async fn first_bad_block(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let blocks = self.read_once(drive, header, first, count).await?.blocks;
+        let bad = blocks.iter().position(Option::is_none);
+        Ok(bad.map(|at| first + at as u64))
+    }
+
     /// Reads and verifies the first block of each of several small fragments, in one request where the drive is
     /// remote. `None` for a block that could not be read: [`FragmentStore::read`] says why.
     ///

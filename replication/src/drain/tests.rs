@@ -187,6 +187,47 @@ async fn what_is_rotten_on_it_is_made_anew_elsewhere() {
     assert_whole(&world).await;
 }
 
+#[tokio::test]
+async fn a_drive_is_not_drained_onto_one_that_damages_its_writes() {
+    let world = World::new().await;
+    let blob = world.put("film").await;
+    let (old, new) = (world.drive(3), add_drive(&world));
+    let rot = holdfast_storage_node::memory::MemoryFault::Rot;
+    world.store.fault(new, rot);
+    set_duty(&world, old, DriveDuty::Draining).await;
+    let (mut drain, handle) = drainer(&world);
+    rounds(&mut drain).await;
+    let obstacle = handle.all().remove(&old).unwrap().obstacle;
+    assert!(obstacle.contains(&format!("{new} failed")), "{obstacle}");
+    assert_eq!((on(&world, old).await, world.fragments(blob).await), (1, 6));
+    world.store.heal();
+    rounds(&mut drain).await;
+    assert!(handle.all().remove(&old).unwrap().is_drained());
+}
+
+#[tokio::test]
+async fn old_copies_repair_more_damaged_fragments_than_the_parity_can() {
+    let world = World::new().await;
+    let blob = world.put("film").await;
+    let old = [0, 1, 2].map(|number| world.drive(number));
+    let new = old.map(|_| add_drive(&world));
+    for drive in old {
+        set_duty(&world, drive, DriveDuty::Draining).await;
+    }
+    rounds(&mut drainer(&world).0).await;
+    for drive in new {
+        let ids = world.store.list(drive, None, 1).await.unwrap();
+        assert!(world.store.corrupt_block(drive, &ids[0], 0));
+    }
+    world.clock.advance_ms(HOUR_MS);
+    // One round finds the damage, and the next repairs it.
+    for fragments in [9, 6] {
+        rounds(&mut repairer(&world).0).await;
+        assert_eq!(world.fragments(blob).await, fragments);
+    }
+    assert_whole(&world).await;
+}
+
 /// An unreadable placement may name the drive: the others are moved, and it is not called empty.
 #[tokio::test]
 async fn a_drive_is_not_drained_while_a_placement_cannot_be_read() {

@@ -4,7 +4,7 @@ use holdfast_erasure::{CopyError, FragmentCheck, RebuildError, Rebuilt};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobLocation, DriveId, FragmentIndex};
+use holdfast_types::{BlobLocation, DriveId, FragmentId, FragmentIndex};
 
 use super::plan::no_drive;
 use super::{Action, Role, Run, Step, Work};
@@ -80,7 +80,7 @@ impl Run<'_> {
         None
     }
 
-    /// Rebuilds fragments from the others of this region or, where too few are left, from another region.
+    /// Rebuilds fragments from the others of this region or, where too few are left, from another region or an old copy.
     async fn rebuild(
         &self,
         location: &BlobLocation,
@@ -100,11 +100,16 @@ impl Run<'_> {
                 Err(error) => why = format!("{why}; {error}"),
             }
         }
-        Err(why)
+        let old = self.old_copy(location).await;
+        let Some(old) = old.map_err(|error| format!("{why}; {error}"))? else {
+            return Err(why);
+        };
+        let rebuilt = self.blobs.rebuild_from(location, targets, old).await;
+        rebuilt.map_err(|error| format!("{why}; {error}"))
     }
 
     /// Deletes a corrupt fragment that is to be replaced; whether it is gone. It may hold good blocks, so it is deleted
-    /// only after `k` others were read through.
+    /// only after `k` others, or an old copy, were read through.
     async fn delete_corrupt(&self, placed: &OwedBlob, step: Step) -> bool {
         if self.role != Role::Holder || !self.others_are_intact(placed).await {
             return false;
@@ -129,16 +134,17 @@ impl Run<'_> {
                 return true;
             }
         }
-        false
+        matches!(self.old_copy(location).await, Ok(Some(_)))
     }
 
-    /// Keeps a step if the result of its write means that the fragment is durable.
+    /// Keeps a step if its fragment is durable and reads back intact.
     async fn accept(&self, work: &mut Work, step: Step, result: Rebuilt) {
         let result = match result {
-            Rebuilt::Written => Ok(()),
             Rebuilt::Failed(_) if mutant::active(Mutant::SettleUnwritten) => Ok(()),
             Rebuilt::Failed(reason) => Err(reason),
-            Rebuilt::AlreadyThere => self.check_leftover(&work.placed.blob, step).await,
+            Rebuilt::Written | Rebuilt::AlreadyThere => {
+                self.read_back(&work.placed.blob, step).await
+            }
         };
         match result {
             Ok(()) => work.steps.push(step),
@@ -146,24 +152,32 @@ impl Run<'_> {
         }
     }
 
-    /// An earlier attempt was interrupted after its write. An intact fragment is as good as a new one. A corrupt one is
-    /// deleted if no placement names it, and the next attempt writes it again.
-    async fn check_leftover(&self, location: &BlobLocation, step: Step) -> Result<(), String> {
-        match self
-            .blobs
-            .check_fragment(location, step.index, step.to)
-            .await
-        {
-            FragmentCheck::Good => return Ok(()),
-            FragmentCheck::Corrupt(_) if step.changes_drive() && self.role == Role::Holder => {
-                let id = location.fragment_id(step.index);
-                self.blobs.delete([(step.to, id)]).await;
-            }
-            _ => {}
+    /// Verifies a new fragment before the placement names it: an operator may remove the old drive right afterwards. A
+    /// corrupt one is deleted if no placement names it, and the next attempt writes it again.
+    async fn read_back(&self, location: &BlobLocation, step: Step) -> Result<(), String> {
+        let id = location.fragment_id(step.index);
+        let check = self.blobs.check_fragment(location, step.index, step.to);
+        let check = check.await;
+        let is_corrupt = matches!(check, FragmentCheck::Corrupt(_));
+        if is_corrupt && step.changes_drive() && self.role == Role::Holder {
+            self.blobs.delete([(step.to, id.clone())]).await;
         }
-        Err(format!(
-            "drive {} has an unusable fragment {} of blob {}",
-            step.to, step.index.0, location.blob
-        ))
+        read_back_result(check, step.to, &id)
     }
+}
+
+/// The message for an operator if the read-back of a new fragment has failed.
+pub(crate) fn read_back_result(
+    check: FragmentCheck,
+    drive: DriveId,
+    fragment: &FragmentId,
+) -> Result<(), String> {
+    let cause = match check {
+        FragmentCheck::Good => return Ok(()),
+        FragmentCheck::Missing => "it is missing".to_owned(),
+        FragmentCheck::Corrupt(cause) | FragmentCheck::Unreadable(cause) => cause,
+    };
+    Err(format!(
+        "the read-back of new fragment {fragment} on drive {drive} failed: {cause}; check that drive if this repeats"
+    ))
 }

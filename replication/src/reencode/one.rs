@@ -1,10 +1,11 @@
-//! One blob's move to another layout or drive class: choose drives, record them, read, write, switch.
+//! One blob's move to another layout or drive class: choose drives, record them, read, write, read back, switch.
 //!
 //! Nothing of the old generation is touched. The bytes are moved as they are (sealed ones stay
 //! sealed), each block verified as it is read. Killed anywhere before the switch, the blob is where
 //! it was, and what was written is recorded as stray; after it, the old fragments are.
 
 use futures::TryStreamExt;
+use futures::future::try_join_all;
 use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
 
 use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
@@ -13,6 +14,7 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region, Scheme};
 
 use super::target::describe;
+use crate::moves::read_back_result;
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,13 +78,38 @@ impl Move<'_> {
             .blobs
             .get(placed.clone(), 0..placed.len)
             .map_err(Box::new);
-        match self.blobs.put_on(spec, &drives, body).await {
-            Ok(receipt) => self.switch(placed, receipt).await,
-            Err(error) => {
-                self.metadata.abandon_move(placed.blob, generation).await?;
-                Ok(why(error))
-            }
+        let failure = match self.blobs.put_on(spec, &drives, body).await {
+            Ok(receipt) => match self.read_back(&receipt).await {
+                Ok(()) => return self.switch(placed, receipt).await,
+                Err(reason) => Outcome::Blocked(reason),
+            },
+            Err(error) => why(error),
+        };
+        self.metadata.abandon_move(placed.blob, generation).await?;
+        Ok(failure)
+    }
+
+    /// Verifies the new generation. If that fails it is deleted at once, so that retries don't fill the drives. That is
+    /// safe because only this attempt could switch to it.
+    async fn read_back(&self, receipt: &Receipt) -> Result<(), String> {
+        let new = &BlobLocation {
+            blob: receipt.blob,
+            len: receipt.len,
+            placement: receipt.placement.clone(),
+        };
+        let fragments: Vec<_> = new.fragments().collect();
+        let mut checks = Vec::with_capacity(fragments.len());
+        for (drive, id) in fragments.clone() {
+            checks.push(async move {
+                let check = self.blobs.check_fragment(new, id.index, drive).await;
+                read_back_result(check, drive, &id)
+            });
         }
+        let result = try_join_all(checks).await;
+        if result.is_err() {
+            self.blobs.delete(fragments).await;
+        }
+        result.map(drop)
     }
 
     /// The new generation is durable on its write quorum.

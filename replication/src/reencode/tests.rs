@@ -86,8 +86,7 @@ async fn assert_reads(world: &World, blob: BlobId) {
     assert!(read.concat() == vec![7; 100_000]);
 }
 
-/// Lets every grace pass and sweeps; each blob must then have its own fragments and no others.
-async fn assert_clean(world: &World, blobs: &[BlobId]) {
+async fn repair_much_later(world: &World) {
     world.clock.advance_ms(3 * HOUR_MS);
     let (mut repairer, _) = Repairer::new(
         world.metadata.clone(),
@@ -96,6 +95,11 @@ async fn assert_clean(world: &World, blobs: &[BlobId]) {
         Arc::clone(&world.clock) as Arc<dyn Clock>,
     );
     while repairer.work().await.unwrap() == Progress::Busy {}
+}
+
+/// Lets every grace pass and sweeps; each blob must then have its own fragments and no others.
+async fn assert_clean(world: &World, blobs: &[BlobId]) {
+    repair_much_later(world).await;
     assert_eq!(world.metadata.stray_count().await.unwrap(), 0);
     for blob in blobs {
         let placed = placed(world, *blob).await;
@@ -370,6 +374,53 @@ async fn what_is_refused_at_the_end_leaves_the_old_generation_whole() {
         let check = world.blobs.check_fragment(&location, id.index, drive);
         assert_eq!(check.await, FragmentCheck::Good, "{id}");
     }
+}
+
+#[tokio::test]
+async fn a_generation_that_reads_back_damaged_is_not_used() {
+    let world = World::new().await;
+    let blob = world.put("a").await;
+    keep(&world, "5+1", &[]).await;
+    start(&world, "", JobKind::Reencode).await;
+    world.store.fault(world.drive(0), MemoryFault::Rot);
+    let mut worker = reencoder(&world);
+    let error = loop {
+        match worker.work().await {
+            Ok(progress) => assert_eq!(progress, Progress::Busy),
+            Err(error) => break error.to_string(),
+        }
+    };
+    assert!(error.contains("read-back"), "{error}");
+    assert_eq!(layout_of(&world, blob).await, "4+2");
+    assert_eq!(world.fragments(blob).await, 6);
+}
+
+#[tokio::test]
+async fn the_old_generation_repairs_a_damaged_new_one() {
+    let world = World::new().await;
+    let blob = world.put("a").await;
+    keep(&world, "5+1", &[]).await;
+    start(&world, "", JobKind::Reencode).await;
+    to_its_end(&mut reencoder(&world)).await;
+    for (drive, id) in placed(&world, blob).await.fragments() {
+        assert!(world.store.corrupt_block(drive, &id, 0));
+    }
+    repair_much_later(&world).await;
+    assert_eq!(world.fragments(blob).await, 12);
+    assert_clean(&world, &[blob]).await;
+    assert_reads(&world, blob).await;
+}
+
+#[tokio::test]
+async fn one_read_back_serves_all_old_fragments() {
+    let world = World::new().await;
+    let blob = world.put("a").await;
+    keep(&world, "5+1", &[]).await;
+    start(&world, "", JobKind::Reencode).await;
+    to_its_end(&mut reencoder(&world)).await;
+    world.store.take_reads();
+    assert_clean(&world, &[blob]).await;
+    assert_eq!(world.store.take_reads().len(), 6);
 }
 
 /// Polls the worker's step so often, and drops it where it is then.

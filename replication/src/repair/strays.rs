@@ -1,82 +1,78 @@
-//! Deletes the strays that repairs, moves and re-encodes have left, drive by drive.
+//! Deletes the strays that repairs, moves and re-encodes have left, once their replacements were read back.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use futures::{StreamExt, stream};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::model::{Debt, DebtKind};
-use holdfast_metadata::repair::{Stray, StrayVerdict};
+use holdfast_metadata::repair::{DueStray, StrayVerdict};
 use holdfast_types::mark::Mark;
-use holdfast_types::{DriveId, FragmentId, StoreError};
+use holdfast_types::{DriveId, FragmentId};
 
+use super::replacements::ReadBack;
 use crate::marks::Marks;
 use crate::moves::Mover;
 use crate::worker::WorkError;
 
 /// Strays of one step.
 const STRAYS: usize = 128;
-const STRAYS_AT_ONCE: usize = 16;
 /// A pass reads the strays that are not due too. If that takes longer than this, passes become rarer.
 const SLOW_SCAN: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// One pass over the strays.
 pub(super) struct StrayPass {
-    drives: Vec<DriveId>,
-    /// The last stray of the last of these drives that was checked.
-    after: Option<Stray>,
+    /// The unfinished drives, each with its last checked stray. The drive that is furthest behind is next. So all drives
+    /// gain space together, and `read_back` remembers at most a page for each.
+    cursors: BTreeSet<(Option<FragmentId>, DriveId)>,
+    read_back: ReadBack,
     scan_took: Duration,
 }
 
+/// What one step works with.
+pub(super) struct StrayStep<'a> {
+    pub(super) mover: &'a Mover,
+    pub(super) marks: Option<&'a Marks>,
+    /// About how many bytes it may read back.
+    pub(super) budget_bytes: u64,
+}
+
 impl StrayPass {
-    pub(super) const fn over(drives: Vec<DriveId>) -> Self {
+    pub(super) fn over(drives: Vec<DriveId>) -> Self {
         Self {
-            drives,
-            after: None,
+            cursors: drives.into_iter().map(|drive| (None, drive)).collect(),
+            read_back: ReadBack::default(),
             scan_took: Duration::ZERO,
         }
     }
 
-    /// Checks a page of one drive's strays; whether the pass is over.
-    pub(super) async fn step(
-        &mut self,
-        mover: &Mover,
-        marks: Option<&Marks>,
-    ) -> Result<bool, WorkError> {
-        let Some(&drive) = self.drives.last() else {
+    /// Checks the next strays of one drive; whether the pass is over.
+    pub(super) async fn step(&mut self, step: &StrayStep<'_>) -> Result<bool, WorkError> {
+        let Some((after, drive)) = self.cursors.pop_first() else {
             return Ok(true);
         };
-        let began = Instant::now();
-        let due = mover
-            .metadata
-            .due_strays(drive, self.after.as_ref(), STRAYS);
-        let due = due.await?;
+        if let Some(after) = &after {
+            self.read_back.forget_before(after.blob);
+        }
+        let (began, metadata) = (Instant::now(), &step.mover.metadata);
+        let page = metadata.stray_page(drive, after.as_ref(), STRAYS).await?;
         self.scan_took += began.elapsed();
-        let mark = match marks {
-            Some(marks) if !due.is_empty() => marks.of(drive).await,
-            _ => Ok(None),
-        };
-        let (Some(last), Ok(mark)) = (due.last().cloned(), mark) else {
-            return Ok(self.next_drive());
-        };
-        self.after = Some(last);
-        let strays = due.into_iter().map(|it| it.fragment).collect();
-        match delete_around_damage(mover, drive, mark, strays).await {
+        let due = page.strays.as_slice();
+        if due.is_empty() {
+            return Ok(self.cursors.is_empty());
+        }
+        match self.sweep_around_damage(step, drive, due).await {
+            Ok(Some(checked)) if checked < due.len() || !page.is_last => {
+                let last = due[checked - 1].fragment.clone();
+                self.cursors.insert((Some(last), drive));
+            }
+            Ok(_) => {}
             // A row that stays locked must not delay the other drives. Other errors, such as a lost lease, end the pass.
             Err(error @ MetadataError::Unavailable(_)) => {
                 tracing::warn!(%drive, %error, "surplus fragments stay on this drive until the next pass");
-                Ok(self.next_drive())
             }
-            done => Ok(done.map(|()| false)?),
+            Err(error) => return Err(error.into()),
         }
-    }
-
-    /// Whether the pass is over.
-    fn next_drive(&mut self) -> bool {
-        self.drives.pop();
-        self.after = None;
-        self.drives.is_empty()
+        Ok(self.cursors.is_empty())
     }
 
     /// How long to wait before the next pass.
@@ -86,39 +82,64 @@ impl StrayPass {
             false => (self.scan_took * 10).min(LONGEST_PAUSE),
         }
     }
-}
 
-/// [`delete`], one stray at a time if a blob's rows are damaged.
-async fn delete_around_damage(
-    mover: &Mover,
-    drive: DriveId,
-    mark: Option<Mark>,
-    strays: Vec<FragmentId>,
-) -> Result<(), MetadataError> {
-    match delete(mover, drive, mark, strays.clone()).await {
-        Err(MetadataError::Corrupt(_)) => {}
-        done => return done,
-    }
-    for stray in strays {
-        match delete(mover, drive, mark, vec![stray.clone()]).await {
-            Err(error @ MetadataError::Corrupt(_)) => {
-                tracing::warn!(%drive, blob = %stray.blob, %error, "a surplus fragment is kept");
+    /// [`Self::sweep`], of fewer strays if a blob's rows are damaged.
+    async fn sweep_around_damage(
+        &mut self,
+        step: &StrayStep<'_>,
+        drive: DriveId,
+        mut due: &[DueStray],
+    ) -> Result<Option<usize>, MetadataError> {
+        loop {
+            match self.sweep(step, drive, due).await {
+                Err(MetadataError::Corrupt(_)) if due.len() > 1 => due = &due[..due.len() / 2],
+                Err(error @ MetadataError::Corrupt(_)) => {
+                    tracing::warn!(%drive, blob = %due[0].fragment.blob, %error, "a surplus fragment is kept");
+                    return Ok(Some(1));
+                }
+                done => return done,
             }
-            done => done?,
         }
     }
-    Ok(())
+
+    /// Checks one or more strays from the front of `due`, and deletes those that nothing needs. Returns how many it
+    /// checked, or `None` if the drive's mark can't be read.
+    async fn sweep(
+        &mut self,
+        step: &StrayStep<'_>,
+        drive: DriveId,
+        due: &[DueStray],
+    ) -> Result<Option<usize>, MetadataError> {
+        let read_back = &mut self.read_back;
+        let is_replaced = read_back.check(step.mover, drive, due, step.budget_bytes);
+        let is_replaced = is_replaced.await?;
+        // After the read-back, which may take long.
+        let mark = match step.marks {
+            Some(marks) => marks.of(drive).await,
+            None => Ok(None),
+        };
+        let Ok(mark) = mark else {
+            return Ok(None);
+        };
+        let (mut surplus, mut interrupted) = (Vec::new(), Vec::new());
+        for (stray, is_replaced) in due.iter().zip(&is_replaced) {
+            surplus.extend(is_replaced.then(|| stray.fragment.clone()));
+            interrupted.extend(stray.is_doomed.then(|| stray.fragment.clone()));
+        }
+        delete(step, drive, mark, surplus, interrupted).await?;
+        Ok(Some(is_replaced.len()))
+    }
 }
 
-/// Deletes those of a drive's strays that nothing needs.
+/// Deletes the `surplus` strays that the metadata dooms, and finishes the `interrupted` deletions that block a repair.
 async fn delete(
-    mover: &Mover,
+    step: &StrayStep<'_>,
     drive: DriveId,
     mark: Option<Mark>,
-    mut strays: Vec<FragmentId>,
+    surplus: Vec<FragmentId>,
+    mut interrupted: Vec<FragmentId>,
 ) -> Result<(), MetadataError> {
-    let metadata = &mover.metadata;
-    let surplus = surplus(mover, drive, strays.clone()).await?;
+    let (mover, metadata) = (step.mover, &step.mover.metadata);
     let mut doomed = Vec::new();
     if !surplus.is_empty() {
         let verdicts = metadata.judge_strays(drive, mark, surplus.clone()).await?;
@@ -127,8 +148,8 @@ async fn delete(
             judged.filter_map(|(it, verdict)| (verdict == StrayVerdict::Doomed).then_some(it)),
         );
     }
-    strays.retain(|stray| !doomed.contains(stray));
-    doomed.extend(blocking_a_repair(mover, drive, mark, &strays).await?);
+    interrupted.retain(|stray| !doomed.contains(stray));
+    doomed.extend(blocking_a_repair(mover, drive, mark, &interrupted).await?);
     if doomed.is_empty() {
         return Ok(());
     }
@@ -185,44 +206,4 @@ async fn blocking_a_repair(
         }
     }
     Ok(blocking)
-}
-
-/// The strays whose proper drive confirms that it has the fragment's header. Any other may be the last copy, whatever the
-/// placement says. A fragment that no placement needs is surplus anyway.
-async fn surplus(
-    mover: &Mover,
-    drive: DriveId,
-    strays: Vec<FragmentId>,
-) -> Result<Vec<FragmentId>, MetadataError> {
-    let homes = mover.metadata.homes_of(&strays).await?;
-    let mut answers = stream::iter(std::iter::zip(strays, homes))
-        .map(|(fragment, home)| async move {
-            let answer = match home.filter(|home| *home != drive) {
-                Some(home) => mover.store.stat(home, &fragment).await.map(drop),
-                None => Ok(()),
-            };
-            (fragment, home, answer)
-        })
-        .buffered(STRAYS_AT_ONCE);
-    let (mut surplus, mut debts) = (Vec::new(), Vec::new());
-    while let Some((fragment, drive, answer)) = answers.next().await {
-        let kind = match answer {
-            Ok(()) => {
-                surplus.push(fragment);
-                continue;
-            }
-            Err(StoreError::NotFound { .. }) => DebtKind::Missing,
-            Err(StoreError::Corrupt { .. }) => DebtKind::Corrupt,
-            Err(_) => continue,
-        };
-        debts.push(Debt {
-            fragment,
-            drive,
-            kind,
-        });
-    }
-    if !debts.is_empty() {
-        mover.metadata.report_debts(ReportDebts { debts }).await?;
-    }
-    Ok(surplus)
 }

@@ -433,6 +433,30 @@ impl FragmentStore for RemoteStore {
         Ok(ReadBlocks { blocks })
     }
 
+    /// A node before 0.12 ignores `verify`. It sends the same header, and the blocks too.
+    async fn first_bad_block(
+        &self,
+        drive: DriveId,
+        header: &FragmentHeader,
+        first: u64,
+        count: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let path = fragment_path(drive, &header.id);
+        let path = format!("{path}?first={first}&count={count}&verify=");
+        let link = self.link(drive)?;
+        let asked = link.ask(
+            Method::GET,
+            &path,
+            |it| describe(header, it),
+            Sent::nothing(),
+        );
+        let answer = answered(asked.await, drive, &header.id)?;
+        Ok(answer.headers().get(BAD_BLOCKS).map(|bad| {
+            let position = bad.to_str().unwrap_or_default().split(',').next();
+            first.saturating_add(position.and_then(|it| it.parse().ok()).unwrap_or(0))
+        }))
+    }
+
     async fn read_many(
         &self,
         drive: DriveId,

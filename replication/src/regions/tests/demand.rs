@@ -143,6 +143,24 @@ async fn a_copy_stays_when_its_full_copy_is_gone_and_nobody_has_noticed() {
 }
 
 #[tokio::test]
+async fn a_dropped_copy_is_not_deleted_while_the_full_copy_is_damaged() {
+    let world = World::from_west().await;
+    let (blob, copier) = (world.put("film").await, &mut copier(&world));
+    set_budget(&world, 100_000).await;
+    read(&world, copier, &[(blob, 2)]).await;
+    set_budget(&world, 0).await;
+    work(copier).await;
+    assert_eq!(in_west(&world, [blob]).await, [false]);
+    for (drive, id) in places(&world, blob).await[0].fragments().take(3) {
+        assert!(world.store.corrupt_block(drive, &id, 0));
+    }
+    world.clock.advance_ms(3 * HOUR_MS);
+    rounds(&mut repairer(&world)).await;
+    assert_eq!(fragments_in(&world, &west(), blob).await, 6);
+    assert_eq!(world.metadata.totals().await.unwrap().debts, 3);
+}
+
+#[tokio::test]
 async fn a_policy_that_names_the_region_instead_promotes_the_copies() {
     let world = World::from_west().await;
     let (blob, copier) = (world.put("film").await, &mut copier(&world));

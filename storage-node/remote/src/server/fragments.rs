@@ -47,7 +47,10 @@ where
         Method::GET => {
             let header = described(id, &head.headers)?;
             let (first, count) = (number(head, "first")?, number(head, "count")?);
-            read(store, drive, &header, first, count).await
+            match parameter(head, "verify") {
+                Some(_) => verify(store, drive, &header, first, count).await,
+                None => read(store, drive, &header, first, count).await,
+            }
         }
         _ => Err(unknown(head)),
     }
@@ -102,6 +105,23 @@ async fn read(
 ) -> Result<Response<Answer>, Failure> {
     let blocks = store.read(drive, header, first, count).await?.blocks;
     Ok(with_blocks(first, blocks))
+}
+
+/// Reads blocks from the device, and responds with only the position of the first bad one.
+async fn verify(
+    store: &dyn FragmentStore,
+    drive: DriveId,
+    header: &FragmentHeader,
+    first: u64,
+    count: u64,
+) -> Result<Response<Answer>, Failure> {
+    let bad = store.first_bad_block(drive, header, first, count).await?;
+    let mut response = Response::new(Answer::default());
+    if let Some(bad) = bad {
+        let position = HeaderValue::from(bad - first);
+        response.headers_mut().insert(BAD_BLOCKS, position);
+    }
+    Ok(response)
 }
 
 /// Answers with the first block of each fragment, numbered by its place in the request.

@@ -1,1 +1,156 @@
+//! The old copies of moved objects stay until their replacements read back intact.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use crate::stories::cluster::DEADLINE;
+use crate::stories::model::faults::{data_files, write_in_place};
+use crate::support::client::Call;
+use crate::support::random::Random;
+use crate::support::server::Server;
+
+const BUCKET: &str = "films";
+const KEYS: [&str; 3] = ["a", "b", "c"];
+/// One node of each zone, or the nodes of the first region.
+const ODD: [&str; 3] = ["n1", "n3", "n5"];
+const EVEN: [&str; 3] = ["n2", "n4", "n6"];
+/// No sample finds the damage first.
+const SHORT_GRACE: &str =
+    "[storage_node]\nreserve_bytes = 0\n[worker]\ngarbage_grace_seconds = 2\nsample_share = 0.0\n";
+
+#[test]
+fn a_drain_onto_nodes_that_damage_each_copy_loses_nothing() {
+    let mut server = with_one_worker("damaged-drain").with_config(SHORT_GRACE);
+    server.restart();
+    put_films(&mut server);
+    let (drained, staying) = (drives_of(&mut server, ODD), drives_of(&mut server, EVEN));
+    let before = fragments(&staying);
+    run(&server, "repair pause");
+    for node in ODD {
+        server.admin_does(&["node", "drain", node]);
+    }
+    server.wait_until("the nodes are drained", DEADLINE, |server| {
+        run(server, "worker list --json").contains("6 drained")
+    });
+    damage(&(&fragments(&staying) - &before));
+    run(&server, "repair resume");
+    assert_films_outlast(&mut server, &fragments(&drained));
+}
+
+#[test]
+fn a_transition_whose_new_fragments_are_damaged_loses_nothing() {
+    let server = Server::prepare("damaged-transition").on_sqlite();
+    let mut server = server.with_config(SHORT_GRACE);
+    server.restart();
+    put_films(&mut server);
+    let drives: Vec<PathBuf> = (1..=6).map(|number| server.drive(number)).collect();
+    let old = fragments(&drives);
+    run(&server, "repair pause");
+    transition(&mut server, KEYS.len() as u64);
+    damage(&(&fragments(&drives) - &old));
+    run(&server, "repair resume");
+    assert_films_outlast(&mut server, &old);
+}
+
+#[test]
+fn a_dropped_regional_copy_repairs_its_damaged_original() {
+    let server = Server::prepare("damaged-original").in_cluster();
+    let mut server = server.with_config(SHORT_GRACE);
+    server.cluster().in_two_regions();
+    server.restart();
+    server.cluster().add_region();
+    server.wait_until("both regions are ready", DEADLINE, Server::is_ready);
+    run(
+        &server,
+        "policy update default --copy-on-demand region=west,reads=1,budget=1GiB",
+    );
+    put_films(&mut server);
+    let west = server.client_of("g2").persisting();
+    server.wait_until("the west has copies", DEADLINE, |server| {
+        for key in KEYS {
+            west.get(BUCKET, key);
+        }
+        let usage = &server.admin_json(&["replication", "status"])["on_demand"][0];
+        usage["blobs"] == KEYS.len() && usage["pending"] == 0
+    });
+    let copies = fragments(&drives_of(&mut server, EVEN));
+    damage(&fragments(&drives_of(&mut server, ODD)));
+    run(&server, "policy update default --no-copies-on-demand");
+    assert_films_outlast(&mut server, &copies);
+}
+
+/// A cluster in which a pause takes effect at once.
+fn with_one_worker(name: &str) -> Server {
+    let mut server = Server::prepare(name).in_cluster();
+    let processes = &mut server.cluster().processes;
+    processes.retain(|it| it.name != "w2" && it.name != "g2");
+    server
+}
+
+fn run(server: &Server, command: &str) -> String {
+    server.admin_does(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// Each of its fragments is a file.
+fn film() -> Vec<u8> {
+    Random::new(47).bytes(2 << 20)
+}
+
+fn put_films(server: &mut Server) {
+    let client = server.client().through(vec![server.s3]).persisting();
+    client.create_bucket(BUCKET);
+    for key in KEYS {
+        client.put(BUCKET, key, &film());
+    }
+    server.wait_until_whole(DEADLINE);
+}
+
+/// Moves all objects to 3+2 on the default class of drives, by a lifecycle rule.
+fn transition(server: &mut Server, objects: u64) {
+    run(server, "policy create glacier --erasure 3+2");
+    let rules = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Transition>\
+                 <Date>2020-01-01T00:00:00Z</Date><StorageClass>GLACIER</StorageClass></Transition>\
+                 </Rule></LifecycleConfiguration>";
+    let put = Call::new("PUT", &format!("/{BUCKET}")).flag("lifecycle");
+    server.client().expect(200, &put.body(rules.as_bytes()));
+    server.wait_until("the objects have moved", DEADLINE, |server| {
+        server.metric("holdfast_reencode_blobs_total") == objects
+    });
+}
+
+fn drives_of(server: &mut Server, nodes: [&str; 3]) -> Vec<PathBuf> {
+    let cluster = server.cluster();
+    nodes
+        .map(|node| [1, 2].map(|number| cluster.process(node).drive(number)))
+        .concat()
+}
+
+fn fragments(drives: &[PathBuf]) -> BTreeSet<PathBuf> {
+    drives
+        .iter()
+        .flat_map(|drive| data_files(&drive.join("fragments")))
+        .collect()
+}
+
+/// Flips a bit in the last block of each fragment.
+fn damage(files: &BTreeSet<PathBuf>) {
+    assert!(!files.is_empty());
+    for file in files {
+        let bytes = fs::read(file).unwrap();
+        let at = bytes.len() - 5000;
+        write_in_place(file, &[bytes[at] ^ 1], at as u64);
+    }
+}
+
+fn assert_films_outlast(server: &mut Server, old: &BTreeSet<PathBuf>) {
+    server.wait_until("the old copies are deleted", DEADLINE, |_| {
+        !old.iter().any(|file| file.exists())
+    });
+    let verified = server.verify_live(&["--deep"]);
+    assert!(verified.clean, "objects are lost: {}", verified.report);
+    let client = server.client().persisting();
+    for key in KEYS {
+        assert!(client.get(BUCKET, key).body == film(), "{key}");
+    }
+}
