@@ -165,6 +165,7 @@ impl From<MetadataError> for AdminError {
             MetadataError::Unavailable(_)
             | MetadataError::NoRoom(_)
             | MetadataError::OutcomeUnknown(_)
+            | MetadataError::Abandoned
             | MetadataError::Fenced
             | MetadataError::DrivesRemoved
             | MetadataError::LeaseLost(_)

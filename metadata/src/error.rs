@@ -130,6 +130,9 @@ pub enum MetadataError {
     /// Run the request again without the cache: its key, rights or bucket may have changed. Nothing was changed.
     #[error("the cached request context is outdated")]
     StaleContext,
+    /// Give up: the client left before the commit began. Nothing was changed.
+    #[error("the client disconnected before the write was committed")]
+    Abandoned,
     /// Answer 503, retry later: too many commands are waiting, or the database is away.
     #[error("the metadata is not available: {0}")]
     Unavailable(String),

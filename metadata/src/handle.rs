@@ -1,6 +1,6 @@
 //! The handle that everyone holds: cheap to clone, all methods async, one method a command or query.
 //!
-//! A command runs to its end even if its caller goes away: dropping the future never cancels a
+//! A command runs to its end even if its caller goes away, unless it is a client's. Dropping the future never cancels a
 //! commit. `Ok` means committed and durable. A query sees what was committed before it began.
 
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use crate::context_cache::{Assumption, ContextCache};
 use crate::drive_numbers::{DriveNumbers, UnknownNumber};
 use crate::engine::database_clock::DatabaseClock;
 use crate::engine::postgres::Replica;
+use crate::engine::requester::Requester;
 use crate::engine::settings_cache::Cached;
 use crate::engine::{self, Engine, Surroundings};
 use crate::error::{MetadataError, OpenError};
@@ -75,6 +76,7 @@ pub struct Metadata {
     assumption: Option<Arc<Assumption>>,
     /// Where its queries go instead of the leader.
     replica: Option<Arc<Replica>>,
+    requester: Requester,
 }
 
 struct Inner {
@@ -176,6 +178,7 @@ impl Metadata {
             pin: Pin::default(),
             assumption: None,
             replica: None,
+            requester: Requester::Process,
         };
         metadata.resume_clock().await?;
         // Saves the first requests a query. Where it fails they ask again.
@@ -230,7 +233,9 @@ impl Metadata {
     async fn run<C: Apply>(&self, command: C) -> Result<C::Outcome> {
         let term = self.fence.as_ref().map(LeaseTerm::of).transpose()?;
         let (engine, assumption) = (&self.inner.engine, self.assumption.clone());
-        let outcome = engine.run(command, self.pin, assumption, term).await?;
+        let outcome = engine
+            .run(command, &self.requester, self.pin, assumption, term)
+            .await?;
         if C::SHAPES_NEW_BYTES {
             self.outlast_cached_contexts().await;
         }
@@ -290,6 +295,7 @@ mod backups;
 mod bucket_replication;
 mod buckets;
 mod cached_contexts;
+mod clients;
 mod clock;
 mod cluster;
 mod console;

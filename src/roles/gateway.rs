@@ -88,7 +88,7 @@ impl Gateway {
             operations,
             blobs,
             audit,
-            iam: Iam::new(metadata.clone(), Arc::clone(clock)).with_issuers(issuers),
+            iam: Iam::new(metadata.for_clients(), Arc::clone(clock)).with_issuers(issuers),
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
@@ -110,11 +110,13 @@ impl Gateway {
         }
         let iam = IamApi::new(
             self.iam.clone(),
-            Arc::clone(&self.credentials) as _,
+            Arc::new(MetadataCredentials::new(
+                self.cluster.metadata.for_clients(),
+            )),
             self.rate_limits.limits().clone(),
         );
         let pipeline = Pipeline::new(PipelineParts {
-            service: Arc::new(self.operations.clone()),
+            service: Arc::new(self.operations.for_clients()),
             verifier,
             addressing: Addressing::new(settings.domains.iter().cloned()),
             region,
@@ -126,7 +128,7 @@ impl Gateway {
         .with_iam(iam)
         .with_audit(self.audit.clone())
         .with_websites(&settings.website_domains);
-        pipeline.with_read_modes(Arc::new(self.operations.clone()))
+        pipeline.with_read_modes(Arc::new(self.operations.for_clients()))
     }
 
     /// Checks requests that are signed for `service` by the keys that the metadata knows.

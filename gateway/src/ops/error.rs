@@ -135,6 +135,7 @@ impl<'a> Target<'a> {
             )
             .because(error),
             MetadataError::Unavailable(_)
+            | MetadataError::Abandoned
             | MetadataError::StaleContext
             | MetadataError::Secret(_) => metadata_failure(error),
             MetadataError::Refused(refusal) => super::public_access::refusal(&refusal),
@@ -186,7 +187,7 @@ impl<'a> Target<'a> {
 /// A failure of a query that is about no particular bucket or object.
 pub(crate) fn metadata_failure(error: MetadataError) -> S3Error {
     match error {
-        MetadataError::Unavailable(_) | MetadataError::StaleContext => {
+        MetadataError::Unavailable(_) | MetadataError::Abandoned | MetadataError::StaleContext => {
             unavailable("The metadata store is unavailable. Please retry.").because(error)
         }
         MetadataError::Secret(_) => {

@@ -8,6 +8,7 @@ use holdfast_metadata::foreign::Foreign;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, ChangeCause, CommitMode, Origin};
 use holdfast_net::server::ClientKey;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::Gateway;
@@ -67,6 +68,11 @@ impl Handler {
             request_id: Some(request.id.as_ref().to_owned()),
         };
         handler
+    }
+
+    /// Commits nothing more once `left` is cancelled.
+    pub(super) fn abandon_when(&mut self, left: CancellationToken) {
+        self.gateway.metadata = self.metadata.for_request(left);
     }
 
     /// A clone whose reads of blobs count as one download.

@@ -4,7 +4,8 @@
 //! operation; each group of them is a file of its own. The order is the same everywhere: bytes first,
 //! truth second. A write's bytes are durable on their quorum before the one metadata command that
 //! makes them visible, and the answer follows that command. Everything that writes runs in a task of
-//! its own, so that a client that leaves never cancels half of it. The gateway knows no storage node
+//! its own, so that a client that leaves never cancels half of it: the metadata refuses its command, and the
+//! task removes the bytes. The gateway knows no storage node
 //! and deletes nothing but the fragments of a blob that it has first made sure can never be published.
 
 mod acl;
@@ -170,6 +171,15 @@ impl Gateway {
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
         Arc::make_mut(&mut self.state).kms = kms;
         self
+    }
+
+    /// The same gateway for the requests of clients: see [`Metadata::for_clients`].
+    #[must_use]
+    pub fn for_clients(&self) -> Self {
+        Self {
+            metadata: self.metadata.for_clients(),
+            ..self.clone()
+        }
     }
 
     /// Its latest failure to get a key of SSE-KMS.

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::model::ChangeCause;
+use tokio_util::sync::CancellationToken;
 
 use super::overlay::Write as _;
 use super::{Gateway, Handler};
@@ -34,12 +35,16 @@ macro_rules! run {
     (read $name:ident, $self:ident, $context:ident, $method:ident($input:ident)) => {
         Handler::for_read($self, $context).$method(&$input).await
     };
-    // To its end, whoever leaves.
+    // In a task of its own, which learns that the client has left when this future is dropped.
     (write $name:ident, $self:ident, $context:ident, $method:ident($input:ident $(, $body:ident)?)) => {{
-        let handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
+        let mut handler = Handler::for_write($self, $context, cause(OperationKind::$name)).with_replica()?;
+        let left = CancellationToken::new();
+        let _waiting = left.clone().drop_guard();
         // Boxed at once: it has many kilobytes, and each move would copy them.
         let work = Box::pin(async move {
+            // This changes no content, and a long copy must finish for the client's next attempt to succeed.
             handler.inherit($input.changed_keys()).await?;
+            handler.abandon_when(left);
             handler.$method($input $(, $body)?).await
         });
         $self.to_its_end(work).await

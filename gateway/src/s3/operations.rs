@@ -3,7 +3,7 @@
 //! From it are made the enums and the trait of `op/service.rs`, what `parse` and `dispatch.rs` do by
 //! operation, and how the gateway serves the trait (`ops/service.rs`). An entry says:
 //!
-//! - `read` or `write`: a read ends when its client leaves, a write runs to its end all the same;
+//! - `read` or `write`: a read ends when its client leaves, a write is rolled back unless its commit has begun;
 //! - AWS's name of the operation, the type of what it is asked, `body` if the request brings an
 //!   object's bytes, and the type of what it answers, if anything;
 //! - `method`: its name in [`S3Service`](super::op::S3Service), and of the `Handler`'s method that

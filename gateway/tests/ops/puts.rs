@@ -240,7 +240,20 @@ async fn a_write_without_a_drive_is_a_debt() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_does_not_stop_its_write() {
+async fn a_write_whose_client_has_left_is_dropped() {
+    let lab = Lab::new().await;
+    lab.put("a", b"newer").await.unwrap();
+    let (gateway, fragments) = (lab.gateway.for_clients(), lab.drives.fragment_count());
+    let mut request = gateway.put_object(&lab.context, put_input("a"), body(&noise(1, STRIPE)));
+    assert!(futures::poll!(&mut request).is_pending());
+    drop(request);
+    lab.gateway.drain().await;
+    assert_eq!(lab.get("a").await.unwrap(), b"newer"[..]);
+    assert_eq!(lab.drives.fragment_count(), fragments);
+}
+
+#[tokio::test]
+async fn an_internal_write_outlives_its_caller() {
     let lab = Lab::new().await;
     let bytes = noise(1, 3 * STRIPE);
     let gateway = lab.gateway.clone();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::sync::oneshot;
 
+use super::requester::Requester;
 use crate::commands::Apply;
 use crate::commands::leases::LeaseTerm;
 use crate::context_cache::Assumption;
@@ -28,6 +29,8 @@ pub(super) trait Job: Send {
     /// Has the caller told this, once the group is committed, instead of applying the command.
     fn refuse(&mut self, error: MetadataError);
 
+    fn requester(&self) -> &Requester;
+
     /// See [`Apply::op`].
     fn op(&self) -> Option<OpId>;
 
@@ -41,6 +44,7 @@ pub(super) trait Job: Send {
 /// See [`Job`].
 pub(super) struct Pending<C: Apply> {
     command: C,
+    requester: Requester,
     pin: Pin,
     assumption: Option<Arc<Assumption>>,
     term: Option<LeaseTerm>,
@@ -57,6 +61,7 @@ impl<C: Apply> Pending<C> {
         let (sender, receiver) = oneshot::channel();
         let pending = Self {
             command,
+            requester: Requester::Process,
             pin: Pin::default(),
             assumption: None,
             term,
@@ -64,6 +69,11 @@ impl<C: Apply> Pending<C> {
             waiting: Some(sender),
         };
         (pending, receiver)
+    }
+
+    pub(super) fn requested_by(mut self, requester: Requester) -> Self {
+        self.requester = requester;
+        self
     }
 
     pub(super) const fn pinned(mut self, pin: Pin) -> Self {
@@ -90,13 +100,16 @@ impl<C: Apply> Job for Pending<C> {
         tx.assume(self.assumption.as_ref(), Purpose::Command);
         let held = match &self.term {
             Some(term) => term.hold(tx).await,
-            None => Ok(()),
+            None => self.requester.check_present(),
         };
         tx.pin = self.pin;
         let outcome = match held {
             Ok(()) => self.command.apply(tx).await,
             Err(error) => Err(error),
         };
+        // A client that has left may have repeated the write elsewhere, and written newer data since. One that leaves
+        // after this check can't overtake the command, which holds its locks by now.
+        let outcome = outcome.and_then(|it| self.requester.check_present().map(|()| it));
         // Other commands may share the transaction.
         tx.pin = Pin::default();
         let done = outcome.as_ref().map(|_| ()).map_err(Clone::clone);
@@ -116,6 +129,10 @@ impl<C: Apply> Job for Pending<C> {
 
     fn refuse(&mut self, error: MetadataError) {
         self.outcome = Some(Err(error));
+    }
+
+    fn requester(&self) -> &Requester {
+        &self.requester
     }
 
     fn op(&self) -> Option<OpId> {

@@ -1,7 +1,7 @@
 //! Two databases that run the same commands and queries.
 //!
 //! A command is handed over whole and runs in a task of the engine's own, so that a caller that
-//! goes away cancels nothing. A query borrows a [`Reader`].
+//! goes away never interrupts a commit. A query borrows a [`Reader`].
 //!
 //! Futures that hold a database's connection are boxed where they are made. A future is compiled by
 //! each crate that awaits it, and half of a release build went into compiling sqlx again and again.
@@ -10,6 +10,7 @@ pub(crate) mod database_clock;
 mod job;
 pub(crate) mod postgres;
 mod readers;
+pub(crate) mod requester;
 pub(crate) mod reserve;
 mod resume;
 pub(crate) mod room;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
 use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Tries};
+use self::requester::Requester;
 use self::reserve::Reserve;
 use self::settings_cache::SettingsCache;
 use self::sole_server::{Sharing, SoleServer};
@@ -132,11 +134,17 @@ impl Engine {
     pub(crate) async fn run<C: Apply>(
         &self,
         command: C,
+        requester: &Requester,
         pin: Pin,
         assumption: Option<Arc<Assumption>>,
         term: Option<LeaseTerm>,
     ) -> Result<C::Outcome, MetadataError> {
         let (job, answer) = Pending::new(command, term);
+        let left = matches!(requester, Requester::Clients).then(CancellationToken::new);
+        let _waiting = left.clone().map(CancellationToken::drop_guard);
+        let job = job.requested_by(
+            left.map_or_else(|| requester.clone(), |left| requester.for_request(left)),
+        );
         self.submit(Box::new(job.pinned(pin).assuming(assumption)))?;
         answer.await.unwrap_or_else(|_| {
             let why = "the command stopped before it returned a result";

@@ -412,12 +412,18 @@ impl Shared {
     }
 
     async fn attempt(&self, job: &mut dyn Job, deadline: Instant) -> Attempt {
-        let leader = match self.seen.leader(Need::Writes, deadline).await {
+        let requester = job.requester();
+        let leader = match requester
+            .while_present(self.seen.leader(Need::Writes, deadline))
+            .await
+        {
             Ok(leader) => leader,
             Err(error) => return Attempt::Failed(error),
         };
-        let mut connection = match self.acquire(&leader, deadline).await {
+        let acquired = self.acquire(&leader, deadline);
+        let mut connection = match requester.while_present(acquired).await {
             Ok(connection) => connection,
+            Err(error @ MetadataError::Abandoned) => return Attempt::Failed(error),
             Err(error) => return Attempt::Moved(error),
         };
         // A connection that is left inside a transaction must not be reused.

@@ -75,10 +75,11 @@ impl Metadata {
         }
     }
 
-    /// The same handle for clean-up and bookkeeping, which must happen whatever became of the request's rights.
+    /// The same handle for clean-up and bookkeeping, which must happen whatever became of the request.
     pub(super) fn without_assumption(&self) -> Self {
         Self {
             assumption: None,
+            requester: self.requester.detached(),
             ..self.clone()
         }
     }

@@ -24,6 +24,7 @@ impl Metadata {
             pin: self.pin,
             assumption: self.assumption.clone(),
             replica: None,
+            requester: self.requester.clone(),
         }
     }
 
@@ -105,7 +106,10 @@ impl Metadata {
     /// `Unavailable`, `Database`; it may have been taken all the same, and can be asked for again.
     #[boxed]
     pub async fn take_lease(&self, take: TakeLease) -> Result<LeaseAnswer> {
-        self.inner.engine.run(take, self.pin, None, None).await
+        self.inner
+            .engine
+            .run(take, &self.requester, self.pin, None, None)
+            .await
     }
 
     /// Renews all leases of a holder; which ones, with their generations. Those that are not among
@@ -117,7 +121,13 @@ impl Metadata {
     pub async fn renew_leases(&self, holder: Uuid, term_ms: u64) -> Result<Vec<(String, u64)>> {
         self.inner
             .engine
-            .run(RenewLeases { holder, term_ms }, self.pin, None, None)
+            .run(
+                RenewLeases { holder, term_ms },
+                &self.requester,
+                self.pin,
+                None,
+                None,
+            )
             .await
     }
 
@@ -134,7 +144,7 @@ impl Metadata {
     async fn end_leases_of(&self, holder: Option<Uuid>) -> Result<()> {
         self.inner
             .engine
-            .run(EndLeases { holder }, self.pin, None, None)
+            .run(EndLeases { holder }, &self.requester, self.pin, None, None)
             .await
     }
 

@@ -59,7 +59,8 @@ impl Metadata {
             self.await_writers(&Vec::from_iter(cuts.iter().map(|it| it.bucket)))
                 .await?;
         }
-        self.run(Confirm(cuts)).await
+        // The cuts are committed, so they are confirmed even if the client has left.
+        self.without_assumption().run(Confirm(cuts)).await
     }
 
     /// Waits until the transactions have ended that hold the lock of one of these buckets now.

@@ -1,0 +1,68 @@
+//! For whom a command or query runs. That decides where it waits, and whether it is dropped when its client leaves.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::MetadataError;
+
+/// Commands of one request that are in the queue for a connection at once. One DeleteObjects must not fill that queue.
+const QUEUED_PER_REQUEST: usize = 8;
+
+/// See the module.
+#[derive(Clone)]
+pub(crate) enum Requester {
+    /// Leases, heartbeats, workers and operators. They pass the clients' queues, and their commands are never dropped.
+    Process,
+    /// Any client. A command is abandoned when its caller stops waiting for it.
+    Clients,
+    /// One request of a client.
+    Request(Arc<ClientRequest>),
+}
+
+pub(crate) struct ClientRequest {
+    left: CancellationToken,
+    pub(super) queued: Semaphore,
+}
+
+impl Requester {
+    /// Narrows [`Self::Clients`] to one request, whose commands are abandoned once `left` is cancelled.
+    pub(crate) fn for_request(&self, left: CancellationToken) -> Self {
+        let queued = Semaphore::new(QUEUED_PER_REQUEST);
+        match self {
+            Self::Clients => Self::Request(Arc::new(ClientRequest { left, queued })),
+            other => other.clone(),
+        }
+    }
+
+    /// For work that outlives its request.
+    pub(crate) const fn detached(&self) -> Self {
+        match self {
+            Self::Process => Self::Process,
+            Self::Clients | Self::Request(_) => Self::Clients,
+        }
+    }
+
+    pub(super) fn check_present(&self) -> Result<(), MetadataError> {
+        match self {
+            Self::Request(request) if request.left.is_cancelled() => Err(MetadataError::Abandoned),
+            _ => Ok(()),
+        }
+    }
+
+    /// Awaits `wait` unless the client leaves first.
+    pub(super) async fn while_present<T>(
+        &self,
+        wait: impl Future<Output = Result<T, MetadataError>>,
+    ) -> Result<T, MetadataError> {
+        let Self::Request(request) = self else {
+            return wait.await;
+        };
+        request
+            .left
+            .run_until_cancelled(wait)
+            .await
+            .unwrap_or(Err(MetadataError::Abandoned))
+    }
+}
