@@ -44,6 +44,10 @@ struct OpenUpload {
 impl Apply for CompleteUpload {
     type Outcome = Published;
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     fn stores(&self) -> bool {
         true
     }

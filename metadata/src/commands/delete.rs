@@ -21,6 +21,10 @@ impl Apply for DeleteObject {
     type Outcome = DeleteOutcome;
     const MAY_CHANGE_SETTINGS: bool = false;
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     fn op(&self) -> Option<OpId> {
         Some(self.op)
     }

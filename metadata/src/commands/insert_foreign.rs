@@ -86,6 +86,10 @@ impl Apply for InsertForeign {
     type Outcome = Published;
     const MAY_CHANGE_SETTINGS: bool = false;
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![self.write.fields().2]
+    }
+
     fn stores(&self) -> bool {
         true
     }

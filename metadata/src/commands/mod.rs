@@ -98,6 +98,11 @@ pub(crate) trait Apply: Send + Sync + 'static {
         false
     }
 
+    /// The object keys that it locks. Clients' commands for one key wait in the process, not each on a connection.
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        Vec::new()
+    }
+
     /// Sends the statements. May be called again after a rollback. An error must be returned, never
     /// swallowed: the transaction may be gone.
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Self::Outcome, MetadataError>;

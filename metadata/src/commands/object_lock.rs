@@ -142,6 +142,10 @@ impl Apply for SetObjectLock {
 impl Apply for PutRetention {
     type Outcome = ();
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;
         let existing = &found.existing;
@@ -158,6 +162,10 @@ impl Apply for PutRetention {
 #[async_trait]
 impl Apply for PutLegalHold {
     type Outcome = ();
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let found = Found::new(tx, &self.bucket, &self.key, &self.version).await?;

@@ -46,6 +46,10 @@ impl Apply for PutObject {
     type Outcome = Published;
     const MAY_CHANGE_SETTINGS: bool = false;
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     fn stores(&self) -> bool {
         true
     }
@@ -172,6 +176,10 @@ impl PutObject {
 #[async_trait]
 impl Apply for CopyObject {
     type Outcome = Published;
+
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
 
     fn stores(&self) -> bool {
         true

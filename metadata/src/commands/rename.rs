@@ -35,6 +35,10 @@ impl Apply for RenameObject {
     type Outcome = ();
     const MAY_CHANGE_SETTINGS: bool = false;
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.source_key, &self.key]
+    }
+
     fn stores(&self) -> bool {
         true
     }

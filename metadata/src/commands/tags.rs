@@ -22,6 +22,10 @@ use crate::tables::versions::set_attributes;
 impl Apply for PutTags {
     type Outcome = ();
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     fn stores(&self) -> bool {
         !self.tags.is_empty()
     }

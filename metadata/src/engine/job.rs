@@ -10,7 +10,7 @@ use crate::commands::Apply;
 use crate::commands::leases::LeaseTerm;
 use crate::context_cache::Assumption;
 use crate::error::MetadataError;
-use crate::model::OpId;
+use crate::model::{BucketId, OpId};
 use crate::pin::Pin;
 use crate::sql::{Purpose, Tx};
 
@@ -30,6 +30,9 @@ pub(super) trait Job: Send {
     fn refuse(&mut self, error: MetadataError);
 
     fn requester(&self) -> &Requester;
+
+    /// The keys in whose queues it waits: see [`Apply::locked_keys`].
+    fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])>;
 
     /// See [`Apply::op`].
     fn op(&self) -> Option<OpId>;
@@ -133,6 +136,14 @@ impl<C: Apply> Job for Pending<C> {
 
     fn requester(&self) -> &Requester {
         &self.requester
+    }
+
+    fn queued_keys(&self) -> Vec<(Option<BucketId>, &[u8])> {
+        if matches!(self.requester, Requester::Process) {
+            return Vec::new();
+        }
+        let keys = self.command.locked_keys().into_iter();
+        keys.map(|key| (self.pin.bucket, key)).collect()
     }
 
     fn op(&self) -> Option<OpId> {

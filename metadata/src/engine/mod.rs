@@ -160,21 +160,29 @@ impl Engine {
     }
 
     /// A reader for a single statement, which is a snapshot of its own.
-    pub(crate) fn reader(&self, extent: Extent) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn reader<'a>(
+        &'a self,
+        extent: Extent,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<Reader, MetadataError>> {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.reader(extent).await,
-                Self::Postgres(engine) => Box::pin(engine.reader()).await,
+                Self::Postgres(engine) => Box::pin(engine.reader(requester)).await,
             }
         })
     }
 
     /// A reader whose statements all see one state.
-    pub(crate) fn snapshot(&self, extent: Extent) -> BoxFuture<'_, Result<Reader, MetadataError>> {
+    pub(crate) fn snapshot<'a>(
+        &'a self,
+        extent: Extent,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<Reader, MetadataError>> {
         Box::pin(async move {
             match self {
                 Self::Sqlite(engine) => engine.snapshot(extent).await,
-                Self::Postgres(engine) => engine.snapshot().await,
+                Self::Postgres(engine) => engine.snapshot(requester).await,
             }
         })
     }

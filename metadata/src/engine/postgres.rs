@@ -9,6 +9,7 @@
 
 mod hosts;
 mod imported;
+mod key_queues;
 mod leader;
 mod loans;
 mod local;
@@ -17,6 +18,7 @@ mod pool;
 mod pooler;
 mod probe;
 mod progress;
+mod queues;
 mod read_lease;
 mod replica;
 mod sessions;
@@ -31,17 +33,19 @@ use std::time::Duration;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use self::hosts::NoLeader;
+use self::key_queues::KeyQueues;
 use self::leader::{Lapse, Need, Seen};
 use self::notices::hearing;
 use self::settings::Look;
 use self::watch::{Ask, Watch};
 use super::job::{Job, Pending};
+use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
 use super::{Bounds, DEADLINE, Reader, Snapshot, Surroundings};
 use crate::command::Resolved;
@@ -92,6 +96,7 @@ pub(crate) struct PostgresEngine {
 
 struct Shared {
     seen: Arc<Seen>,
+    keys: KeyQueues,
     surroundings: Surroundings,
 }
 
@@ -154,7 +159,11 @@ impl PostgresEngine {
         let mut engine = Self {
             hosts,
             local: None,
-            shared: Arc::new(Shared { seen, surroundings }),
+            shared: Arc::new(Shared {
+                seen,
+                keys: KeyQueues::default(),
+                surroundings,
+            }),
             tasks: TaskTracker::new(),
             asks,
             _dropped: closed.clone().drop_guard(),
@@ -195,7 +204,7 @@ impl PostgresEngine {
 
     /// The first one is lent when a standby has confirmed what the leader shows.
     async fn first_connection(&self) -> Result<(), OpenError> {
-        let connected = self.shared.connection().await;
+        let connected = self.shared.connection(&Requester::Process).await;
         connected.map(drop).map_err(|error| {
             OpenError::NoLeader(format!(
                 "{error}; after a restart or failover, requests wait until a synchronous standby \
@@ -257,14 +266,14 @@ impl PostgresEngine {
     }
 
     /// See [`super::Engine::reader`].
-    pub(super) async fn reader(&self) -> Result<Reader, MetadataError> {
-        let (leader, connection) = self.shared.connection().await?;
+    pub(super) async fn reader(&self, requester: &Requester) -> Result<Reader, MetadataError> {
+        let (leader, connection) = self.shared.connection(requester).await?;
         Ok(self.lend(leader, connection))
     }
 
     /// See [`super::Engine::snapshot`].
-    pub(super) async fn snapshot(&self) -> Result<Reader, MetadataError> {
-        let (leader, connection) = self.shared.snapshot().await?;
+    pub(super) async fn snapshot(&self, requester: &Requester) -> Result<Reader, MetadataError> {
+        let (leader, connection) = self.shared.snapshot(requester).await?;
         Ok(self.lend(leader, connection))
     }
 
@@ -278,7 +287,7 @@ impl PostgresEngine {
 
     /// See [`super::Engine::image_snapshot`].
     pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
-        let (_, connection) = self.shared.snapshot().await?;
+        let (_, connection) = self.shared.snapshot(&Requester::Process).await?;
         // An image is read only as fast as it is stored.
         connection.allow_pauses();
         Ok(Snapshot::Postgres(connection))
@@ -347,11 +356,17 @@ impl Tries {
 
 impl Shared {
     /// A connection for queries to whichever server leads.
-    async fn connection(&self) -> Result<(Arc<Leader>, Pooled), MetadataError> {
+    async fn connection(
+        &self,
+        requester: &Requester,
+    ) -> Result<(Arc<Leader>, Pooled), MetadataError> {
         let mut tries = Tries::default();
         loop {
             let leader = self.seen.leader(Need::Reads, tries.deadline).await?;
-            match self.acquire(&leader, tries.deadline).await {
+            match self
+                .acquire(&leader, Need::Reads, requester, tries.deadline)
+                .await
+            {
                 Ok(connection) => return Ok((leader, connection)),
                 Err(error) if !self.seen.waits_for_leader() || tries.are_spent() => {
                     return Err(error);
@@ -361,8 +376,17 @@ impl Shared {
         }
     }
 
-    async fn acquire(&self, leader: &Leader, deadline: Instant) -> Result<Pooled, MetadataError> {
-        let connection = self.seen.connection(leader, deadline).await?;
+    async fn acquire(
+        &self,
+        leader: &Leader,
+        need: Need,
+        requester: &Requester,
+        deadline: Instant,
+    ) -> Result<Pooled, MetadataError> {
+        let connection = self
+            .seen
+            .connection(leader, need, requester, deadline)
+            .await?;
         // A hook may hold a transaction between its statements.
         if self.surroundings.hook.is_some() {
             connection.allow_pauses();
@@ -370,10 +394,13 @@ impl Shared {
         Ok(connection)
     }
 
-    async fn snapshot(&self) -> Result<(Arc<Leader>, Pooled), MetadataError> {
+    async fn snapshot(
+        &self,
+        requester: &Requester,
+    ) -> Result<(Arc<Leader>, Pooled), MetadataError> {
         let mut tries = Tries::default();
         loop {
-            let (leader, mut connection) = self.connection().await?;
+            let (leader, mut connection) = self.connection(requester).await?;
             let silent = connection.silent();
             let begun = leader
                 .during_loan(&silent, tries.deadline, connection.begin_snapshot())
@@ -393,6 +420,9 @@ impl Shared {
 
     async fn run(&self, job: &mut dyn Job) -> Result<(), MetadataError> {
         let deadline = Instant::now() + DEADLINE;
+        let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
+        let turns = async { turns.await.map_err(|_| late()) };
+        let _turns = job.requester().while_present(turns).await?;
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -406,7 +436,7 @@ impl Shared {
                 Attempt::Again(error) | Attempt::Moved(error) => {
                     return Err(MetadataError::Unavailable(error.to_string()));
                 }
-                Attempt::Unknown => return self.settle(job.op()).await,
+                Attempt::Unknown => return self.settle(job.op(), job.requester().detached()).await,
             }
         }
     }
@@ -420,7 +450,7 @@ impl Shared {
             Ok(leader) => leader,
             Err(error) => return Attempt::Failed(error),
         };
-        let acquired = self.acquire(&leader, deadline);
+        let acquired = self.acquire(&leader, Need::Writes, requester, deadline);
         let mut connection = match requester.while_present(acquired).await {
             Ok(connection) => connection,
             Err(error @ MetadataError::Abandoned) => return Attempt::Failed(error),
@@ -514,7 +544,7 @@ impl Shared {
     }
 
     /// Finds out what became of a commit, over another connection.
-    async fn settle(&self, op: Option<OpId>) -> Result<(), MetadataError> {
+    async fn settle(&self, op: Option<OpId>, requester: Requester) -> Result<(), MetadataError> {
         let Some(op) = op else {
             return Err(MetadataError::Unavailable(
                 "the reply to a COMMIT was lost: it may have succeeded, and is safe to repeat"
@@ -524,7 +554,8 @@ impl Shared {
         tracing::warn!(?op, "the outcome of a COMMIT is unknown: resolving it");
         let deadline = Instant::now() + RESOLVE_DEADLINE;
         while Instant::now() < deadline {
-            let (mut resolving, mut answer) = Pending::new(outcomes::Resolve { op }, None);
+            let (resolving, mut answer) = Pending::new(outcomes::Resolve { op }, None);
+            let mut resolving = resolving.requested_by(requester.clone());
             if matches!(self.attempt(&mut resolving, deadline).await, Attempt::Done) {
                 resolving.committed();
             }

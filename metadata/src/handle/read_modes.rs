@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use super::{Metadata, Result};
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::postgres::{LocalReads, Replica, Tries};
+use crate::engine::requester::Requester;
 use crate::engine::{Engine, Extent, Reader};
 use crate::error::MetadataError;
 use crate::queries::buckets;
@@ -115,7 +116,7 @@ impl Metadata {
     pub(super) fn query_source(&self) -> QuerySource<'_> {
         match &self.replica {
             Some(replica) => QuerySource::Replica(replica),
-            None => QuerySource::Leader(&self.inner.engine),
+            None => QuerySource::Leader(&self.inner.engine, &self.requester),
         }
     }
 
@@ -130,28 +131,28 @@ impl Metadata {
 /// Where a handle sends its queries. The methods are those of [`Engine`].
 #[derive(Clone, Copy)]
 pub(super) enum QuerySource<'a> {
-    Leader(&'a Engine),
+    Leader(&'a Engine, &'a Requester),
     Replica(&'a Arc<Replica>),
 }
 
 impl<'a> QuerySource<'a> {
     pub(super) fn reader(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
-            Self::Leader(engine) => engine.reader(extent),
+            Self::Leader(engine, requester) => engine.reader(extent, requester),
             Self::Replica(replica) => replica.reader(),
         }
     }
 
     pub(super) fn snapshot(self, extent: Extent) -> BoxFuture<'a, Result<Reader>> {
         match self {
-            Self::Leader(engine) => engine.snapshot(extent),
+            Self::Leader(engine, requester) => engine.snapshot(extent, requester),
             Self::Replica(replica) => replica.snapshot(),
         }
     }
 
     pub(super) async fn asks_again(self, error: &MetadataError, tries: &mut Tries) -> bool {
         match self {
-            Self::Leader(engine) => engine.asks_again(error, tries).await,
+            Self::Leader(engine, _) => engine.asks_again(error, tries).await,
             Self::Replica(_) => false,
         }
     }

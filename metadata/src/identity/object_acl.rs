@@ -20,6 +20,10 @@ use crate::tables::versions::set_attributes;
 impl Apply for SetObjectAcl {
     type Outcome = ();
 
+    fn locked_keys(&self) -> Vec<&[u8]> {
+        vec![&self.key]
+    }
+
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let absent = || match self.version {
             VersionSelector::Current => MetadataError::NoSuchKey,

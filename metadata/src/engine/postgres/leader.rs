@@ -15,8 +15,10 @@ use tokio_util::sync::CancellationToken;
 use super::hosts::PATIENCE;
 use super::late;
 use super::pool::{Pool, Pooled};
+use super::queues::ClientQueue;
 use super::standby_rule::StandbyRule;
 use crate::config::Failover;
+use crate::engine::requester::Requester;
 use crate::error::MetadataError;
 use crate::sql::{Tx, prepared};
 
@@ -46,6 +48,8 @@ pub(crate) struct Leader {
     /// The lock that all its connections share.
     marker: i64,
     pool: Arc<Pool>,
+    reads: Arc<ClientQueue>,
+    writes: Arc<ClientQueue>,
     standby_rule: Option<StandbyRule>,
     /// Another one leads: whatever is under way here is given up.
     over: CancellationToken,
@@ -176,6 +180,13 @@ impl Leader {
         };
         let setting = tx.commit_showing_standbys().await?;
         Ok(setting.and_then(|setting| rule.violation(&setting)))
+    }
+
+    const fn queue(&self, need: Need) -> &Arc<ClientQueue> {
+        match need {
+            Need::Reads => &self.reads,
+            Need::Writes => &self.writes,
+        }
     }
 
     pub(super) const fn has_standby_rule(&self) -> bool {
@@ -325,11 +336,17 @@ impl Seen {
     pub(super) async fn connection(
         &self,
         leader: &Leader,
+        need: Need,
+        requester: &Requester,
         deadline: Instant,
     ) -> Result<Pooled, MetadataError> {
         let mut view = self.view.subscribe();
         let trusted_idle = view.borrow().trusted_idle();
-        let connection = leader.pool.acquire(trusted_idle);
+        let connection = async {
+            let place = leader.queue(need).enter(requester).await;
+            let connection = leader.pool.acquire(trusted_idle).await;
+            connection.map(|it| it.holding(place))
+        };
         let acquired = leader.during(deadline, async {
             tokio::select! {
                 biased;
@@ -438,6 +455,8 @@ impl Seen {
         let leader = Leader {
             marker,
             pool: self.pool(options, marker, &over),
+            reads: ClientQueue::new(self.max_connections),
+            writes: ClientQueue::new(self.max_connections),
             standby_rule,
             over,
         };

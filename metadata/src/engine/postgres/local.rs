@@ -18,6 +18,7 @@ use super::Shared;
 use super::hosts::PATIENCE;
 use super::progress::Progress;
 use super::replica::{Replica, ReplicaState};
+use crate::engine::requester::Requester;
 use crate::read_mode::{self, ReadMode};
 use crate::session::{LogPosition, SessionToken};
 
@@ -147,7 +148,9 @@ impl LocalReads {
     async fn sample_leader(&self) {
         loop {
             let asked = Instant::now();
-            if let Ok(Ok(position)) = timeout(PATIENCE, self.shared.position()).await {
+            if let Ok(Ok(position)) =
+                timeout(PATIENCE, self.shared.position(&Requester::Process)).await
+            {
                 let samples = &mut self.known().samples;
                 if samples.len() == MAX_SAMPLES {
                     samples.pop_front();

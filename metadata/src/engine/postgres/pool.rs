@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::BEGIN_SNAPSHOT;
 use super::hosts::PATIENCE;
 use super::loans::{self, Backend, Loans, Orphan};
+use super::queues::QueuePlace;
 use crate::engine::DEADLINE;
 
 /// Checks and prepares a new connection. After an error another one is opened.
@@ -73,6 +74,7 @@ struct Ticket {
     /// What the connection leaves behind if it is silent. `None` once it was returned.
     orphan: Option<Orphan>,
     _slot: OwnedSemaphorePermit,
+    _place: Option<QueuePlace>,
 }
 
 impl Pool {
@@ -149,6 +151,7 @@ impl Pool {
             silent,
             orphan: Some(open.orphan()),
             _slot: slot,
+            _place: None,
         };
         Pooled {
             borrowed: Some((open, ticket)),
@@ -260,6 +263,14 @@ impl Pooled {
     /// Cancelled when the connection is found silent. Its statement will then never return.
     pub(super) fn silent(&self) -> CancellationToken {
         self.ticket().silent.clone()
+    }
+
+    /// Keeps a client's place until the connection is free again, which may be after the client has left.
+    pub(super) fn holding(mut self, place: Option<QueuePlace>) -> Self {
+        if let Some((_, ticket)) = &mut self.borrowed {
+            ticket._place = place;
+        }
+        self
     }
 
     /// For a borrower that pauses between statements, which would look like a silent connection.

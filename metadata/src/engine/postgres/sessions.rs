@@ -10,19 +10,23 @@ use super::hosts::PATIENCE;
 use super::progress::{Progress, committing};
 use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
+use crate::engine::requester::Requester;
 use crate::error::MetadataError;
 use crate::session::{LogPosition, SessionToken};
 
 impl PostgresEngine {
     /// A position that includes all that the leader has shown so far, if it says so in time.
     pub(crate) async fn position(&self) -> Option<LogPosition> {
-        timeout(PATIENCE, self.shared.position()).await.ok()?.ok()
+        timeout(PATIENCE, self.shared.position(&Requester::Clients))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Waits until the leader shows all that a session has seen.
     pub(crate) async fn catch_up(&self, token: SessionToken) -> Result<(), MetadataError> {
         if let Some(seen) = token.position {
-            let leader = self.shared.position().await?;
+            let leader = self.shared.position(&Requester::Clients).await?;
             if seen.system == leader.system && seen.timeline > leader.timeline {
                 let why = "the session has seen a newer PostgreSQL leader than this process has";
                 return Err(MetadataError::Unavailable(why.to_owned()));
@@ -49,21 +53,27 @@ impl PostgresEngine {
 }
 
 impl Shared {
-    pub(super) async fn position(&self) -> Result<LogPosition, MetadataError> {
-        let progress = self.ask(|connection| Box::pin(Progress::of(connection)));
+    pub(super) async fn position(
+        &self,
+        requester: &Requester,
+    ) -> Result<LogPosition, MetadataError> {
+        let progress = self.ask(requester, |connection| Box::pin(Progress::of(connection)));
         Ok(progress.await?.position)
     }
 
     async fn committing(&self) -> Result<Vec<u32>, MetadataError> {
-        self.ask(|connection| Box::pin(committing(connection)))
-            .await
+        self.ask(&Requester::Clients, |connection| {
+            Box::pin(committing(connection))
+        })
+        .await
     }
 
     async fn ask<T>(
         &self,
+        requester: &Requester,
         query: fn(&mut PgConnection) -> BoxFuture<'_, Result<T, sqlx::Error>>,
     ) -> Result<T, MetadataError> {
-        let (leader, mut connection) = self.connection().await?;
+        let (leader, mut connection) = self.connection(requester).await?;
         let (silent, deadline) = (connection.silent(), Instant::now() + DEADLINE);
         let answer = leader
             .during_loan(&silent, deadline, query(&mut connection))

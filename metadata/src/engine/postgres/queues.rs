@@ -1,0 +1,170 @@
+//! The queues in which clients wait for a connection to the leader: one for queries, one for commands.
+//!
+//! Each lets three quarters of the pool's size through. So writes that wait for locks leave connections to reads, and the
+//! process's own work, which passes both queues, never waits behind more than half a pool of clients.
+//!
+//! A long queue serves only clients that are about to give up. So each queue estimates its wait, and the gateway refuses
+//! new requests while that is too long. A request that was admitted is never refused here: its bytes may be written already.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::engine::requester::Requester;
+
+pub(super) struct ClientQueue {
+    slots: Arc<Semaphore>,
+    backlog: Mutex<Backlog>,
+}
+
+struct Backlog {
+    slots: u32,
+    waiting: u32,
+    /// How long the latest users held their slots.
+    holds: VecDeque<Duration>,
+    last_refusal: Option<Instant>,
+}
+
+/// A place in the queue, and then a slot, until it is dropped.
+pub(super) struct QueuePlace {
+    queue: Arc<ClientQueue>,
+    slot: Option<(OwnedSemaphorePermit, Instant)>,
+}
+
+impl ClientQueue {
+    pub(super) fn new(pool_size: u32) -> Arc<Self> {
+        let slots = pool_size - pool_size / 4;
+        Arc::new(Self {
+            slots: Arc::new(Semaphore::new(slots as usize)),
+            backlog: Mutex::new(Backlog::new(slots)),
+        })
+    }
+
+    /// Waits for a slot. The process's own work needs none.
+    pub(super) async fn enter(self: &Arc<Self>, requester: &Requester) -> Option<QueuePlace> {
+        let _queued = match requester {
+            Requester::Process => return None,
+            Requester::Clients => None,
+            Requester::Request(request) => request.queued.acquire().await.ok(),
+        };
+        self.backlog().waiting += 1;
+        let mut place = QueuePlace {
+            queue: Arc::clone(self),
+            slot: None,
+        };
+        let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
+        self.backlog().waiting -= 1;
+        place.slot = Some((slot, Instant::now()));
+        Some(place)
+    }
+
+    /// Whether a new request would get a slot soon enough.
+    pub(super) fn admits(&self) -> bool {
+        self.backlog().admits(Instant::now())
+    }
+
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for QueuePlace {
+    fn drop(&mut self) {
+        let mut backlog = self.queue.backlog();
+        match &self.slot {
+            Some((_, since)) => backlog.record(since.elapsed()),
+            None => backlog.waiting -= 1,
+        }
+    }
+}
+
+impl Backlog {
+    fn new(slots: u32) -> Self {
+        let holds = vec![Duration::ZERO; HOLDS_PER_SLOT * slots as usize].into();
+        Self {
+            slots,
+            waiting: 0,
+            holds,
+            last_refusal: None,
+        }
+    }
+
+    fn record(&mut self, hold: Duration) {
+        self.holds.pop_front();
+        self.holds.push_back(hold);
+    }
+
+    fn admits(&mut self, now: Instant) -> bool {
+        let is_overloaded = self
+            .last_refusal
+            .is_some_and(|at| now - at < OVERLOAD_MEMORY);
+        let (always_admitted, max_wait) = match is_overloaded {
+            true => (self.slots, MAX_WAIT_IN_OVERLOAD),
+            false => (self.slots.max(SHORT_QUEUE), MAX_WAIT),
+        };
+        let admits = self.waiting <= always_admitted || !self.would_wait(max_wait);
+        if !admits {
+            self.last_refusal = Some(now);
+        }
+        admits
+    }
+
+    /// Whether the queue takes longer than `limit` at the median hold. The mean would take one stall for an overload.
+    fn would_wait(&self, limit: Duration) -> bool {
+        let max_hold = limit * self.slots / self.waiting;
+        2 * self.holds.iter().filter(|hold| **hold > max_hold).count() > self.holds.len()
+    }
+}
+
+/// A stall lengthens one hold of each slot, so it takes three in a row to move the median.
+const HOLDS_PER_SLOT: usize = 5;
+
+/// A burst may queue for this long, and a few parallel clients for any time.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+const SHORT_QUEUE: u32 = 16;
+
+/// While requests are being refused, a longer queue would add delay and no throughput.
+const MAX_WAIT_IN_OVERLOAD: Duration = Duration::from_millis(750);
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn clients_get_a_share_and_the_process_passes() {
+        let queue = ClientQueue::new(4);
+        let enter = |requester: Requester| queue.enter(&requester).now_or_never();
+        let places = [(); 3].map(|()| enter(Requester::Clients).unwrap());
+        assert!(enter(Requester::Clients).is_none());
+        assert!(enter(Requester::Process).is_some());
+        assert_eq!(queue.backlog().waiting, 0);
+        drop(places);
+        assert!(enter(Requester::Clients).is_some());
+    }
+
+    #[test]
+    fn two_stalls_are_no_overload() {
+        let mut backlog = Backlog::new(3);
+        (0..6).for_each(|_| backlog.record(Duration::from_secs(20)));
+        backlog.waiting = 1000;
+        assert!(backlog.admits(Instant::now()));
+    }
+
+    #[test]
+    fn an_overload_shortens_the_queue_until_it_is_over() {
+        let (mut backlog, now) = (Backlog::new(3), Instant::now());
+        (0..8).for_each(|_| backlog.record(Duration::from_millis(250)));
+        for (waiting, admits) in [(24, true), (25, false), (10, false), (9, true)] {
+            backlog.waiting = waiting;
+            assert_eq!(backlog.admits(now), admits, "{waiting}");
+        }
+        backlog.waiting = 24;
+        assert!(backlog.admits(now + OVERLOAD_MEMORY));
+    }
+}
