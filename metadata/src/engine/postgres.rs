@@ -40,7 +40,7 @@ use uuid::Uuid;
 
 use self::hosts::NoLeader;
 use self::key_queues::KeyQueues;
-use self::leader::{Lapse, Need, Seen};
+use self::leader::{Lapse, Seen};
 use self::notices::hearing;
 use self::settings::Look;
 use self::watch::{Ask, Watch};
@@ -59,6 +59,7 @@ use crate::sql::{Connection, Tx};
 
 pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
+pub(crate) use self::leader::Need;
 pub(crate) use self::local::LocalReads;
 pub(crate) use self::pool::Pooled;
 pub(crate) use self::replica::Replica;
@@ -186,6 +187,11 @@ impl PostgresEngine {
     /// See [`crate::Metadata::database_warnings`].
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.shared.seen.warnings()
+    }
+
+    /// See [`crate::Metadata::admits_read`].
+    pub(crate) fn admits(&self, need: Need) -> bool {
+        self.shared.seen.admits(need)
     }
 
     /// See [`crate::Metadata::probe_database`].

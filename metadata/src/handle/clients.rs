@@ -3,6 +3,8 @@
 use tokio_util::sync::CancellationToken;
 
 use super::Metadata;
+use crate::engine::Engine;
+use crate::engine::postgres::Need;
 use crate::engine::requester::Requester;
 
 impl Metadata {
@@ -23,6 +25,26 @@ impl Metadata {
         Self {
             requester: self.requester.for_request(left),
             ..self.clone()
+        }
+    }
+
+    /// False while clients' queries wait too long for PostgreSQL. A new request should then be refused before it does any work.
+    #[must_use]
+    pub fn admits_read(&self) -> bool {
+        self.admits(Need::Reads)
+    }
+
+    /// The same for a request that also sends commands.
+    #[must_use]
+    pub fn admits_write(&self) -> bool {
+        self.admits(Need::Writes) && self.admits(Need::Reads)
+    }
+
+    fn admits(&self, need: Need) -> bool {
+        match &self.inner.engine {
+            // Its queue is bounded, and its commit groups grow with the load.
+            Engine::Sqlite(_) => true,
+            Engine::Postgres(engine) => engine.admits(need),
         }
     }
 }

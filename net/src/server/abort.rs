@@ -11,6 +11,8 @@ pub enum AbortReason {
     TooManyWrites,
     /// The request waited too long for memory.
     Memory,
+    /// The request would wait too long for the database.
+    DatabaseBusy,
     /// A rate limit that the operator set.
     RateLimit,
     /// Something that the service depends on is unavailable.
@@ -42,6 +44,7 @@ impl AbortReason {
             Self::TooManyRequests => "too_many_requests",
             Self::TooManyWrites => "too_many_writes",
             Self::Memory => "memory",
+            Self::DatabaseBusy => "database_busy",
             Self::RateLimit => "rate_limit",
             Self::Unavailable => "unavailable",
             Self::BadHead => "bad_head",

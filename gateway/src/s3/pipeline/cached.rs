@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
+use holdfast_net::server::AbortReason;
 use http::Response;
 use http::request::Parts;
 use http_body::Body;
@@ -89,6 +90,7 @@ impl Pipeline {
         plan: &mut ReadPlan,
     ) -> Result<Response<ResponseBody>, S3Error> {
         let kind = route.as_ref().ok().map(|route| route.kind);
+        self.check_database_load(head, kind)?;
         let Some(attempt) = kind.and_then(|kind| self.attempt(kind, body.size_hint().upper()))
         else {
             return self.answer(head, addressing, route, body, id, plan).await;
@@ -120,6 +122,27 @@ impl Pipeline {
             }
             (error, _) => Err(metadata_failure(error)),
         }
+    }
+
+    /// Refuses a request before it costs the overloaded database a query, or the drives a write.
+    fn check_database_load(
+        &self,
+        head: &Parts,
+        kind: Option<OperationKind>,
+    ) -> Result<(), S3Error> {
+        let is_read = head.method.is_safe() || kind == Some(OperationKind::GetObjects);
+        let is_admitted = self.local_store.as_ref().is_none_or(|store| match is_read {
+            true => store.leader().admits_read(),
+            false => store.leader().admits_write(),
+        });
+        if is_admitted {
+            return Ok(());
+        }
+        Err(S3Error::slow_down(
+            AbortReason::DatabaseBusy,
+            "the metadata database is overloaded",
+            1,
+        ))
     }
 
     /// `None` if the request must load a fresh context.

@@ -57,7 +57,7 @@ pub(crate) struct Leader {
 
 /// What a request needs the leader for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Reads,
     Writes,
 }
@@ -291,6 +291,14 @@ impl Seen {
         match self.advise(need) {
             Advice::Go(_) | Advice::Wait(_) => Ok(()),
             Advice::Refuse(why) => Err(why),
+        }
+    }
+
+    /// See [`ClientQueue::admits`]. Without a leader, requests wait for one instead.
+    pub(super) fn admits(&self, need: Need) -> bool {
+        match self.advise(need) {
+            Advice::Go(leader) => leader.queue(need).admits(),
+            Advice::Wait(_) | Advice::Refuse(_) => true,
         }
     }
 
