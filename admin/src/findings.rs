@@ -101,6 +101,7 @@ pub enum Code {
     DatabaseServerOffline,
     DatabaseStandbyBehind,
     DatabaseSettings,
+    DatabaseSlow,
     DatabaseInOneRegion,
     MetadataUnavailable,
     MetadataReadOnly,

@@ -410,6 +410,7 @@ mod tests {
                 reaches: Vec::new(),
                 audit_failure: None,
                 kms_failure: None,
+                slow_database: None,
                 storage: Default::default(),
                 master_keys: None,
             },

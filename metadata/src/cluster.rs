@@ -62,6 +62,18 @@ pub struct ClusterProcess {
     /// Empty before 0.12.0.
     #[serde(default)]
     pub storage: StorageReport,
+    /// Set while its commits are slow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_database: Option<SlowDatabase>,
+}
+
+/// A PostgreSQL leader whose commits keep taking long, as one process sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowDatabase {
+    /// Its host and port.
+    pub server: String,
+    /// The median of recent commits.
+    pub commit_ms: u64,
 }
 
 /// Problems with drives and nodes, as one process sees them.

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use holdfast_types::{BlobLocation, Clock, Region};
 
 use crate::clock_guard::ClockGuard;
+use crate::cluster::SlowDatabase;
 use crate::commands::Apply;
 use crate::commands::leases::LeaseTerm;
 use crate::config::MetadataConfig;
@@ -208,6 +209,15 @@ impl Metadata {
     /// Why it does not, in words for an operator.
     pub fn writable(&self) -> Result<(), String> {
         self.inner.engine.writable()
+    }
+
+    /// PostgreSQL's leader, if most recent commits of this process were slow.
+    #[must_use]
+    pub fn slow_database(&self) -> Option<SlowDatabase> {
+        match &self.inner.engine {
+            Engine::Sqlite(_) => None,
+            Engine::Postgres(engine) => engine.slow_database(),
+        }
     }
 
     /// Settings of PostgreSQL that an operator should correct, although writes continue.

@@ -171,6 +171,7 @@ impl Joined {
             reaches: Vec::new(),
             audit_failure: None,
             kms_failure: None,
+            slow_database: None,
             storage: StorageReport::default(),
             master_keys: None,
         };
@@ -325,6 +326,7 @@ impl Presence {
         for row in &mut self.rows {
             row.storage.cut_off_from.clone_from(&cut_off_from);
             row.reaches.clone_from(&reaches);
+            row.slow_database = self.metadata.slow_database();
             row.master_keys = Some(self.master_keys.names());
             if let Some((audit, kms, blobs)) = self.reported.get() {
                 row.storage.slow_drives_ms = blobs.slow_drives();

@@ -8,7 +8,7 @@ use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
-use holdfast_metadata::cluster::{AuditFailure, SeenProcess};
+use holdfast_metadata::cluster::{AuditFailure, SeenProcess, SlowDatabase};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
@@ -53,6 +53,8 @@ pub(crate) struct Facts {
     pub(crate) audit_failure: Option<AuditFailure>,
     /// Likewise.
     pub(crate) kms_failure: Option<String>,
+    /// Likewise.
+    pub(crate) slow_database: Option<SlowDatabase>,
     /// Why the metadata refuses reads.
     pub(crate) read_error: Option<String>,
     /// Why the metadata refuses writes.
@@ -180,6 +182,7 @@ impl Observer<'_> {
             missing_keys: self.master_keys.missing(),
             audit_failure: self.audit.failure(),
             kms_failure: self.kms_failure.cause(),
+            slow_database: metadata.slow_database(),
             read_error: metadata.healthy().err(),
             write_error: metadata.writable().err(),
             database,

@@ -1,11 +1,11 @@
-//! Findings about the outside services of a process: its audit log and its key service.
+//! Findings about the outside services of a process: its audit log, its key service and the speed of its database.
 
 use std::collections::BTreeMap;
 
 use holdfast_metadata::cluster::{AuditFailure, ClusterProcess};
 
 use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Subject};
+use super::{Code, Facts, Finding, Subject, listed};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let audit = failures(facts, facts.audit_failure.as_ref(), |it| {
@@ -26,7 +26,36 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             ..Subject::default()
         })
     };
-    audit.chain(kms).map(about_process).collect()
+    audit
+        .chain(kms)
+        .map(about_process)
+        .chain(slow_database(facts))
+        .collect()
+}
+
+/// One finding for all processes, because they usually share the cause.
+fn slow_database(facts: &Facts) -> Option<Finding> {
+    let reports = failures(facts, facts.slow_database.as_ref(), |it| {
+        it.slow_database.as_ref()
+    });
+    let worst = reports.values().max_by_key(|it| it.commit_ms)?;
+    let processes = Vec::from_iter(reports.keys().map(|it| it.unwrap_or("this process")));
+    let finding = Finding::new(
+        Warning,
+        Code::DatabaseSlow,
+        format!(
+            "database server {} is slow: a commit takes {} ms for {}",
+            worst.server,
+            worst.commit_ms,
+            listed(&processes)
+        ),
+        "Writes are slow, and get SlowDown under load.",
+        "Check the disk and the load of that server and of its synchronous standbys, and the network to them.",
+    );
+    Some(finding.about(Subject {
+        server: Some(worst.server.clone()),
+        ..Subject::default()
+    }))
 }
 
 /// One for each process. This process's own failure counts only until a heartbeat has reported one.

@@ -88,6 +88,7 @@ fn serve() -> Facts {
         write_error: None,
         database: None,
         database_warnings: Vec::new(),
+        slow_database: None,
         journal: None,
         clock: ClockStatus {
             doubt: None,
@@ -168,6 +169,7 @@ impl Facts {
             storage: Default::default(),
             audit_failure: None,
             kms_failure: None,
+            slow_database: None,
             master_keys: None,
         };
         self.rows().processes.push(SeenProcess {

@@ -7,6 +7,7 @@
 //! a standby's word, is resolved by inserting the same attempt as aborted: the row that is there first
 //! says what happened.
 
+mod commit_times;
 mod hosts;
 mod imported;
 mod key_queues;
@@ -48,6 +49,7 @@ use super::job::{Job, Pending};
 use super::requester::Requester;
 use super::sole_server::{self, Sharing, SoleServer};
 use super::{Bounds, DEADLINE, Reader, Snapshot, Surroundings};
+use crate::cluster::SlowDatabase;
 use crate::command::Resolved;
 use crate::commands::outcomes;
 use crate::config::MetadataConfig;
@@ -192,6 +194,11 @@ impl PostgresEngine {
     /// See [`crate::Metadata::admits_read`].
     pub(crate) fn admits(&self, need: Need) -> bool {
         self.shared.seen.admits(need)
+    }
+
+    /// See [`crate::Metadata::slow_database`].
+    pub(crate) fn slow_database(&self) -> Option<SlowDatabase> {
+        self.shared.seen.slow_database()
     }
 
     /// See [`crate::Metadata::probe_database`].
@@ -500,7 +507,11 @@ impl Shared {
     ) -> Ended {
         let began = Instant::now();
         let committing = hearing(leader.commit(tx));
-        let (attempt, reusable) = match leader.during_loan(silent, deadline, committing).await {
+        let committed = leader.during_loan(silent, deadline, committing).await;
+        if matches!(committed, Ok((Ok(_), _))) {
+            leader.commit_times().record(began, Instant::now());
+        }
+        let (attempt, reusable) = match committed {
             Ok((Ok(_), Some(_))) if mutant::active(Mutant::TrustCommit) => (Attempt::Done, true),
             Ok((Ok(Some(violation)), None)) => {
                 tracing::error!("not acknowledging a commit: {violation}");

@@ -1,8 +1,8 @@
 //! The tables of cases. They are not formatted, to keep each case on a few lines.
 
 use holdfast_metadata::clock_guard::ClockDoubt;
-use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
+use holdfast_metadata::cluster::{AuditFailure, SlowDatabase};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
 use holdfast_metadata::snapshots::History;
 use holdfast_types::{Drive, DriveState};
@@ -168,6 +168,8 @@ fn processes_and_database_servers() {
          &["critical metadata-read-only"], &[]),
         ("refused", |it| it.read_error = Some("older timeline".to_owned()), &["critical metadata-unavailable"], &[]),
         ("slow", |it| it.records = Err("timeout".to_owned()), &["warning status-incomplete"], &[]),
+        ("slow database", |it| it.slow_database = Some(SlowDatabase { server: "db:5432".to_owned(), commit_ms: 300 }),
+         &["warning database-slow"], &["db:5432 is slow: a commit takes 300 ms"]),
         ("settings", |it| it.database_warnings.push("x".to_owned()), &["warning database-settings"], &[]),
         ("certificates", |it| it.certificates = vec![(None, 20 * 86_400), (Some("n1".to_owned()), 3600)],
          &["critical certificate-expiring", "warning certificate-expiring"], &["of node n1 expires in 1 h"]),

@@ -1,7 +1,7 @@
 //! What requests know of the leader, and how they get a connection to it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::Region;
@@ -12,14 +12,17 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
 use super::hosts::PATIENCE;
 use super::late;
 use super::pool::{Pool, Pooled};
 use super::queues::ClientQueue;
 use super::standby_rule::StandbyRule;
+use crate::cluster::SlowDatabase;
 use crate::config::Failover;
 use crate::engine::requester::Requester;
 use crate::error::MetadataError;
+use crate::servers::address_of;
 use crate::sql::{Tx, prepared};
 
 /// Connections that were idle for longer are asked whether they still live before they are used.
@@ -47,6 +50,8 @@ const STALLED: &str = "no synchronous standby of PostgreSQL confirms commits";
 pub(crate) struct Leader {
     /// The lock that all its connections share.
     marker: i64,
+    address: String,
+    commit_times: Mutex<CommitTimes>,
     pool: Arc<Pool>,
     reads: Arc<ClientQueue>,
     writes: Arc<ClientQueue>,
@@ -182,6 +187,12 @@ impl Leader {
         Ok(setting.and_then(|setting| rule.violation(&setting)))
     }
 
+    pub(super) fn commit_times(&self) -> MutexGuard<'_, CommitTimes> {
+        self.commit_times
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     const fn queue(&self, need: Need) -> &Arc<ClientQueue> {
         match need {
             Need::Reads => &self.reads,
@@ -300,6 +311,17 @@ impl Seen {
             Advice::Go(leader) => leader.queue(need).admits(),
             Advice::Wait(_) | Advice::Refuse(_) => true,
         }
+    }
+
+    pub(super) fn slow_database(&self) -> Option<SlowDatabase> {
+        let Advice::Go(leader) = self.advise(Need::Writes) else {
+            return None;
+        };
+        let median = leader.commit_times().slow_median()?;
+        Some(SlowDatabase {
+            server: leader.address.clone(),
+            commit_ms: median.as_millis() as u64,
+        })
     }
 
     /// Fails if the watch reaches the leader and requests do not.
@@ -462,6 +484,11 @@ impl Seen {
         let over = CancellationToken::new();
         let leader = Leader {
             marker,
+            address: address_of(options),
+            commit_times: Mutex::new(CommitTimes::new(match standby_rule {
+                Some(_) => SLOW_COMMIT_IN_REGIONS,
+                None => SLOW_COMMIT,
+            })),
             pool: self.pool(options, marker, &over),
             reads: ClientQueue::new(self.max_connections),
             writes: ClientQueue::new(self.max_connections),
