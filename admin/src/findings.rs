@@ -10,6 +10,7 @@ mod facts;
 mod history;
 mod links;
 mod maintenance;
+mod old_copies;
 mod processes;
 mod redundancy;
 mod regions;
@@ -233,6 +234,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     let has_database = Verdict::of(&findings) != Verdict::Critical;
     findings.extend(regions::findings(facts));
     findings.extend(storage::findings(facts));
+    old_copies::amend_advice(facts, &mut findings);
     findings.extend(slow_drives::findings(facts));
     findings.extend(redundancy::findings(facts, has_database));
     if has_database {

@@ -84,6 +84,9 @@ pub struct StatusView {
     pub debts: u64,
     /// Blobs that were removed and whose bytes are still on the drives.
     pub garbage: CountView,
+    /// Old fragments of moved or re-encoded objects that wait to be deleted; `null` from an older server.
+    #[serde(default)]
+    pub old_copies: Option<CountView>,
     /// The versions that only snapshots, history windows and forks hold; `null` if no bucket has history.
     #[serde(default)]
     pub history: Option<CountView>,
@@ -281,6 +284,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
     let last_backup = facts.records.iter().flat_map(|it| &it.last_backup).next();
     let lost_versions = admin.metadata.count_lost_versions().await?;
     let online = drives.iter().filter(|it| it.state == DriveState::Online);
+    let old_copies = facts.old_copies();
     let mut status = StatusView {
         drive_count: Some(DriveCount {
             total: drives.len() as u64,
@@ -325,6 +329,10 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         blobs_with_debts: totals.blobs_at_risk,
         debts: totals.debts,
         garbage: totals.garbage.into(),
+        old_copies: Some(CountView {
+            count: old_copies.fragments,
+            bytes: old_copies.bytes,
+        }),
         history: facts
             .background
             .as_ref()
@@ -337,6 +345,10 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
         clock: Some(admin.metadata.clock_status().into()),
         workers: admin.upkeep.workers(),
     };
+    if old_copies.is_partial {
+        let field = "old_copies".to_owned();
+        status.inexact.insert(field, Inexact::AtLeast);
+    }
     if call.params.brief.is_some() {
         status.drives.clear();
         status.nodes.clear();

@@ -125,6 +125,17 @@ impl StrayPage {
     };
 }
 
+/// Strays that a placement named until they were moved, re-encoded or dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct OldCopies {
+    /// How many.
+    pub fragments: u64,
+    /// Their bytes on the drives.
+    pub bytes: u64,
+    /// Whether counting stopped at a limit.
+    pub is_partial: bool,
+}
+
 /// Whether a stray may be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StrayVerdict {

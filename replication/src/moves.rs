@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::chunks::{Chunks, Targets, chunk_bytes, is_large_cluster};
 pub(crate) use self::selection::Selection;
-pub(crate) use self::write::read_back_result;
+pub(crate) use self::write::{check_new, read_back_result};
 
 /// The lease of the workers that move fragments: repair, drain, rebalance and spread. A late delete could hit what
 /// another process has just put there, so only the holder deletes, and drives remember the generation under which

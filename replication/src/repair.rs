@@ -6,6 +6,7 @@
 //! at any point the same debts are found, and what was written is settled, found intact, or a recorded stray.
 
 mod count;
+mod pressure;
 mod replacements;
 mod status;
 mod strays;
@@ -24,12 +25,14 @@ use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::{Clock, Drive, DriveId, DriveState, FragmentIndex, FragmentStore};
 
 use self::count::Count;
+use self::pressure::SpacePressure;
 use self::strays::{StrayPass, StrayStep};
 use crate::crew::{Crew, PAGES_PER_STEP};
 use crate::marks::Marks;
 use crate::moves::{
     Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes, is_large_cluster,
 };
+use crate::sweep::{Cutoff, Haste};
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
 pub use self::status::{Owed, RepairHandle, RepairStatus};
@@ -51,6 +54,7 @@ pub struct Repairer {
     /// Until the next round.
     pause: Duration,
     marks: Option<Marks>,
+    pressure: Option<SpacePressure>,
 }
 
 /// A round that is under way.
@@ -131,6 +135,7 @@ impl Repairer {
             chunks: Chunks::default(),
             pause: PAUSE,
             marks: None,
+            pressure: None,
         };
         (repairer, handle)
     }
@@ -140,6 +145,19 @@ impl Repairer {
     pub fn with_marks(mut self, marks: Option<Marks>) -> Self {
         self.marks = marks;
         self
+    }
+
+    /// Has it delete old copies before their grace period ends on drives that are low on space.
+    #[must_use]
+    pub fn with_haste(mut self, haste: Haste) -> Self {
+        self.pressure = Some(SpacePressure::new(haste));
+        self
+    }
+
+    fn check_space(&mut self) {
+        if let Some(pressure) = &mut self.pressure {
+            pressure.check(&self.crew.mover);
+        }
     }
 
     fn states_now(&self) -> HashMap<DriveId, DriveState> {
@@ -186,15 +204,20 @@ impl Repairer {
         }
     }
 
-    async fn step_strays(&mut self, budget_bytes: u64) -> Result<(), WorkError> {
+    async fn step_strays(&mut self, has_repairs: bool) -> Result<(), WorkError> {
         // An error ends the pass, so that it can't hold up the repairs.
         let Some(mut pass) = self.strays.take() else {
             return Ok(());
         };
+        let cutoff = match (&self.pressure, pass.next_drive()) {
+            (Some(pressure), Some(drive)) => pressure.cutoff(&self.crew.mover, drive).await?,
+            _ => Cutoff::after_grace(),
+        };
         let step = StrayStep {
+            cutoff,
             mover: &self.crew.mover,
             marks: self.marks.as_ref(),
-            budget_bytes,
+            has_repairs,
         };
         if pass.step(&step).await? {
             self.next_strays = Instant::now() + pass.pause();
@@ -306,11 +329,7 @@ impl Repairer {
         let began = Instant::now();
         self.step_count().await?;
         let has_repairs = !round.selection.is_at_end() || !self.crew.is_idle();
-        let budget_bytes = match has_repairs {
-            true => READ_BACK_BESIDE_REPAIRS_BYTES,
-            false => READ_BACK_BYTES,
-        };
-        self.step_strays(budget_bytes).await?;
+        self.step_strays(has_repairs).await?;
         if has_repairs {
             if Instant::now() >= round.restart {
                 self.handle
@@ -390,6 +409,7 @@ impl Worker for Repairer {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         self.notice_drives();
+        self.check_space();
         let Some(mut round) = self.round.take() else {
             self.begin_count();
             self.step_count().await?;
@@ -414,7 +434,10 @@ impl Worker for Repairer {
     async fn wait(&mut self) {
         let until = tokio::time::Instant::now() + self.pause;
         while tokio::time::Instant::now() < until {
-            tokio::time::sleep(LOOK_EVERY).await;
+            for _ in 0..SPACE_CHECKS_PER_LOOK {
+                tokio::time::sleep(LOOK_EVERY / SPACE_CHECKS_PER_LOOK).await;
+                self.check_space();
+            }
             if can_be_read(&self.states_now()) != can_be_read(&self.states) {
                 return;
             }
@@ -455,9 +478,6 @@ impl fmt::Debug for Repairer {
 const NAME: &str = "repair";
 /// How long a new urgent debt waits behind a backlog that is being repaired.
 const RESTART_AFTER: Duration = Duration::from_secs(10);
-/// What one step reads back before it deletes strays: a few seconds of one disk, and far less while repairs wait.
-const READ_BACK_BYTES: u64 = 512 << 20;
-const READ_BACK_BESIDE_REPAIRS_BYTES: u64 = 8 << 20;
 /// Beside busy clients rebuilds also rest within a task, because the rest between two does nothing for their latency.
 /// Four large blobs are rebuilt at once, so each rests twice four times as long as it works.
 const REST_FACTOR_AT_HALF_PACE: u32 = 8;
@@ -467,6 +487,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const MANY_BLOCKED: u64 = 2000;
 /// How soon a drive that went or came is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SPACE_CHECKS_PER_LOOK: u32 = 4;
 /// A step may take seconds (a big blob), and is to be followed by a rest of its share.
 const LONGEST_REST: Duration = Duration::from_secs(10);
 

@@ -31,7 +31,7 @@ use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
-use self::haste::Cutoff;
+pub(crate) use self::haste::Cutoff;
 pub use self::haste::Haste;
 use crate::worker::{Progress, WorkError, Worker};
 

@@ -157,6 +157,8 @@ fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) 
         Reencoder::new(metadata.clone(), blobs.clone(), cluster.region.clone());
     let gone_after = Duration::from_secs(config.drive_gone_seconds);
     workers.start(reencoder);
+    let grace = Duration::from_secs(config.garbage_grace_seconds);
+    let repairer = repairer.with_haste(Haste::new(blobs.clone(), grace));
     workers.start(repairer.with_marks(ground.marks.clone()));
     if !metadata.is_embedded() && fragments.is_remote() {
         let helper = MoveWorker::new(metadata.clone(), blobs.clone(), Arc::clone(&fragments));

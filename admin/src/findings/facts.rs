@@ -12,6 +12,7 @@ use holdfast_metadata::cluster::{AuditFailure, SeenProcess, SlowDatabase};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
+use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::verify::Inconsistencies;
@@ -108,6 +109,8 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
+    /// Of all regions.
+    pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
     pub(crate) workers: Vec<WorkerView>,
 }
@@ -120,6 +123,7 @@ pub struct Sources {
     secret_warnings: Sampled<Vec<String>>,
     history: HistorySource,
     links: Sampled<LinkFacts>,
+    old_copies: Sampled<HashMap<DriveId, OldCopies>>,
 }
 
 impl Sources {
@@ -133,6 +137,7 @@ impl Sources {
             secret_warnings: Sampled::default(),
             history: HistorySource::default(),
             links: Sampled::default(),
+            old_copies: Sampled::default(),
         }
     }
 }
@@ -283,8 +288,11 @@ impl Admin {
         let links = sources
             .links
             .get(QUERY_LIMIT, LinkFacts::read(self.metadata.clone()));
-        let (secret_warnings, lags, history, links) =
-            tokio::join!(secret_warnings, self.lags(), history, links);
+        let metadata = self.metadata.clone();
+        let old_copies = async move { metadata.old_copies().await };
+        let old_copies = sources.old_copies.get(QUERY_LIMIT, old_copies);
+        let (secret_warnings, lags, history, links, old_copies) =
+            tokio::join!(secret_warnings, self.lags(), history, links, old_copies);
         let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
         let drives = self.drives.drives();
         Background {
@@ -301,6 +309,7 @@ impl Admin {
             lags,
             history,
             links,
+            old_copies,
             secret_warnings,
             workers: self.upkeep.workers(),
         }

@@ -11,7 +11,7 @@ use crate::status::NodeStatus;
 use crate::units::{bytes, duration};
 
 /// Space is low when less than this fraction of a drive is free: one tenth.
-const LOW_SPACE_DIVISOR: u64 = 10;
+pub(super) const LOW_SPACE_DIVISOR: u64 = 10;
 
 /// What is wrong with a drive on a node that responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

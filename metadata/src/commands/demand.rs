@@ -190,7 +190,7 @@ impl Apply for DropCopies {
         }
         let mut rows = tx.fetch_batch(&reads).await?;
         let (mut writes, mut totals) = (Vec::new(), TotalsChange::default());
-        let (mut fragments, mut damaged) = (Vec::new(), Vec::new());
+        let (mut fragments, mut damaged) = (strays::Left::new(), Vec::new());
         for (blob, placed) in copies {
             let placed = rows.take(placed);
             let Some(first) = placed.first() else {
@@ -204,6 +204,7 @@ impl Apply for DropCopies {
                 let placement = placements::read(row, 0, region)?;
                 let last = placement.generation.0.max(row.small(3)?);
                 totals.last_generation = totals.last_generation.max(last);
+                let len = placement.layout.fragment_len(row.number(4)?);
                 for (index, drive) in placements::numbers(&placement.drives) {
                     let fragment = FragmentId {
                         blob: *blob,
@@ -211,14 +212,11 @@ impl Apply for DropCopies {
                         generation: placement.generation,
                         index,
                     };
-                    fragments.extend((drive != 0).then_some((drive, fragment)));
+                    fragments.extend((drive != 0).then_some(((drive, fragment), len)));
                 }
             }
         }
-        for (drive, fragment) in &fragments {
-            let not_before_ms = tx.garbage_not_before_ms();
-            writes.push(strays::leaving(*drive, fragment, not_before_ms));
-        }
+        strays::leave_all(tx, &fragments).await?;
         writes.push(totals.write(region, policy));
         tx.fetch_in_turn(&writes).await?;
         for blob in damaged {

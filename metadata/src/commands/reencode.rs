@@ -105,14 +105,17 @@ impl SwitchPlacement {
 
     /// The old fragments go when no reader can be on its way to them any more.
     async fn leave_strays(&self, tx: &mut Tx<'_>, drives: &[u8]) -> Result<(), MetadataError> {
+        let old = placements::one(tx, &self.to.region, self.blob, self.from).await?;
+        let (_, blob_len, old) = old.ok_or(MetadataError::SourceChanged)?;
+        let mut left = strays::Left::new();
         for (index, number) in numbers(drives).filter(|(_, number)| *number != 0) {
             let fragment = FragmentId {
                 generation: self.from,
                 ..self.to.fragment_id(self.blob, index)
             };
-            strays::leave_replaced(tx, number, &fragment).await?;
+            left.insert((number, fragment), old.layout.fragment_len(blob_len));
         }
-        Ok(())
+        strays::leave_all(tx, &left).await
     }
 
     async fn owe(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {

@@ -171,13 +171,14 @@ async fn make(
     locked: &mut Locked,
     changes: &[&Change],
 ) -> Result<(), MetadataError> {
-    let mut left = BTreeSet::new();
+    let mut left = strays::Left::new();
     for change in changes.iter().filter(|it| it.to != it.from) {
         let at = usize::from(change.fragment.index.0) * NUMBER_LEN;
         locked.change(&change.fragment, |drives| {
             drives[at..at + NUMBER_LEN].copy_from_slice(&change.to.to_be_bytes());
         });
-        left.insert((change.from, change.fragment.clone()));
+        let len = locked.fragment_len(&change.fragment).unwrap_or(0);
+        left.insert((change.from, change.fragment.clone()), len);
     }
     locked.save(tx).await?;
     let fragments: Vec<&FragmentId> = changes.iter().map(|it| &it.fragment).collect();
@@ -185,10 +186,10 @@ async fn make(
     for change in changes {
         // A late writer may still put it where it was meant to be.
         if let Some(&meant) = meant.get(&change.fragment).filter(|it| **it != change.to) {
-            left.insert((meant, change.fragment.clone()));
+            left.entry((meant, change.fragment.clone())).or_default();
         }
     }
-    left.retain(|(drive, _)| *drive != 0);
+    left.retain(|(drive, _), _| *drive != 0);
     strays::leave_all(tx, &left).await
 }
 

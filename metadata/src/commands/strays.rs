@@ -10,7 +10,7 @@ use holdfast_types::{DriveId, FragmentId};
 
 use crate::commands::Apply;
 use crate::error::MetadataError;
-use crate::queries::{horizon, marks};
+use crate::queries::marks;
 use crate::repair::StrayVerdict;
 use crate::sql::Tx;
 use crate::tables::placements::number_at;
@@ -21,6 +21,8 @@ pub(crate) struct JudgeStrays {
     pub(crate) drive: DriveId,
     pub(crate) mark: Option<Mark>,
     pub(crate) fragments: Vec<FragmentId>,
+    /// How long before the end of their grace period old copies may go.
+    pub(crate) sooner_ms: i64,
 }
 
 /// Says that doomed strays are gone from their drive.
@@ -41,7 +43,7 @@ impl Apply for JudgeStrays {
         for fragment in &placed {
             strays::forget_placed(tx, number, fragment).await?;
         }
-        let doomed = doom(tx, number, &unwanted).await?;
+        let doomed = doom(tx, number, &unwanted, self.sooner_ms).await?;
         let verdict = |fragment| match (placed.contains(fragment), doomed.contains(fragment)) {
             (true, _) => StrayVerdict::Placed,
             (_, true) => StrayVerdict::Doomed,
@@ -103,16 +105,18 @@ async fn doom(
     tx: &mut Tx<'_>,
     drive: u32,
     fragments: &[FragmentId],
+    sooner_ms: i64,
 ) -> Result<BTreeSet<FragmentId>, MetadataError> {
     if fragments.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let due_ms = match horizon::due_ms(tx).await? {
-        horizon::NOTHING => return Ok(BTreeSet::new()),
-        _ if mutant::active(Mutant::IgnoreIntents) => u64::MAX >> 1,
-        due_ms => due_ms,
+    let Some(mut due) = strays::Due::read(tx, sooner_ms).await? else {
+        return Ok(BTreeSet::new());
     };
-    strays::doom_all(tx, drive, fragments, due_ms).await
+    if mutant::active(Mutant::IgnoreIntents) {
+        due.any_ms = u64::MAX >> 1;
+    }
+    strays::doom_all(tx, drive, fragments, due).await
 }
 
 #[async_trait]

@@ -1,5 +1,7 @@
 //! What a repair asks and tells: see [`crate::repair`] for the order.
 
+use std::collections::HashMap;
+
 use async_recursion::async_recursion as boxed;
 use holdfast_types::mark::Mark;
 use holdfast_types::{BlobId, DriveId, FragmentId};
@@ -7,10 +9,11 @@ use holdfast_types::{BlobId, DriveId, FragmentId};
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::commands::repair::{ReserveAll, SettleAll};
 use crate::commands::strays::{ForgetStrays, JudgeStrays};
+use crate::model::MOST_COUNTED;
 use crate::queries::housekeeping;
 use crate::repair::{
-    OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray, StrayPage,
-    StrayVerdict,
+    OldCopies, OwedBlob, OwedFragment, Reservation, ReserveTargets, SettleDebts, Settlement, Stray,
+    StrayPage, StrayVerdict,
 };
 use crate::tables::{debts, strays};
 
@@ -117,14 +120,14 @@ impl Metadata {
         limit: usize,
     ) -> Result<Vec<Stray>> {
         let after = after.map(|stray| &stray.fragment);
-        let page = self.stray_page(drive, after, limit).await?;
+        let page = self.stray_page(drive, after, limit, 0).await?;
         let fragments = page.strays.into_iter().map(|it| it.fragment);
         Ok(fragments
             .map(|fragment| Stray { drive, fragment })
             .collect())
     }
 
-    /// The same with the state of each.
+    /// The same with the state of each, and with the old copies whose grace period ends within `sooner_ms`.
     ///
     /// # Errors
     /// `Unavailable`, `Database`, `Corrupt`.
@@ -134,13 +137,14 @@ impl Metadata {
         drive: DriveId,
         after: Option<&FragmentId>,
         limit: usize,
+        sooner_ms: i64,
     ) -> Result<StrayPage> {
         let Some(number) = self.inner.drives.number(drive) else {
             return Ok(StrayPage::EMPTY);
         };
         query!(
             self.reader,
-            housekeeping::due_strays(drive, number, after, limit.min(MAX_ROWS))
+            housekeeping::due_strays(drive, number, after, limit.min(MAX_ROWS), sooner_ms)
         )
     }
 
@@ -151,6 +155,23 @@ impl Metadata {
     #[boxed]
     pub async fn stray_count(&self) -> Result<u64> {
         query!(self.reader, strays::count())
+    }
+
+    /// The old copies on the drives of all regions. It reads about [`MOST_COUNTED`] rows at most.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Database`, `Corrupt`.
+    #[boxed]
+    pub async fn old_copies(&self) -> Result<HashMap<DriveId, OldCopies>> {
+        let numbered = query!(self.reader, strays::old_copies(MOST_COUNTED))?;
+        self.named(|numbers| {
+            let mut all = HashMap::new();
+            for &(number, copies) in &numbered {
+                all.extend(numbers.drive(number)?.map(|drive| (drive, copies)));
+            }
+            Ok(all)
+        })
+        .await
     }
 
     /// A blob's strays in all regions, except the doomed ones.
@@ -180,12 +201,13 @@ impl Metadata {
     /// `Unavailable`, `Database`.
     #[boxed]
     pub async fn judge_stray(&self, stray: Stray) -> Result<StrayVerdict> {
-        let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment]);
+        let verdicts = self.judge_strays(stray.drive, None, vec![stray.fragment], 0);
         Ok(verdicts.await?.pop().unwrap_or(StrayVerdict::Kept))
     }
 
     /// The same for several strays of a drive whose mark was just read; the verdicts are in their order. All are kept
-    /// if this database has not issued the mark, so no delete can come before a rollback is detected.
+    /// if this database has not issued the mark, so no delete can come before a rollback is detected. Old copies may go
+    /// `sooner_ms` before their grace period ends.
     ///
     /// # Errors
     /// `Unavailable`, `Database`.
@@ -195,12 +217,14 @@ impl Metadata {
         drive: DriveId,
         mark: Option<Mark>,
         fragments: Vec<FragmentId>,
+        sooner_ms: i64,
     ) -> Result<Vec<StrayVerdict>> {
         self.number_drives(std::iter::once(Some(drive))).await?;
         self.run(JudgeStrays {
             drive,
             mark,
             fragments,
+            sooner_ms,
         })
         .await
     }

@@ -84,10 +84,11 @@ pub(crate) async fn due_strays(
     number: u32,
     after: Option<&FragmentId>,
     limit: usize,
+    sooner_ms: i64,
 ) -> Result<StrayPage, MetadataError> {
-    match horizon::due_ms(tx).await? {
-        horizon::NOTHING => Ok(StrayPage::EMPTY),
-        due_ms => strays::due_page(tx, drive, number, after, due_ms, limit).await,
+    match strays::Due::read(tx, sooner_ms).await? {
+        None => Ok(StrayPage::EMPTY),
+        Some(due) => strays::due_page(tx, drive, number, after, due, limit).await,
     }
 }
 

@@ -247,8 +247,8 @@ type Key = (BlobId, String, Generation);
 
 /// The placements of live blobs whose rows this transaction has locked.
 pub(crate) struct Locked {
-    /// Whether each blob that has a row is live.
-    blobs: HashMap<BlobId, bool>,
+    /// Whether each blob that has a row is live, and its length.
+    blobs: HashMap<BlobId, (bool, u64)>,
     /// The layout and the packed drives of each.
     rows: HashMap<Key, (String, Vec<u8>)>,
     changed: BTreeSet<Key>,
@@ -256,7 +256,7 @@ pub(crate) struct Locked {
 
 static LOCK_BLOBS: ListSql = ListSql::new(
     BLOB,
-    "SELECT blob_id, state FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
+    "SELECT blob_id, state, len FROM blobs WHERE blob_id {IN_LIST} ORDER BY blob_id FOR UPDATE",
 );
 
 static LOCK_PLACEMENTS: ListSql = ListSql::new(
@@ -284,7 +284,7 @@ pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Lock
     let (mut blobs, mut live) = (HashMap::new(), Vec::new());
     for row in tx.fetch(LOCK_BLOBS.text(dialect), values![&listed]).await? {
         let (blob, is_live) = (row.blob(0)?, row.str(1)? == "live");
-        blobs.insert(blob, is_live);
+        blobs.insert(blob, (is_live, row.number(2).unwrap_or(0)));
         live.extend(is_live.then_some(blob));
     }
     let (live, mut rows) = (blob_list(&live)?, HashMap::new());
@@ -306,7 +306,14 @@ pub(crate) async fn lock_all(tx: &mut Tx<'_>, blobs: Vec<BlobId>) -> Result<Lock
 impl Locked {
     /// `None` if the blob has no row.
     pub(crate) fn is_live(&self, blob: BlobId) -> Option<bool> {
-        self.blobs.get(&blob).copied()
+        self.blobs.get(&blob).map(|it| it.0)
+    }
+
+    /// The length of a fragment; `None` if its placement is gone or damaged.
+    pub(crate) fn fragment_len(&self, id: &FragmentId) -> Option<u64> {
+        let key = (id.blob, id.region.as_str().to_owned(), id.generation);
+        let layout: Layout = self.rows.get(&key)?.0.parse().ok()?;
+        Some(layout.fragment_len(self.blobs.get(&id.blob)?.1))
     }
 
     /// The packed drives of a placement; `None` if it is gone or its blob is not live.

@@ -11,16 +11,19 @@
 //!   placement before (the grace), a writer at work (an attempt's time), an unexpired backup.
 //! - A fragment that was moved away, or may come late from a writer that was given up, is noted in the
 //!   transaction that makes it surplus: nobody else would know of it.
+//! - **Only an old copy may go before `not_before_ms`**: a fragment that a placement named, which `old_copy_bytes`
+//!   marks. No writer is at work on it, and a reservation removes the mark.
 //! - What is on a removed drive is nobody's: nothing is noted there, and its rows go with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{BlobId, DriveId, FragmentId, Generation, Region};
 
 use super::{listed_fragment, place_after, read_fragment};
 use crate::error::MetadataError;
-use crate::repair::{DueStray, StrayPage};
-use crate::sql::{Column, Dialect, ListSql, Row, Statement, Tx, list, values};
+use crate::queries::horizon;
+use crate::repair::{DueStray, OldCopies, StrayPage};
+use crate::sql::{Column, Dialect, ListSql, Reads, Row, Statement, Tx, list, values};
 
 /// Strays of a removed drive that one transaction forgets.
 const FORGOTTEN_AT_ONCE: u64 = 500;
@@ -54,7 +57,7 @@ static RESERVE_ALL: ListSql = ListSql::new(
      doomed) SELECT listed.*, $2, 0 FROM listed \
      WHERE (SELECT duty FROM drives WHERE drives.drive_number = listed.drive_number) = 'in-use' \
      ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
-     DO UPDATE SET not_before_ms = excluded.not_before_ms WHERE strays.doomed = 0 \
+     DO UPDATE SET not_before_ms = excluded.not_before_ms, old_copy_bytes = NULL WHERE strays.doomed = 0 \
      RETURNING blob_id, region, generation, fragment_index, drive_number",
 );
 
@@ -164,28 +167,48 @@ pub(crate) async fn note_found(
     Ok(noted == 1)
 }
 
+/// Fragments on drives, each with its length if it is an old copy, and else with 0.
+pub(crate) type Left = BTreeMap<(u32, FragmentId), u64>;
+
 static LEAVE_ALL: ListSql = ListSql::new(
-    KEY,
-    "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, not_before_ms, \
-     doomed) SELECT listed.*, $2, 0 FROM listed \
+    &[
+        Column::Number("drive_number"),
+        Column::Bytes("blob_id"),
+        Column::Text("region"),
+        Column::Number("generation"),
+        Column::Number("fragment_index"),
+        Column::Number("len"),
+    ],
+    "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, old_copy_bytes, \
+     not_before_ms, doomed) \
+     SELECT drive_number, blob_id, region, generation, fragment_index, NULLIF(len, 0), $2, 0 FROM listed \
      WHERE (SELECT duty FROM drives WHERE drives.drive_number = listed.drive_number) <> 'removed' \
-     ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) DO NOTHING",
+     ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
+     DO UPDATE SET old_copy_bytes = excluded.old_copy_bytes, not_before_ms = CASE \
+     WHEN strays.not_before_ms > excluded.not_before_ms \
+     THEN strays.not_before_ms ELSE excluded.not_before_ms END \
+     WHERE excluded.old_copy_bytes IS NOT NULL",
 );
 
 /// Notes fragments that are, or may still come, where no placement names them any more. Readers that
-/// began before may be on their way to them, and a late writer at them, hence the grace.
-pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &OnDrives) -> Result<(), MetadataError> {
+/// began before may be on their way to them, and a late writer at them, hence the grace. An old copy that has a row
+/// already gets the later time.
+pub(crate) async fn leave_all(tx: &mut Tx<'_>, left: &Left) -> Result<(), MetadataError> {
     if left.is_empty() {
         return Ok(());
     }
-    let (sql, left) = (LEAVE_ALL.text(tx.dialect()), key_list(left)?);
+    let left = list(left.iter().map(|((drive, fragment), len)| {
+        let (blob, region, generation, index) = listed_fragment(fragment);
+        (*drive, blob, region, generation, index, *len)
+    }))?;
+    let sql = LEAVE_ALL.text(tx.dialect());
     let not_before_ms = tx.garbage_not_before_ms();
     tx.execute(sql, values![&left, not_before_ms])
         .await
         .map(drop)
 }
 
-/// The same for one fragment, as a statement.
+/// The same for one fragment that is no old copy, as a statement.
 pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> Statement<'_> {
     Statement::new(
         "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
@@ -201,35 +224,6 @@ pub(crate) fn leaving(drive: u32, fragment: &FragmentId, not_before_ms: u64) -> 
             not_before_ms
         ],
     )
-}
-
-/// The same for a fragment of a placement that was just replaced. Where it is noted already the
-/// later time counts: its readers began only now to be too late.
-pub(crate) async fn leave_replaced(
-    tx: &mut Tx<'_>,
-    drive: u32,
-    fragment: &FragmentId,
-) -> Result<(), MetadataError> {
-    let not_before_ms = tx.garbage_not_before_ms();
-    tx.execute(
-        "INSERT INTO strays (drive_number, blob_id, region, generation, fragment_index, \
-         not_before_ms, doomed) SELECT drives.drive_number, $2, $3, $4, $5, $6, 0 \
-         FROM drives WHERE drives.drive_number = $1 AND drives.duty <> 'removed' \
-         ON CONFLICT (drive_number, blob_id, region, generation, fragment_index) \
-         DO UPDATE SET not_before_ms = CASE \
-         WHEN strays.not_before_ms > excluded.not_before_ms \
-         THEN strays.not_before_ms ELSE excluded.not_before_ms END",
-        values![
-            drive,
-            &fragment.blob,
-            fragment.region.as_str(),
-            fragment.generation.0,
-            u32::from(fragment.index.0),
-            not_before_ms
-        ],
-    )
-    .await?;
-    Ok(())
 }
 
 /// Notes what late writers may still put on drives for debts that are about to be forgotten: see
@@ -371,22 +365,53 @@ fn on_drive(drive: u32, fragments: &[FragmentId]) -> Result<String, MetadataErro
     key_list(&fragments.iter().map(|it| (drive, it.clone())).collect())
 }
 
+/// Strays whose time is not later than this may be deleted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Due {
+    pub(crate) any_ms: u64,
+    pub(crate) old_copies_ms: u64,
+}
+
+impl Due {
+    /// Old copies may go `sooner_ms` before their grace period ends. `None` if nothing may be deleted.
+    pub(crate) async fn read(
+        tx: &mut Tx<'_>,
+        sooner_ms: i64,
+    ) -> Result<Option<Self>, MetadataError> {
+        let any_ms = horizon::due_ms(tx).await?;
+        if any_ms == horizon::NOTHING {
+            return Ok(None);
+        }
+        let old_copies_ms = match sooner_ms > 0 {
+            true => horizon::due_sooner_ms(tx, sooner_ms).await?,
+            false => any_ms,
+        };
+        Ok(Some(Self {
+            any_ms,
+            old_copies_ms,
+        }))
+    }
+}
+
 static DOOM_ALL: ListSql = ListSql::new(
     KEY,
-    "UPDATE strays SET doomed = 1 WHERE {ROW_IN_LIST strays} AND (doomed = 1 OR not_before_ms <= $2) \
+    "UPDATE strays SET doomed = 1 WHERE {ROW_IN_LIST strays} AND (doomed = 1 OR not_before_ms <= $2 \
+     OR (old_copy_bytes IS NOT NULL AND not_before_ms <= $3)) \
      RETURNING blob_id, region, generation, fragment_index",
 );
 
-/// Dooms the strays whose time is not after `due_ms`. Returns them, and those that were doomed before. The caller has
+/// Dooms the strays that are due. Returns them, and those that were doomed before. The caller has
 /// locked the blobs' rows, and has checked that nothing needs these fragments.
 pub(crate) async fn doom_all(
     tx: &mut Tx<'_>,
     drive: u32,
     fragments: &[FragmentId],
-    due_ms: u64,
+    due: Due,
 ) -> Result<BTreeSet<FragmentId>, MetadataError> {
     let (sql, listed) = (DOOM_ALL.text(tx.dialect()), on_drive(drive, fragments)?);
-    let rows = tx.fetch(sql, values![&listed, due_ms]).await?;
+    let rows = tx
+        .fetch(sql, values![&listed, due.any_ms, due.old_copies_ms])
+        .await?;
     rows.iter().map(read_fragment).collect()
 }
 
@@ -498,14 +523,14 @@ pub(crate) async fn drives(tx: &mut Tx<'_>) -> Result<Vec<u32>, MetadataError> {
     rows.iter().map(|row| row.small(0)).collect()
 }
 
-/// Strays on one drive that are doomed or whose time is not after `due_ms`, in order, after one of
+/// Strays on one drive that are doomed or due, in order, after one of
 /// them. Damaged rows are logged and left out.
 pub(crate) async fn due_page(
     tx: &mut Tx<'_>,
     drive: DriveId,
     number: u32,
     after: Option<&FragmentId>,
-    due_ms: u64,
+    due: Due,
     limit: usize,
 ) -> Result<StrayPage, MetadataError> {
     let (blob, region, generation, index) = place_after(after);
@@ -514,9 +539,9 @@ pub(crate) async fn due_page(
             "SELECT blob_id, region, generation, fragment_index, doomed FROM strays \
              WHERE drive_number = $1 \
              AND (blob_id, region, generation, fragment_index) > ($2, $3, $4, $5) \
-             AND (not_before_ms <= $6 OR doomed = 1) \
-             ORDER BY blob_id, region, generation, fragment_index LIMIT $7",
-            values![number, blob, region, generation, index, due_ms, limit],
+             AND (not_before_ms <= $6 OR doomed = 1 OR (old_copy_bytes IS NOT NULL AND not_before_ms <= $7)) \
+             ORDER BY blob_id, region, generation, fragment_index LIMIT $8",
+            values![number, blob, region, generation, index, due.any_ms, due.old_copies_ms, limit],
         )
         .await?;
     let mut page = StrayPage {
@@ -535,6 +560,39 @@ pub(crate) async fn due_page(
         }
     }
     Ok(page)
+}
+
+/// The old copies by the number of their drive. The drives that have strays share a limit of about `most` rows.
+pub(crate) async fn old_copies(
+    tx: &mut Tx<'_>,
+    most: u64,
+) -> Result<Vec<(u32, OldCopies)>, MetadataError> {
+    let drives = drives(tx).await?;
+    let Some(share) = most.checked_div(drives.len() as u64) else {
+        return Ok(Vec::new());
+    };
+    let (mut reads, mut counts) = (Reads::new(), Vec::new());
+    for drive in drives {
+        let count = Statement::new(
+            "SELECT COUNT(old_copy_bytes), CAST(COALESCE(SUM(old_copy_bytes), 0) AS BIGINT), COUNT(*) \
+             FROM (SELECT old_copy_bytes FROM strays WHERE drive_number = $1 \
+             ORDER BY drive_number, blob_id LIMIT $2) AS front",
+            values![drive, share + 1],
+        );
+        counts.push((drive, reads.add(count)));
+    }
+    let (mut rows, mut all) = (tx.fetch_batch(&reads).await?, Vec::new());
+    for (drive, count) in counts {
+        if let Some(row) = rows.row(count) {
+            let copies = OldCopies {
+                fragments: row.number(0)?,
+                bytes: row.number(1)?,
+                is_partial: row.number(2)? > share,
+            };
+            all.push((drive, copies));
+        }
+    }
+    Ok(all)
 }
 
 /// All strays, due or not.

@@ -16,6 +16,7 @@ super::on_both! {
     owed_fragments_come_with_their_blob,
     a_repaired_fragment_moves_and_leaves_a_stray,
     each_stray_of_a_batch_gets_its_own_verdict,
+    only_old_copies_are_counted_and_may_go_early,
     what_has_changed_since_is_not_settled,
     a_late_writer_leaves_a_stray,
     a_doomed_stray_is_never_taken_in,
@@ -217,7 +218,7 @@ async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
         );
     }
     assert_eq!(homes, [Some(new), Some(old), Some(new), None, Some(new)]);
-    let verdicts = world.metadata.judge_strays(old, None, all.clone()).await;
+    let verdicts = world.metadata.judge_strays(old, None, all.clone(), 0).await;
     assert_eq!(verdicts.unwrap(), [Kept, Placed, Doomed, Kept, Kept]);
     assert_eq!(world.metadata.strays_of(all[2].blob).await.unwrap(), []);
     let usable = world.metadata.strays_of(all[4].blob).await.unwrap();
@@ -225,6 +226,37 @@ async fn each_stray_of_a_batch_gets_its_own_verdict(world: World) {
     world.metadata.forget_strays(old, all).await.unwrap();
     let left = world.metadata.stray_count().await.unwrap();
     assert_eq!(left, 2, "only the doomed one is forgotten");
+}
+
+async fn only_old_copies_are_counted_and_may_go_early(world: World) {
+    use StrayVerdict::{Doomed, Kept};
+    world.bucket("b").await;
+    let (old, new) = (world.drives[2], DriveId::generate());
+    let mut all = Vec::new();
+    for key in ["moved", "moving back"] {
+        let blob = damaged(&world, key).await;
+        reserve(&world, blob, 2, new).await;
+        settle(&world, blob, Some(old), new).await;
+        all.push(stray(blob, old).fragment);
+    }
+    reserve(&world, all[1].blob, 2, old).await;
+    let metadata = &world.metadata;
+    let counted = metadata.old_copies().await.unwrap()[&old];
+    let moved = metadata.everywhere(all[0].blob).await.unwrap().remove(0);
+    let len = moved.placement.layout.fragment_len(moved.len);
+    assert_eq!(
+        (counted.fragments, counted.bytes, counted.is_partial),
+        (1, len, false)
+    );
+
+    let sooner_ms = GRACE_MS as i64 - 15_000;
+    for (due, expected) in [(0, [Kept, Kept]), (1, [Doomed, Kept])] {
+        let page = metadata.stray_page(old, None, 10, sooner_ms).await.unwrap();
+        assert_eq!(page.strays.len(), due);
+        let verdicts = metadata.judge_strays(old, None, all.clone(), sooner_ms);
+        assert_eq!(verdicts.await.unwrap(), expected);
+        world.clock.advance_ms(20_000);
+    }
 }
 
 async fn what_has_changed_since_is_not_settled(world: World) {

@@ -1,6 +1,6 @@
 //! Makes the fragments of a job durable on their reserved drives.
 
-use holdfast_erasure::{CopyError, FragmentCheck, RebuildError, Rebuilt};
+use holdfast_erasure::{Blobs, CopyError, FragmentCheck, RebuildError, Rebuilt};
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::OwedBlob;
 use holdfast_types::mutant::{self, Mutant};
@@ -156,8 +156,7 @@ impl Run<'_> {
     /// corrupt one is deleted if no placement names it, and the next attempt writes it again.
     async fn read_back(&self, location: &BlobLocation, step: Step) -> Result<(), String> {
         let id = location.fragment_id(step.index);
-        let check = self.blobs.check_fragment(location, step.index, step.to);
-        let check = check.await;
+        let check = check_new(&self.blobs, location, step.index, step.to).await;
         let is_corrupt = matches!(check, FragmentCheck::Corrupt(_));
         if is_corrupt && step.changes_drive() && self.role == Role::Holder {
             self.blobs.delete([(step.to, id.clone())]).await;
@@ -166,18 +165,38 @@ impl Run<'_> {
     }
 }
 
+/// Verifies a new fragment. A timeout or a busy memory budget is retried, because a new write costs far more.
+pub(crate) async fn check_new(
+    blobs: &Blobs,
+    location: &BlobLocation,
+    index: FragmentIndex,
+    drive: DriveId,
+) -> FragmentCheck {
+    for _ in 1..READ_BACK_TRIES {
+        match blobs.check_fragment(location, index, drive).await {
+            FragmentCheck::Unreadable(_) => {}
+            check => return check,
+        }
+    }
+    blobs.check_fragment(location, index, drive).await
+}
+
 /// The message for an operator if the read-back of a new fragment has failed.
 pub(crate) fn read_back_result(
     check: FragmentCheck,
     drive: DriveId,
     fragment: &FragmentId,
 ) -> Result<(), String> {
-    let cause = match check {
+    let replace = "replace that drive if this repeats";
+    let (cause, next_step) = match check {
         FragmentCheck::Good => return Ok(()),
-        FragmentCheck::Missing => "it is missing".to_owned(),
-        FragmentCheck::Corrupt(cause) | FragmentCheck::Unreadable(cause) => cause,
+        FragmentCheck::Missing => ("it is missing".to_owned(), replace),
+        FragmentCheck::Corrupt(cause) => (cause, replace),
+        FragmentCheck::Unreadable(cause) => (cause, "it will be retried"),
     };
     Err(format!(
-        "the read-back of new fragment {fragment} on drive {drive} failed: {cause}; check that drive if this repeats"
+        "the read-back of new fragment {fragment} on drive {drive} failed: {cause}; {next_step}"
     ))
 }
+
+const READ_BACK_TRIES: usize = 3;

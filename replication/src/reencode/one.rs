@@ -14,7 +14,7 @@ use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region, Scheme};
 
 use super::target::describe;
-use crate::moves::read_back_result;
+use crate::moves::{check_new, read_back_result};
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +101,7 @@ impl Move<'_> {
         let mut checks = Vec::with_capacity(fragments.len());
         for (drive, id) in fragments.clone() {
             checks.push(async move {
-                let check = self.blobs.check_fragment(new, id.index, drive).await;
+                let check = check_new(self.blobs, new, id.index, drive).await;
                 read_back_result(check, drive, &id)
             });
         }

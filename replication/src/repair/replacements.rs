@@ -29,6 +29,14 @@ pub(super) struct ReadBack {
     intact: BTreeMap<BlobId, Placement>,
 }
 
+/// How much one step may read.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    pub(super) total_bytes: u64,
+    /// A stray that needs more stays for a later pass.
+    pub(super) largest_bytes: u64,
+}
+
 enum Replacement<'a> {
     /// The blob is not live, or the placement names the stray itself. The metadata decides.
     Unneeded,
@@ -51,13 +59,13 @@ struct Read {
 
 impl ReadBack {
     /// Whether each of the first `strays` of `drive` has an intact replacement, or needs none. The result ends with the
-    /// stray that uses up `budget_bytes`.
+    /// stray that uses up the `budget`.
     pub(super) async fn check(
         &mut self,
         mover: &Mover,
         drive: DriveId,
         strays: &[DueStray],
-        budget_bytes: u64,
+        budget: Budget,
     ) -> Result<Vec<bool>, MetadataError> {
         let blobs: Vec<BlobId> = strays.iter().map(|it| it.fragment.blob).collect();
         let placed = mover.metadata.placed_everywhere(&blobs).await?;
@@ -78,8 +86,13 @@ impl ReadBack {
                 _ => continue,
             };
             if !stray.is_doomed {
-                bytes +=
-                    location.placement.layout.fragment_len(location.len) * fragments.len() as u64;
+                let len = location.placement.layout.fragment_len(location.len);
+                let cost_bytes = len * fragments.len() as u64;
+                if cost_bytes > budget.largest_bytes {
+                    is_replaced[at] = false;
+                    continue;
+                }
+                bytes += cost_bytes;
             }
             reads.extend(fragments.into_iter().map(|(drive, fragment)| Read {
                 stray: at,
@@ -88,7 +101,7 @@ impl ReadBack {
                 drive,
                 fragment,
             }));
-            if bytes >= budget_bytes {
+            if bytes >= budget.total_bytes {
                 break;
             }
         }
@@ -185,13 +198,19 @@ async fn read_all(mover: &Mover, reads: Vec<Read>) -> Result<Vec<usize>, Metadat
 impl Read {
     async fn run(&self, mover: &Mover) -> FragmentCheck {
         let (blobs, index) = (&mover.blobs, self.fragment.index);
+        let mut if_present = FragmentCheck::Good;
         if !self.is_header_enough {
-            return blobs
+            match blobs
                 .check_fragment(&self.location, index, self.drive)
-                .await;
+                .await
+            {
+                // If the header can be read, this is probably a bad sector. The repair checks again before it acts.
+                FragmentCheck::Unreadable(cause) => if_present = FragmentCheck::Corrupt(cause),
+                check => return check,
+            }
         }
         match mover.store.stat(self.drive, &self.fragment).await {
-            Ok(_) => FragmentCheck::Good,
+            Ok(_) => if_present,
             Err(StoreError::NotFound { .. }) => FragmentCheck::Missing,
             Err(StoreError::Corrupt { what, .. }) => FragmentCheck::Corrupt(what),
             Err(error) => FragmentCheck::Unreadable(error.to_string()),

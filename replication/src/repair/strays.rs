@@ -8,13 +8,17 @@ use holdfast_metadata::repair::{DueStray, StrayVerdict};
 use holdfast_types::mark::Mark;
 use holdfast_types::{DriveId, FragmentId};
 
-use super::replacements::ReadBack;
+use super::replacements::{Budget, ReadBack};
 use crate::marks::Marks;
 use crate::moves::Mover;
+use crate::sweep::Cutoff;
 use crate::worker::WorkError;
 
 /// Strays of one step.
 const STRAYS: usize = 128;
+/// What one step reads back: a few seconds of one disk, and far less while repairs wait.
+const READ_BACK_BYTES: u64 = 512 << 20;
+const BESIDE_REPAIRS_BYTES: u64 = 16 << 20;
 /// A pass reads the strays that are not due too. If that takes longer than this, passes become rarer.
 const SLOW_SCAN: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -30,10 +34,35 @@ pub(super) struct StrayPass {
 
 /// What one step works with.
 pub(super) struct StrayStep<'a> {
+    /// For the old copies on the [next drive](StrayPass::next_drive).
+    pub(super) cutoff: Cutoff,
     pub(super) mover: &'a Mover,
     pub(super) marks: Option<&'a Marks>,
-    /// About how many bytes it may read back.
-    pub(super) budget_bytes: u64,
+    /// Whether repairs wait for this step to end.
+    pub(super) has_repairs: bool,
+}
+
+impl StrayStep<'_> {
+    /// A large read-back waits for the repairs, unless they may need its space.
+    fn budget(&self) -> Budget {
+        let is_space_low = self.cutoff.sooner_ms() > 0;
+        let (total_bytes, largest_bytes) = match (self.has_repairs, is_space_low) {
+            (false, _) => (READ_BACK_BYTES, u64::MAX),
+            (true, true) => (BESIDE_REPAIRS_BYTES, u64::MAX),
+            (true, false) => (BESIDE_REPAIRS_BYTES, BESIDE_REPAIRS_BYTES),
+        };
+        Budget {
+            total_bytes,
+            largest_bytes,
+        }
+    }
+
+    async fn mark_of(&self, drive: DriveId) -> std::io::Result<Option<Mark>> {
+        match self.marks {
+            Some(marks) => marks.of(drive).await,
+            None => Ok(None),
+        }
+    }
 }
 
 impl StrayPass {
@@ -45,6 +74,10 @@ impl StrayPass {
         }
     }
 
+    pub(super) fn next_drive(&self) -> Option<DriveId> {
+        self.cursors.first().map(|(_, drive)| *drive)
+    }
+
     /// Checks the next strays of one drive; whether the pass is over.
     pub(super) async fn step(&mut self, step: &StrayStep<'_>) -> Result<bool, WorkError> {
         let Some((after, drive)) = self.cursors.pop_first() else {
@@ -54,7 +87,8 @@ impl StrayPass {
             self.read_back.forget_before(after.blob);
         }
         let (began, metadata) = (Instant::now(), &step.mover.metadata);
-        let page = metadata.stray_page(drive, after.as_ref(), STRAYS).await?;
+        let page = metadata.stray_page(drive, after.as_ref(), STRAYS, step.cutoff.sooner_ms());
+        let page = page.await?;
         self.scan_took += began.elapsed();
         let due = page.strays.as_slice();
         if due.is_empty() {
@@ -110,15 +144,13 @@ impl StrayPass {
         drive: DriveId,
         due: &[DueStray],
     ) -> Result<Option<usize>, MetadataError> {
-        let read_back = &mut self.read_back;
-        let is_replaced = read_back.check(step.mover, drive, due, step.budget_bytes);
+        if step.mark_of(drive).await.is_err() {
+            return Ok(None);
+        }
+        let is_replaced = self.read_back.check(step.mover, drive, due, step.budget());
         let is_replaced = is_replaced.await?;
-        // After the read-back, which may take long.
-        let mark = match step.marks {
-            Some(marks) => marks.of(drive).await,
-            None => Ok(None),
-        };
-        let Ok(mark) = mark else {
+        // Again, because the read-back may take long.
+        let Ok(mark) = step.mark_of(drive).await else {
             return Ok(None);
         };
         let (mut surplus, mut interrupted) = (Vec::new(), Vec::new());
@@ -142,8 +174,8 @@ async fn delete(
     let (mover, metadata) = (step.mover, &step.mover.metadata);
     let mut doomed = Vec::new();
     if !surplus.is_empty() {
-        let verdicts = metadata.judge_strays(drive, mark, surplus.clone()).await?;
-        let judged = std::iter::zip(surplus, verdicts);
+        let verdicts = metadata.judge_strays(drive, mark, surplus.clone(), step.cutoff.sooner_ms());
+        let judged = std::iter::zip(surplus, verdicts.await?);
         doomed.extend(
             judged.filter_map(|(it, verdict)| (verdict == StrayVerdict::Doomed).then_some(it)),
         );

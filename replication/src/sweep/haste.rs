@@ -30,7 +30,7 @@ pub struct Haste {
 
 /// Which garbage may be deleted in one step of the sweeper.
 #[derive(Debug)]
-pub(super) struct Cutoff {
+pub(crate) struct Cutoff {
     taken: Instant,
     /// How long before the end of its grace period garbage was unneeded at `taken`; negative: how long after.
     unneeded_ms: i64,
@@ -54,13 +54,23 @@ impl Haste {
     /// Collects the reads of this process and the reports of all gateways.
     pub(super) async fn cutoff(&mut self, metadata: &Metadata) -> Result<Cutoff, MetadataError> {
         self.check_space(metadata);
+        let mut cutoff = self.earliest_cutoff(metadata).await?;
+        cutoff.is_short = self.was_short;
+        Ok(cutoff)
+    }
+
+    /// The same for a caller that knows that space is short.
+    pub(crate) async fn earliest_cutoff(
+        &self,
+        metadata: &Metadata,
+    ) -> Result<Cutoff, MetadataError> {
         let gateways = metadata.gateway_reads().await?;
         let (taken, now_ms) = (Instant::now(), metadata.now_ms());
         let own = self.blobs.readers().open(Duration::ZERO);
         let mut cutoff = Cutoff {
             taken,
             unneeded_ms: unneeded_ms(self.grace, own.oldest_unlisted),
-            is_short: self.was_short,
+            is_short: true,
             being_read: Arc::new(own.versions.into_iter().map(Uuid::from_u128).collect()),
         };
         for gateway in &gateways {
@@ -98,7 +108,7 @@ impl Haste {
 
 impl Cutoff {
     /// Garbage goes when its grace period ends.
-    pub(super) fn after_grace() -> Self {
+    pub(crate) fn after_grace() -> Self {
         Self {
             taken: Instant::now(),
             unneeded_ms: i64::MAX,
@@ -109,7 +119,7 @@ impl Cutoff {
 
     /// How many milliseconds before the end of its grace period garbage may go now; negative: how many after.
     /// It falls as time passes, because reads that began after this cutoff was taken are not in it.
-    pub(super) fn sooner_ms(&self) -> i64 {
+    pub(crate) fn sooner_ms(&self) -> i64 {
         let sooner_ms = self
             .unneeded_ms
             .saturating_sub(millis(self.taken.elapsed()));

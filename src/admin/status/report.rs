@@ -154,10 +154,7 @@ fn summary(view: &StatusView) -> String {
             format!("{size} in {versions} that were deleted or overwritten"),
         );
     }
-    row(
-        "to delete",
-        qualified(view, "garbage", &blobs_and_bytes(view.garbage)),
-    );
+    row("to delete", to_delete(view));
     if let Some(state) = &view.journal {
         row("journal", journal(state));
     }
@@ -241,6 +238,23 @@ fn qualified(view: &StatusView, field: &str, text: &str) -> String {
         None => text.to_owned(),
         Some(Inexact::About) => format!("about {text}"),
         Some(Inexact::AtLeast) => format!("at least {text}"),
+    }
+}
+
+fn to_delete(view: &StatusView) -> String {
+    let garbage = qualified(view, "garbage", &blobs_and_bytes(view.garbage));
+    let Some(old) = view.old_copies.filter(|old| old.count > 0) else {
+        return garbage;
+    };
+    let (fragments, size) = (count(old.count, "old fragment"), bytes(old.bytes));
+    let old = qualified(
+        view,
+        "old_copies",
+        &format!("{fragments} of moved objects, {size}"),
+    );
+    match view.garbage.count {
+        0 => old,
+        _ => format!("{garbage}; {old}"),
     }
 }
 

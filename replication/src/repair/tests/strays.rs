@@ -6,7 +6,7 @@ use super::*;
 
 const LAST: u8 = 5;
 
-/// Puts objects on six drives, and has the repair move the last fragment of each to a seventh. Their strays are due.
+/// Puts objects on six drives, and has the repair move the last fragment of each to a seventh.
 async fn moved(world: &World, objects: usize) -> (Vec<Stray>, DriveId) {
     let mut blobs = Vec::new();
     for number in 0..objects {
@@ -22,7 +22,6 @@ async fn moved(world: &World, objects: usize) -> (Vec<Stray>, DriveId) {
         let fragment = fragment(world, blob, LAST);
         strays.push(Stray { drive, fragment });
     }
-    world.clock.advance_ms(HOUR_MS);
     (strays, new)
 }
 
@@ -34,6 +33,7 @@ fn is_there(world: &World, stray: &Stray) -> bool {
 async fn an_interrupted_deletion_does_not_block_a_repair() {
     let world = World::new().await;
     let (strays, new) = moved(&world, 1).await;
+    world.clock.advance_ms(HOUR_MS);
     let (stray, blob) = (&strays[0], strays[0].fragment.blob);
     let verdict = world.metadata.judge_stray(stray.clone()).await.unwrap();
     assert_eq!(verdict, StrayVerdict::Doomed);
@@ -59,9 +59,34 @@ async fn an_interrupted_deletion_does_not_block_a_repair() {
 }
 
 #[tokio::test]
+async fn an_old_copy_goes_early_only_from_a_drive_that_is_low_on_space() {
+    let (world, grace) = (World::new().await, Duration::from_millis(HOUR_MS));
+    let (strays, new) = moved(&world, 1).await;
+    let stays = async || {
+        let haste = Haste::new(world.blobs.clone(), grace);
+        rounds(&mut repairer(&world).0.with_haste(haste)).await;
+        is_there(&world, &strays[0])
+    };
+    world.store.set_free_bytes(strays[0].drive, 1);
+    assert!(stays().await, "reads may have the old placement");
+    world.clock.advance_ms(45_000);
+    world.store.set_free_bytes(strays[0].drive, 1 << 50);
+    assert!(stays().await, "there is space");
+    world.store.set_free_bytes(strays[0].drive, 1);
+    world.store.fault(new, MemoryFault::Read);
+    assert!(stays().await, "the new copy can't be read");
+    world.store.heal();
+    let backup = world.metadata.begin_backup("file", grace).await.unwrap();
+    assert!(stays().await, "a backup may need it");
+    world.metadata.forget_backup(backup.id).await.unwrap();
+    assert!(!stays().await);
+}
+
+#[tokio::test]
 async fn damaged_rows_keep_their_own_strays_and_no_others() {
     let world = World::new().await;
     let (strays, _) = moved(&world, 12).await;
+    world.clock.advance_ms(HOUR_MS);
     let damages = [
         ("strays", "fragment_index = 300"),
         ("placements", "drives = substr(drives, 1, 20)"),

@@ -1,10 +1,11 @@
-//! The old copies of moved objects stay until their replacements read back intact.
+//! The old copies of moved objects stay until their replacements read back intact, and no longer if space is short.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
 use crate::stories::cluster::DEADLINE;
+use crate::stories::full_disk::SmallDisk;
 use crate::stories::model::faults::{data_files, write_in_place};
 use crate::support::client::Call;
 use crate::support::random::Random;
@@ -78,6 +79,80 @@ fn a_dropped_regional_copy_repairs_its_damaged_original() {
     damage(&fragments(&drives_of(&mut server, ODD)));
     run(&server, "policy update default --no-copies-on-demand");
     assert_films_outlast(&mut server, &copies);
+}
+
+/// With the default grace period of an hour.
+#[test]
+fn a_full_flash_class_takes_writes_after_its_objects_have_moved() {
+    let server = with_one_worker("full-flash");
+    let mut server = server.with_config("[storage_node]\nreserve_bytes = 8388608\n");
+    let flash = ODD.map(|node| server.cluster().process(node).drive(1));
+    let disks = flash.clone().map(|folder| SmallDisk::at(folder, 40));
+    if disks.iter().any(Option::is_none) {
+        println!("skipped: it needs root and may mount tmpfs");
+        return;
+    }
+    server.restart();
+    for drive in &flash {
+        server.admin_does(&["drive", "set-class", drive.to_str().unwrap(), "nvme"]);
+    }
+    run(
+        &server,
+        "policy create flash --copies 3 --quorum 3 --drive-class nvme",
+    );
+    run(&server, "bucket create films --policy flash");
+    let (client, body, mut stored) = (server.client(), film(), 0_u64);
+    let put = |key: &str| {
+        client
+            .send(&Call::object("PUT", BUCKET, key).body(&body))
+            .status
+    };
+    server.wait_until("the class is full", DEADLINE, |server| {
+        while put(&stored.to_string()) == 200 {
+            stored += 1;
+        }
+        space_advice(server, &flash).is_some_and(|it| it.contains("Add a drive"))
+    });
+
+    run(&server, "repair pause");
+    transition(&mut server, stored);
+    let old_copies = |server: &Server| {
+        let status = server.admin_json(&["status"]);
+        status["old_copies"]["bytes"]
+            .as_u64()
+            .expect("old copies are counted")
+    };
+    server.wait_until("all old copies are counted", DEADLINE, |server| {
+        old_copies(server) == 3 * stored * body.len() as u64
+    });
+    let status = run(&server, "status");
+    assert!(
+        status.contains(&format!("{} old fragments", 3 * stored)),
+        "{status}"
+    );
+    // These drives have more than a tenth free, and count as full only just after they have refused a write.
+    server.wait_until("the advice is to wait", DEADLINE, |server| {
+        put("after");
+        space_advice(server, &flash)
+            .is_some_and(|it| it.contains("old copies") && !it.contains("Add a drive"))
+    });
+
+    run(&server, "repair resume");
+    server.wait_until("there is space", DEADLINE, |_| put("after") == 200);
+    server.wait_until("only the last object has old copies", DEADLINE, |server| {
+        old_copies(server) <= 3 * body.len() as u64
+    });
+    assert!(client.persisting().get(BUCKET, "0").body == body);
+}
+
+/// The next step for one of `drives` that is low on space.
+fn space_advice(server: &Server, drives: &[PathBuf]) -> Option<String> {
+    let status = server.admin_json(&["status"]);
+    let finding = status["findings"].as_array()?.iter().find(|it| {
+        let folder = it["subject"]["folders"][0].as_str();
+        it["code"] == "space-low" && drives.iter().any(|drive| drive.to_str() == folder)
+    })?;
+    finding["next_step"].as_str().map(str::to_owned)
 }
 
 /// A cluster in which a pause takes effect at once.
