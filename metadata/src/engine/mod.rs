@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::database_clock::DatabaseClock;
 use self::job::{Job, Pending};
-use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Tries};
+use self::postgres::{Leader, Pooled, PostgresEngine, Replica, Silence, Tries};
 use self::requester::Requester;
 use self::reserve::Reserve;
 use self::settings_cache::SettingsCache;
@@ -329,8 +329,7 @@ pub(crate) struct Reader {
 #[derive(Clone)]
 pub(crate) enum Bounds {
     None,
-    /// With the token that reports a silent connection.
-    Leader(Arc<Leader>, CancellationToken),
+    Leader(Arc<Leader>, Arc<Silence>),
     Replica(Arc<Replica>),
 }
 

@@ -62,6 +62,7 @@ use crate::sql::{Connection, Tx};
 pub(crate) use self::hosts::Hosts;
 pub(super) use self::leader::Leader;
 pub(crate) use self::leader::Need;
+pub(super) use self::loans::Silence;
 pub(crate) use self::local::LocalReads;
 pub(crate) use self::pool::Pooled;
 pub(crate) use self::replica::Replica;
@@ -301,8 +302,6 @@ impl PostgresEngine {
     /// See [`super::Engine::image_snapshot`].
     pub(super) async fn image_snapshot(&self) -> Result<Snapshot, MetadataError> {
         let (_, connection) = self.shared.snapshot(&Requester::Process).await?;
-        // An image is read only as fast as it is stored.
-        connection.allow_pauses();
         Ok(Snapshot::Postgres(connection))
     }
 
@@ -501,7 +500,7 @@ impl Shared {
     async fn commit(
         &self,
         leader: &Leader,
-        silent: &CancellationToken,
+        silent: &Silence,
         tx: &mut Tx<'_>,
         deadline: Instant,
     ) -> Ended {

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::commit_times::{CommitTimes, SLOW_COMMIT, SLOW_COMMIT_IN_REGIONS};
 use super::hosts::PATIENCE;
 use super::late;
+use super::loans::Silence;
 use super::pool::{Pool, Pooled};
 use super::queues::ClientQueue;
 use super::standby_rule::StandbyRule;
@@ -163,17 +164,17 @@ impl Leader {
         }
     }
 
-    /// The same for work on a borrowed connection, whose token is [`Pooled::silent`].
+    /// The same for work on a borrowed connection, which may go silent.
     pub(crate) async fn during_loan<F: Future>(
         &self,
-        silent: &CancellationToken,
+        silent: &Silence,
         deadline: Instant,
         work: F,
     ) -> Result<F::Output, Lapse> {
         tokio::select! {
             biased;
             output = work => Ok(output),
-            lapse = self.during(deadline, silent.cancelled()) => lapse.and(Err(Lapse::Silent)),
+            lapse = self.during(deadline, silent.found()) => lapse.and(Err(Lapse::Silent)),
         }
     }
 

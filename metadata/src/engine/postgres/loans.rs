@@ -5,6 +5,7 @@
 //! a second, so a pause of this process or of the whole server condemns no connection.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use sqlx::{PgConnection, Row as _};
 use tokio_util::sync::CancellationToken;
@@ -34,17 +35,37 @@ pub(super) struct Loans {
 
 struct Loan {
     pid: i32,
-    silent: CancellationToken,
+    silent: Arc<Silence>,
     checks: u32,
     /// What the last check found, and how many consecutive checks found the same.
     waiting_since_us: Option<i64>,
     sightings: u32,
 }
 
+/// Signals that a borrowed connection is silent.
+#[derive(Default)]
+pub(crate) struct Silence {
+    token: CancellationToken,
+    /// Has another reference while [`Self::found`] is awaited.
+    waiters: Arc<()>,
+}
+
+impl Silence {
+    /// Await it beside a statement. A borrower that does other work between statements is not suspected meanwhile.
+    pub(super) async fn found(&self) {
+        let _waiting = Arc::clone(&self.waiters);
+        self.token.cancelled().await;
+    }
+
+    pub(super) fn is_found(&self) -> bool {
+        self.token.is_cancelled()
+    }
+}
+
 impl Loans {
-    /// Returns the loan's id, and a token that is cancelled if its connection is silent.
-    pub(super) fn begin(&mut self, backend: Backend) -> (u64, CancellationToken) {
-        let silent = CancellationToken::new();
+    /// Returns the loan's id, and its signal.
+    pub(super) fn begin(&mut self, backend: Backend) -> (u64, Arc<Silence>) {
+        let silent = Arc::<Silence>::default();
         let loan = Loan {
             pid: backend.pid,
             silent: silent.clone(),
@@ -61,9 +82,14 @@ impl Loans {
         self.open.remove(&id);
     }
 
-    /// Begins a check. Returns the process ids of the loans that were already open at the previous one.
+    /// Begins a check. Returns the process ids of the loans that already waited at the previous one.
     pub(super) fn overdue(&mut self) -> Vec<i32> {
-        self.open.values_mut().for_each(|loan| loan.checks += 1);
+        for loan in self.open.values_mut() {
+            match Arc::strong_count(&loan.silent.waiters) {
+                1 => (loan.checks, loan.sightings) = (0, 0),
+                _ => loan.checks += 1,
+            }
+        }
         self.open
             .values()
             .filter(|loan| loan.checks > 1)
@@ -80,7 +106,7 @@ impl Loans {
             loan.sightings = if is_unchanged { loan.sightings + 1 } else { 1 };
             loan.waiting_since_us = since_us;
             if loan.sightings == SIGHTINGS {
-                loan.silent.cancel();
+                loan.silent.token.cancel();
                 cancelled += 1;
             }
         }
@@ -153,7 +179,9 @@ mod tests {
     #[test]
     fn only_a_backend_that_is_gone_or_keeps_waiting_for_its_client_is_silent() {
         let mut loans = Loans::default();
-        let tokens = [1, 2, 3, 4].map(|pid| loans.begin(Backend { pid, started_us: 0 }).1);
+        let tokens = [1, 2, 3, 4, 5].map(|pid| loans.begin(Backend { pid, started_us: 0 }).1);
+        // The fifth borrower waits for no response.
+        let _waiting = Vec::from_iter(tokens[..4].iter().map(|it| it.waiters.clone()));
         assert!(loans.overdue().is_empty());
         for (check, cancelled) in (0..).zip([0, 0, 0, 2, 0]) {
             assert_eq!(loans.overdue().len(), 4);
@@ -162,8 +190,8 @@ mod tests {
             assert_eq!(loans.cancel_silent(&activity), cancelled);
         }
         assert_eq!(
-            tokens.map(|it| it.is_cancelled()),
-            [false, false, true, true]
+            tokens.map(|it| it.is_found()),
+            [false, false, true, true, false]
         );
     }
 }

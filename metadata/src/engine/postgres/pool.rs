@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::BEGIN_SNAPSHOT;
 use super::hosts::PATIENCE;
-use super::loans::{self, Backend, Loans, Orphan};
+use super::loans::{self, Backend, Loans, Orphan, Silence};
 use super::queues::QueuePlace;
 use crate::engine::DEADLINE;
 
@@ -70,7 +70,7 @@ enum Cleanup {
 struct Ticket {
     pool: Arc<Pool>,
     loan: u64,
-    silent: CancellationToken,
+    silent: Arc<Silence>,
     /// What the connection leaves behind if it is silent. `None` once it was returned.
     orphan: Option<Orphan>,
     _slot: OwnedSemaphorePermit,
@@ -260,8 +260,8 @@ impl Open {
 }
 
 impl Pooled {
-    /// Cancelled when the connection is found silent. Its statement will then never return.
-    pub(super) fn silent(&self) -> CancellationToken {
+    /// A statement on a silent connection never returns, so await this beside it.
+    pub(super) fn silent(&self) -> Arc<Silence> {
         self.ticket().silent.clone()
     }
 
@@ -273,7 +273,7 @@ impl Pooled {
         self
     }
 
-    /// For a borrower that pauses between statements, which would look like a silent connection.
+    /// Exempts the connection from the search for silent ones.
     pub(super) fn allow_pauses(&self) {
         let ticket = self.ticket();
         ticket.pool.state().loans.end(ticket.loan);
@@ -313,10 +313,10 @@ impl Pooled {
 
     async fn responds(&mut self) -> bool {
         let silent = self.silent();
-        matches!(
-            silent.run_until_cancelled(Box::pin(self.ping())).await,
-            Some(Ok(()))
-        )
+        tokio::select! {
+            pinged = Box::pin(self.ping()) => pinged.is_ok(),
+            () = silent.found() => false,
+        }
     }
 
     fn ticket(&self) -> &Ticket {
@@ -363,7 +363,7 @@ impl Ticket {
         };
         let is_clean = tokio::select! {
             cleaned = timeout(DEADLINE, cleaning) => matches!(cleaned, Ok(Ok(()))),
-            () = self.silent.cancelled() => false,
+            () = self.silent.found() => false,
             () = self.pool.closed.cancelled() => false,
         };
         if is_clean {
@@ -390,7 +390,7 @@ impl Drop for Ticket {
         state.loans.end(self.loan);
         state
             .orphans
-            .extend(self.orphan.take().filter(|_| self.silent.is_cancelled()));
+            .extend(self.orphan.take().filter(|_| self.silent.is_found()));
     }
 }
 
