@@ -16,6 +16,7 @@ use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
 use holdfast_replication::{ClockWatch, MarkError, Marker, Marks, RunningMarker};
 use holdfast_storage_node::LocalMarks;
+use holdfast_storage_node::{ShelfFiles, ShelfFolder};
 use holdfast_types::{Clock, ClusterId, Layout, Region};
 use tokio_util::sync::CancellationToken;
 
@@ -81,6 +82,10 @@ impl Roles {
             blobs: &gateway.blobs,
             gateway: &gateway.operations,
             fragments: node.fragments(),
+            journal_files: Arc::new(ShelfFiles::Open(
+                Arc::clone(&node.store),
+                ShelfFolder::Journal,
+            )),
             host: &|workers| node.host(&cluster, drives, data.root(), workers),
             keyring: master_keys.keyring(),
             marks: marker.as_ref().map(RunningMarker::marks),

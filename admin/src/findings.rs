@@ -12,6 +12,7 @@ mod links;
 mod maintenance;
 mod old_copies;
 mod processes;
+mod recovery;
 mod redundancy;
 mod regions;
 mod repair_timer;
@@ -107,6 +108,8 @@ pub enum Code {
     MetadataUnavailable,
     MetadataReadOnly,
     JournalDegraded,
+    NoRecoveryPoint,
+    RecoveryPointOld,
     ReconcilePending,
     BackupExpired,
     ClockUntrusted,
@@ -240,6 +243,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
     if has_database {
         findings.extend(processes::findings(facts));
         findings.extend(cut_off::findings(facts));
+        findings.extend(recovery::findings(facts));
         findings.extend(history::findings(facts));
         findings.extend(links::findings(facts));
         findings.extend(maintenance::failing_workers(facts));

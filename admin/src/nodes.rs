@@ -278,7 +278,8 @@ impl NodeSet {
         }
         if let Some(cluster) = found.cluster.filter(|cluster| *cluster != self.cluster) {
             return Err(NotDone::Conflict(format!(
-                "node {} has drives of another cluster, {cluster}",
+                "node {} has drives of another cluster, {cluster}. If the database of that cluster was lost, rebuild it from \
+                 the drives with `holdfast admin metadata recover-backup` and `metadata restore`",
                 found.node
             )));
         }

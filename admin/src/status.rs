@@ -1,6 +1,7 @@
 //! `GET /admin/v1/status`: the verdict, the findings, and the state of every part of the store.
 
 mod cluster;
+mod recovery;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{DatabaseRole, DatabaseStatus, NodeStatus, ProcessStatus, RegionStatus};
 pub(crate) use self::cluster::{database_status, node_statuses};
+pub use self::recovery::RecoveryPointView;
 use crate::clock::ClockView;
 use crate::drives::DriveView;
 use crate::endpoint::endpoints;
@@ -93,6 +95,9 @@ pub struct StatusView {
     /// The metadata's journal on the drives; `null` with PostgreSQL.
     #[serde(default)]
     pub journal: Option<JournalView>,
+    /// How much of PostgreSQL each region's drives can rebuild; empty with SQLite.
+    #[serde(default)]
+    pub recovery_points: Vec<RecoveryPointView>,
     /// When the metadata was restored, if it has not been reconciled since. No data is deleted until then.
     #[serde(default)]
     pub reconcile_pending_since_ms: Option<u64>,
@@ -305,6 +310,7 @@ async fn status(admin: &Admin, call: &Call<api::GetStatus>) -> Reply<StatusView>
             count: lags.clone().map(|lag| lag.blobs).sum(),
             bytes: lags.map(|lag| lag.bytes).sum(),
         }),
+        recovery_points: facts.recovery_points(),
         last_backup_ms: last_backup.map(|backup| backup.taken_ms),
         version: admin.facts.version.to_owned(),
         cluster: admin.facts.cluster.to_string(),

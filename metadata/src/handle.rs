@@ -157,6 +157,7 @@ impl Metadata {
             rules: Arc::clone(&rules),
             samples: config.samples,
             in_regions: config.in_regions,
+            region: region.clone(),
         };
         let engine = Engine::open(config, &region, surroundings).await?;
         // From here on the clock shows what it will.
@@ -337,6 +338,7 @@ mod read_modes;
 mod reencode;
 mod regions;
 mod repair;
+mod row_journal;
 mod samples;
 mod sealing;
 mod secrets;

@@ -5,18 +5,18 @@
 //! taken under, where in the metadata's history it was taken, and checksums; it is valid only with
 //! its end. `docs/internals/formats.md` describes every byte.
 
+mod bulk;
 mod cell;
 mod dump;
 mod frames;
 mod load;
 mod tables;
 
-#[cfg(test)]
-pub(crate) use cell::put_cell;
-pub(crate) use cell::{Cell, Malformed, Reader as CellReader, put_value};
+pub(crate) use cell::{Cell, Malformed, Reader as CellReader, put_cell, put_value};
 pub(crate) use dump::{About, count_rows, dump};
+pub(crate) use frames::{Header, ImageWriter};
 pub use frames::{ImageError, ImageInfo, ImageReader, Source};
-pub(crate) use load::{Target, arguments, insert_sqlite, load, load_counting};
+pub(crate) use load::{Target, arguments, insert_sqlite, load, load_counting, quoted_names};
 pub(crate) use tables::{Schema, Table, schema_of_postgres, schema_of_sqlite};
 
 /// The checksum of everything that Holdfast writes: CRC-64/NVME.

@@ -127,7 +127,10 @@ impl Position {
         format!("{} {}", self.group, self.mark.simple())
     }
 
-    fn parse(epoch: Option<&str>, last_group: Option<&str>) -> Result<Self, sqlx::Error> {
+    pub(crate) fn parse(
+        epoch: Option<&str>,
+        last_group: Option<&str>,
+    ) -> Result<Self, sqlx::Error> {
         let bad = |what: &str| sqlx::Error::Protocol(format!("its {what} can't be read"));
         let epoch = match epoch {
             Some(epoch) => epoch.parse().map_err(|_| bad("cluster_epoch"))?,

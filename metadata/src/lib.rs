@@ -52,6 +52,7 @@ mod read_mode;
 pub mod reencode;
 pub mod regions;
 pub mod repair;
+pub mod row_journal;
 mod rule_cache;
 pub mod samples;
 mod schema;

@@ -18,6 +18,7 @@ pub mod drain;
 mod file_check;
 mod history;
 pub mod inventory;
+pub mod journal;
 pub mod lease;
 pub mod lifecycle;
 pub mod local_drives;

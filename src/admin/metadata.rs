@@ -14,15 +14,14 @@ use holdfast_admin::api;
 use holdfast_admin::backups::{BackupView, BackupsView, TakeBackup};
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_metadata::PostgresUrl;
-use holdfast_metadata::backup::{Restore, RestoreInto, Slip, Slips, restore};
+use holdfast_metadata::backup::{Restore, RestoreInto, restore};
 use holdfast_metadata::image::{ImageInfo, ImageReader};
+use holdfast_metadata::row_journal::rfc3339;
 use holdfast_storage_node::ShelfFolder;
 use holdfast_types::{Clock as _, SystemClock};
-use uuid::Uuid;
 
 use self::take_over::TakeOverArgs;
-use super::recover::nodes::{Nodes, NodesArgs};
-use super::recover::{Drives, backup_from_drives};
+use super::recover::command::{self as recover, RecoverArgs};
 use super::relocate::{self, MoveArgs};
 use super::show::{bytes, headed};
 use super::verify::AdminVerifyArgs;
@@ -39,8 +38,8 @@ pub(crate) enum MetadataCommand {
     /// List and forget backups.
     #[command(subcommand)]
     Backups(BackupsCommand),
-    /// Recover a backup that was stored in a bucket, when the metadata is lost. Reads it from the
-    /// drives of a stopped store or from storage nodes. Without --to, lists the available backups.
+    /// Recover lost metadata from the journal of PostgreSQL, or from a backup that was stored in a bucket. Reads the
+    /// drives of a stopped store or storage nodes. Without --to, lists what they have.
     RecoverBackup(RecoverArgs),
     /// Check a backup file completely and summarise its content. Needs no server.
     Verify(FileArgs),
@@ -110,18 +109,6 @@ pub(crate) struct ReconcileArgs {
     confirm: bool,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct RecoverArgs {
-    /// Write the backup to this new file, for `verify` and `restore`.
-    #[arg(long, value_name = "FILE")]
-    to: Option<PathBuf>,
-    /// The backup's id [default: the newest].
-    #[arg(long, value_name = "ID", requires = "to")]
-    id: Option<Uuid>,
-    #[command(flatten)]
-    nodes: NodesArgs,
-}
-
 /// Runs a command that needs no server; gives back one that does.
 pub(super) async fn offline(
     command: MetadataCommand,
@@ -139,7 +126,7 @@ pub(super) async fn offline(
             Ok(None)
         }
         MetadataCommand::RecoverBackup(args) => {
-            recover(args, data, as_json).await?;
+            recover::run(args, data, as_json).await?;
             Ok(None)
         }
         MetadataCommand::Move(args) => {
@@ -158,7 +145,7 @@ fn open(file: &std::path::Path) -> anyhow::Result<File> {
     File::open(file).with_context(|| format!("can't read {}", file.display()))
 }
 
-fn read(file: &std::path::Path, as_json: bool) -> anyhow::Result<ImageInfo> {
+pub(super) fn read(file: &std::path::Path, as_json: bool) -> anyhow::Result<ImageInfo> {
     let open = open(file)?;
     let _progress = Progress::of_file(as_json, "checking the backup", &open)?;
     ImageReader::new(Box::new(BufReader::with_capacity(1 << 20, open)))
@@ -166,7 +153,7 @@ fn read(file: &std::path::Path, as_json: bool) -> anyhow::Result<ImageInfo> {
         .with_context(|| format!("{} is not a valid backup", file.display()))
 }
 
-fn tell(info: &ImageInfo, as_json: bool) -> anyhow::Result<()> {
+pub(super) fn tell(info: &ImageInfo, as_json: bool) -> anyhow::Result<()> {
     if as_json {
         return out(&format!("{}\n", serde_json::to_string(info)?));
     }
@@ -236,72 +223,11 @@ async fn restore_into(
     }
     eprintln!(
         "restored as epoch {}. No data is deleted from the drives until you run `holdfast admin \
-         metadata reconcile` and confirm its result.",
-        restored.epoch
+         metadata reconcile` and confirm its result. The metadata has everything up to {}.",
+        restored.epoch,
+        rfc3339(restored.info.taken_ms)
     );
     Ok(())
-}
-
-async fn recover(args: RecoverArgs, data: &std::path::Path, as_json: bool) -> anyhow::Result<()> {
-    let drives = match Nodes::of(&args.nodes).await? {
-        Some(nodes) => Drives::OnNodes(nodes),
-        // Held to the end: nothing moves meanwhile.
-        None => Drives::Here(DataFolder::take(data)?),
-    };
-    let slips = drives.slips().await?;
-    let Some(to) = args.to else {
-        return tell_slips(&slips, as_json);
-    };
-    let slip = match args.id {
-        Some(id) => slips.found.iter().find(|slip| slip.backup == id),
-        None => slips.found.first(),
-    };
-    let Some(slip) = slip else {
-        bail!(
-            "no reachable drive has a manifest of such a backup{}",
-            slips
-                .bad
-                .iter()
-                .map(|why| format!("; {why}"))
-                .collect::<String>()
-        );
-    };
-    backup_from_drives(&drives, slip, &to, as_json).await?;
-    let file = to.clone();
-    let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
-    tell(&info, as_json)?;
-    eprintln!(
-        "recovered {} from the drives. To restore it, run `holdfast admin metadata restore {}`.",
-        place_of(slip),
-        to.display()
-    );
-    Ok(())
-}
-
-fn place_of(slip: &Slip) -> String {
-    format!("s3://{}/{}", slip.bucket, slip.key)
-}
-
-fn tell_slips(slips: &Slips, as_json: bool) -> anyhow::Result<()> {
-    for why in &slips.bad {
-        eprintln!("! {why}");
-    }
-    let backups = slips.found.iter().map(|slip| BackupView {
-        id: slip.backup.simple().to_string(),
-        taken_ms: slip.taken_ms,
-        expires_ms: slip.expires_ms,
-        place: place_of(slip),
-        bytes: slip.bytes,
-        holds_bytes: None,
-    });
-    let view = BackupsView {
-        backups: backups.collect(),
-        reconcile_pending_since_ms: None,
-    };
-    if as_json {
-        return out(&format!("{}\n", serde_json::to_string(&view)?));
-    }
-    out(&backups_table(&view))
 }
 
 impl Admin {
@@ -370,7 +296,7 @@ impl Admin {
     }
 }
 
-fn backups_table(view: &BackupsView) -> String {
+pub(super) fn backups_table(view: &BackupsView) -> String {
     let mut table = headed(&["id", "taken", "pins until", "holds", "size", "place"]);
     for backup in &view.backups {
         let size = match backup.bytes {

@@ -3,7 +3,8 @@
 //! Its slip says of which blobs it is; where their fragments lie, and in which layout, the drives
 //! say. Nothing is changed on them.
 
-pub(super) mod nodes;
+pub(super) mod command;
+mod nodes;
 
 use std::collections::BTreeMap;
 use std::io::{Seek as _, Write as _};
@@ -17,11 +18,12 @@ use holdfast_admin::master_keys::keys_to_read;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_metadata::backup::{Slip, SlipPiece, Slips};
+use holdfast_metadata::row_journal::Survey;
 use holdfast_sealing::{DataKey, Keyring, Open, sealed_len};
-use holdfast_storage_node::ShelfFolder;
+use holdfast_storage_node::{ShelfFiles, ShelfFolder};
 use holdfast_types::{
-    BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, FragmentStore, Generation, Placement,
-    Region,
+    BlobId, BlobLocation, DriveId, FragmentId, FragmentIndex, FragmentStore, Generation,
+    JournalStore, Placement, Region,
 };
 
 use self::nodes::Nodes;
@@ -46,6 +48,25 @@ impl Drives {
         Ok(tokio::task::spawn_blocking(move || Slips::read(&shelves)).await?)
     }
 
+    /// Their files of PostgreSQL's journal.
+    async fn journal(&self) -> anyhow::Result<(Arc<dyn JournalStore>, Survey)> {
+        let (drives, files): (_, Arc<dyn JournalStore>) = match self {
+            Self::Here(data) => {
+                let shelves = closed_shelves(data, ShelfFolder::Journal).await?;
+                (
+                    shelves.iter().map(|it| it.drive()).collect(),
+                    Arc::new(ShelfFiles::Listed(shelves)),
+                )
+            }
+            Self::OnNodes(Nodes { store, .. }) => (
+                store.drives().iter().map(|it| it.id).collect(),
+                store.journal(),
+            ),
+        };
+        let survey = Survey::take(&*files, drives).await;
+        Ok((files, survey))
+    }
+
     async fn fragments(&self) -> anyhow::Result<Arc<dyn FragmentStore>> {
         Ok(match self {
             Self::Here(data) => Arc::new(look::open_drives(data).await?),
@@ -68,9 +89,7 @@ pub(super) async fn backup_from_drives(
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    if to.exists() {
-        bail!("{} already exists", to.display());
-    }
+    let mut new = NewFile::create(to)?;
     let is_sealed = slip.pieces.iter().any(|piece| piece.seal.is_some());
     let keys = match is_sealed {
         true => Some(keys_to_read(&drives.master_keys())?),
@@ -87,36 +106,61 @@ pub(super) async fn backup_from_drives(
         store,
         keys,
     };
-    let mut partial = to.as_os_str().to_owned();
-    partial.push(".partial");
-    let partial = PathBuf::from(partial);
-    let cant = || format!("can't write {}", partial.display());
-    let mut file = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&partial)
-        .with_context(cant)?;
-    let (written, total) = (file.try_clone()?, slip.bytes);
+    let (written, total) = (new.file.try_clone()?, slip.bytes);
     let _progress = Progress::poll(as_json, move || {
         let done = written.metadata().map_or(0, |file| file.len());
         Position::bytes("reading the backup", done, total)
     });
     for (number, piece) in slip.pieces.iter().enumerate() {
         source
-            .read(piece, &mut file)
+            .read(piece, &mut new.file)
             .await
             .with_context(|| format!("piece {} of {}", number + 1, slip.pieces.len()))?;
     }
-    file.sync_all().with_context(cant)?;
-    std::fs::rename(&partial, to).with_context(|| format!("can't create {}", to.display()))?;
-    let folder = match to.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
-    std::fs::File::open(folder)?.sync_all()?;
-    Ok(())
+    new.finish()
+}
+
+/// A file that gets its name when it is whole and durable, and is removed otherwise.
+struct NewFile<'a> {
+    file: std::fs::File,
+    partial: PathBuf,
+    to: &'a Path,
+}
+
+impl<'a> NewFile<'a> {
+    fn create(to: &'a Path) -> anyhow::Result<Self> {
+        if to.exists() {
+            bail!("{} already exists", to.display());
+        }
+        let partial = to.with_added_extension("partial");
+        let file = std::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&partial)
+            .with_context(|| format!("can't write {}", partial.display()))?;
+        Ok(Self { file, partial, to })
+    }
+
+    fn finish(self) -> anyhow::Result<()> {
+        let named = self
+            .file
+            .sync_all()
+            .and_then(|()| std::fs::rename(&self.partial, self.to));
+        named.with_context(|| format!("can't create {}", self.to.display()))?;
+        let folder = match self.to.parent() {
+            Some(folder) if !folder.as_os_str().is_empty() => folder,
+            _ => Path::new("."),
+        };
+        Ok(std::fs::File::open(folder)?.sync_all()?)
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        let _gone_if_finished = std::fs::remove_file(&self.partial);
+    }
 }
 
 /// Drives without metadata.

@@ -40,13 +40,14 @@ pub(super) async fn run(mut settings: Settings) -> anyhow::Result<()> {
         stop_deadline: NODE_STOP_DEADLINE,
         ..limits
     };
+    let has_used_drives = node.has_used_drives();
     let serving = node.serve(limits, close_drives.clone());
     let stop_with_node = stop.clone().drop_guard();
     let node = tokio::spawn(async move {
         serving.await;
         drop(stop_with_node);
     });
-    let served = serve(&settings, joining, listeners, &stop).await;
+    let served = serve(&settings, joining, listeners, has_used_drives, &stop).await;
     close_drives.cancel();
     node.await.context("the storage node failed")?;
     served
@@ -70,6 +71,7 @@ async fn serve(
     settings: &Settings,
     joining: Joining,
     mut listeners: Listeners,
+    has_used_drives: bool,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let admin = listeners.admin.into_std()?;
@@ -89,6 +91,12 @@ async fn serve(
     let Some(metadata) = metadata.transpose()? else {
         return Ok(());
     };
+    if has_used_drives && metadata.nodes().await.is_ok_and(|nodes| nodes.is_empty()) {
+        tracing::error!(
+            "this machine's drives have been used, but the database has no storage nodes: check its URL. If the database \
+             was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
+        );
+    }
     let s3 = listen(settings.listen, "S3").await?;
     server::serve(settings, (joining, metadata), Some(s3), listeners, stop).await
 }

@@ -73,6 +73,11 @@ impl OpenNode {
         })
     }
 
+    /// Whether a cluster has formatted its drives.
+    pub(super) fn has_used_drives(&self) -> bool {
+        self.node.view().cluster.is_some()
+    }
+
     /// Serves until `stop`, then closes the drives.
     pub(super) async fn serve(self, mut limits: Limits, stop: CancellationToken) {
         let renewing = tokio::spawn(self.peers.clone().watch());

@@ -32,6 +32,7 @@ impl ClusterWorker {
             blobs: &gateway.blobs,
             gateway: &gateway.operations,
             fragments: Arc::new(store.clone()),
+            journal_files: store.journal(),
             host: &|workers| {
                 let metadata = cluster.metadata.clone();
                 workers.start(NodeWatch::new(metadata.clone(), store.clone(), workers));

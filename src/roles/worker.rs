@@ -8,6 +8,7 @@ use holdfast_admin::links::{ImportWorker, LinkWorker};
 use holdfast_admin::upkeep::{Upkeep, remember_orders};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::DriveDuty;
+use holdfast_replication::journal::{JournalDrives, JournalUpkeep, JournalWriter};
 use holdfast_replication::{
     Census, Chore, DrainHandle, Drainer, EventFacts, Haste, HistoryCuts, HistoryJobs, Inventory,
     InventoryReport, Leases, Lifecycle, LifecycleReport, LogTrimmer, LostDrives, Marks, MoveWorker,
@@ -16,7 +17,7 @@ use holdfast_replication::{
     Spreader, Sweeper, WebhookBoard, WorkerConfig, Workers,
 };
 use holdfast_sealing::Keyring;
-use holdfast_types::FragmentStore;
+use holdfast_types::{FragmentStore, JournalStore};
 use tokio::sync::watch;
 
 use super::Cluster;
@@ -25,6 +26,8 @@ use crate::host;
 /// See the module.
 pub(crate) struct Worker {
     workers: Workers,
+    /// Writes the journal's last segment at the stop.
+    journal: Option<JournalWriter>,
     pub(crate) upkeep: Arc<Upkeep>,
     pub(crate) placing: Placing,
     pub(crate) spread: SpreadHandle,
@@ -41,6 +44,8 @@ pub(crate) struct Ground<'a> {
     pub(crate) gateway: &'a holdfast_gateway::ops::Gateway,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
+    /// Their files of PostgreSQL's journal.
+    pub(crate) journal_files: Arc<dyn JournalStore>,
     /// Starts what looks after them, and says who has them.
     pub(crate) host: &'a (dyn Fn(&Workers) -> Arc<dyn DriveHost> + Send + Sync),
     /// The master keys.
@@ -112,6 +117,9 @@ impl Worker {
             clock: Arc::clone(&ground.cluster.clock),
         });
         Ok(Self {
+            journal: ground
+                .journal()
+                .map(|region| start_journal(&workers, &ground, region)),
             workers,
             upkeep,
             placing,
@@ -124,10 +132,35 @@ impl Worker {
 
     /// Ends all of them after the step that each is in.
     pub(crate) async fn stop(self) {
+        if let Some(journal) = self.journal
+            && !matches!(
+                tokio::time::timeout(FLUSH_DEADLINE, journal.flush()).await,
+                Ok(Ok(()))
+            )
+        {
+            tracing::warn!("the last changes are not in the metadata journal until a worker runs");
+        }
         if !self.workers.stop(DEADLINE).await {
             tracing::warn!("background work was interrupted; it continues at the next start");
         }
     }
+}
+
+impl Ground<'_> {
+    /// SQLite has a journal of its own.
+    fn journal(&self) -> Option<JournalDrives> {
+        (!self.cluster.metadata.is_embedded()).then(|| JournalDrives {
+            metadata: self.cluster.metadata.clone(),
+            drives: Arc::clone(&self.fragments),
+            files: Arc::clone(&self.journal_files),
+        })
+    }
+}
+
+fn start_journal(workers: &Workers, ground: &Ground<'_>, region: JournalDrives) -> JournalWriter {
+    workers.start(JournalWriter::new(region.clone(), ground.cluster.id));
+    workers.start(JournalUpkeep::new(region.clone()));
+    JournalWriter::new(region, ground.cluster.id)
 }
 
 fn start_placing(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig) -> Placing {
@@ -258,6 +291,7 @@ fn start_drive_set(
     host: Arc<dyn DriveHost>,
 ) -> Arc<DriveSet> {
     let drives = Arc::new(DriveSet {
+        journal: ground.journal(),
         metadata: ground.cluster.metadata.clone(),
         host,
         workers: workers.clone(),
@@ -280,6 +314,8 @@ pub(crate) fn this_process() -> String {
         None => format!("process {pid}"),
     }
 }
+
+const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a stop waits for background work: its steps are far shorter.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -217,7 +217,8 @@ fn lost_database(data: &DataFolder, path: &Path, identity: DriveIdentity) -> any
 fn other_database(path: &Path, identity: DriveIdentity) -> anyhow::Error {
     anyhow::anyhow!(
         "{} is a drive of cluster {}, but the PostgreSQL database has no store: check its URL. If the \
-         database was lost, restore a backup with `holdfast admin metadata restore FILE --into URL`",
+         database was lost, rebuild it from the drives with `holdfast admin metadata recover-backup --to FILE` and \
+         `holdfast admin metadata restore FILE --into URL`",
         drive_folders::real_path(path).display(),
         identity.cluster
     )

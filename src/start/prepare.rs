@@ -51,7 +51,9 @@ pub(crate) async fn prepare(
             recovered
         }
         Database::Postgres(_) if settings.restore == Permission::RestoreFromDrives => {
-            bail!("metadata in {database} is restored from a backup, not from the drives")
+            bail!(
+                "metadata in {database} is not restored at a start: use `holdfast admin metadata recover-backup` and `metadata restore`"
+            )
         }
         Database::Postgres(_) => Recovered::Kept,
     };

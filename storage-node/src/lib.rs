@@ -37,5 +37,5 @@ pub use identity::{
 };
 pub use marks::LocalMarks;
 pub use scrub::{Finding, NotTaken, Scrub, ScrubProgress, ScrubReport, ScrubStep};
-pub use shelf::{ReadShelf, ShelfFolder};
+pub use shelf::{ReadShelf, ShelfFiles, ShelfFolder};
 pub use store::{AddError, DriveConfig, LocalStore, OpenError, StoreConfig};

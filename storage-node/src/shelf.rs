@@ -8,6 +8,7 @@
 //! nobody has open, before there is a store. Both read with a limit (`limited`): a disk that hangs
 //! gives an error.
 
+mod files;
 mod limited;
 
 use std::io;
@@ -23,6 +24,7 @@ use crate::failure::{Context, Failure, Op};
 use crate::identity::{self, DriveIdentity, IdentityError};
 use crate::patience;
 use crate::staged::{PublishError, Staged};
+pub use files::ShelfFiles;
 use limited::{LimitedRead, ask};
 
 /// What files are kept for.
@@ -34,6 +36,8 @@ pub enum ShelfFolder {
     Backups,
     /// `fence/`: under which lease the drive of a storage node was written to last.
     Fence,
+    /// `journal/`: the journal of a PostgreSQL database.
+    Journal,
 }
 
 impl ShelfFolder {
@@ -42,6 +46,7 @@ impl ShelfFolder {
             Self::Metadata => "metadata",
             Self::Backups => "backups",
             Self::Fence => "fence",
+            Self::Journal => "journal",
         }
     }
 }

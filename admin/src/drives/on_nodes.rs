@@ -163,7 +163,7 @@ impl DriveHost for NodeDrives {
     fn shelves(&self, folder: ShelfFolder) -> Vec<Arc<dyn Shelf>> {
         match folder {
             ShelfFolder::Backups => self.store.slips(),
-            ShelfFolder::Metadata | ShelfFolder::Fence => Vec::new(),
+            ShelfFolder::Metadata | ShelfFolder::Fence | ShelfFolder::Journal => Vec::new(),
         }
     }
 

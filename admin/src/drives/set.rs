@@ -27,6 +27,8 @@ pub struct DriveSet {
     pub host: Arc<dyn DriveHost>,
     /// A change wakes some of them.
     pub workers: Workers,
+    /// `None` with SQLite.
+    pub journal: Option<holdfast_replication::journal::JournalDrives>,
     /// One change at a time.
     pub changing: Mutex<()>,
 }
@@ -194,6 +196,14 @@ impl DriveSet {
                 )));
             }
             self.departure(&[drive]).await?.check_removal()?;
+            if let Some(journal) = &self.journal
+                && let files @ 1.. = journal.files_left_on(drive).await
+            {
+                return Err(NotDone::Conflict(format!(
+                    "{files} files of the metadata journal still need drive {drive}: `holdfast admin worker list` shows \
+                     the progress of journal-upkeep"
+                )));
+            }
             self.let_go(drive, &[DriveDuty::Draining]).await?;
             return Ok(view(true, None));
         }

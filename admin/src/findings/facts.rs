@@ -13,6 +13,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
 use holdfast_metadata::repair::OldCopies;
+use holdfast_metadata::row_journal::RegionJournal;
 use holdfast_metadata::{DatabaseProbe, Metadata, MetadataError};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::verify::Inconsistencies;
@@ -87,6 +88,8 @@ pub(crate) struct Records {
     pub(crate) draining: BTreeSet<DriveId>,
     /// The newest complete backup.
     pub(crate) last_backup: Option<Backup>,
+    /// Empty with SQLite.
+    pub(crate) journals: Vec<RegionJournal>,
 }
 
 /// Facts from the background work of this region.
@@ -211,6 +214,7 @@ impl Records {
             lost_versions,
             inconsistencies,
             backups,
+            journals,
             marks,
             drives,
         ) = tokio::join!(
@@ -221,11 +225,13 @@ impl Records {
             metadata.count_lost_versions(),
             Inconsistencies::read(metadata),
             metadata.backups(),
+            metadata.region_journals(),
             metadata.mark_records(),
             metadata.drive_records(),
         );
         Ok(Self {
             processes: processes?,
+            journals: journals?,
             added_regions: regions?.into_iter().map(|it| it.name).collect(),
             regions_down: regions_down?,
             reconcile_pending_since_ms: reconcile?,
@@ -342,7 +348,7 @@ impl Facts {
     }
 
     /// Whether the region has drives, and none of its storage nodes responds.
-    pub(super) fn is_offline(&self, region: &Region) -> bool {
+    pub(crate) fn is_offline(&self, region: &Region) -> bool {
         let nodes = self.nodes_in(region);
         nodes.iter().any(|node| node.drives > 0) && nodes.iter().all(|node| !node.online)
     }

@@ -37,7 +37,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 Critical,
                 Code::NoWorker,
                 format!("no worker is running in region {region}"),
-                "Nothing is repaired, copied or deleted there. Most admin commands need a worker too.",
+                "Nothing is repaired, copied, journalled or deleted there. Most admin commands need a worker too.",
                 format!("Start a worker in {region}. If it exits, its log gives the reason."),
             );
             findings.push(finding.about(Subject::region(region)));

@@ -320,6 +320,10 @@ fn writes(facts: &Facts) -> Option<Finding> {
         ),
     };
     let next_step = match facts.is_cluster {
+        true if facts.nodes.is_empty() => {
+            "Add the storage nodes with `holdfast admin node add NAME`. If this empty database replaces a lost one, \
+             rebuild that from the drives with `holdfast admin metadata recover-backup` and `metadata restore`."
+        }
         true => {
             "Bring offline drives back, free space, or add a node with `holdfast admin node add NAME`."
         }

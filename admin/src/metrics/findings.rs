@@ -52,6 +52,19 @@ const BACKUP: [Row<u64>; 1] = [gauge(
     |taken_ms| taken_ms / 1000,
 )];
 
+const RECOVERY: [Row<Option<u64>>; 2] = [
+    gauge(
+        "holdfast_metadata_recoverable",
+        "1 if the journal on the drives of the `region` can rebuild PostgreSQL.",
+        |age_ms| u64::from(age_ms.is_some()),
+    ),
+    gauge_if_known(
+        "holdfast_recovery_point_age_seconds",
+        "Age of the oldest change that the journal of the `region` lacks; 0 if it has all.",
+        |age_ms| age_ms.map(|ms| ms as f64 / 1000.0),
+    ),
+];
+
 pub(super) fn show(facts: &Facts, page: &mut Page) {
     let findings = evaluate(facts);
     page.show(&VERDICT, Verdict::of(&findings));
@@ -69,6 +82,11 @@ pub(super) fn show(facts: &Facts, page: &mut Page) {
     page.show_each(&NODES, nodes);
     let servers = facts.database_statuses().into_iter();
     page.show_each(&SERVERS, servers.map(|it| (label("server", &it.name), it)));
+    let points = facts.recovery_points().into_iter();
+    page.show_each(
+        &RECOVERY,
+        points.map(|it| (label("region", &it.region), it.age_ms)),
+    );
     let backups = facts.records.iter().flat_map(|it| &it.last_backup);
     page.show_each(&BACKUP, backups.map(|it| (String::new(), it.taken_ms)));
 }

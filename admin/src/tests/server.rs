@@ -367,6 +367,7 @@ async fn upkeep(metadata: &Metadata, clock: &Arc<dyn Clock>, data: &Path) -> Arc
         scrubs: HashMap::new().into(),
     };
     let drives = Arc::new(DriveSet {
+        journal: None,
         metadata: metadata.clone(),
         host: Arc::new(local),
         workers: workers.clone(),

@@ -107,6 +107,7 @@ impl Apply for ForgetRegion {
         if !is_cut {
             for sql in [
                 "DELETE FROM region_searches WHERE region = $1",
+                "DELETE FROM journal_regions WHERE region = $1",
                 "DELETE FROM layout_checks WHERE region = $1",
                 "UPDATE histories SET review_due_ms = 0 WHERE bucket_id IN \
                  (SELECT bucket_id FROM snapshot_copies WHERE region = $1)",

@@ -70,6 +70,7 @@ pub(crate) struct Surroundings {
     pub(crate) rules: Arc<RuleCache>,
     pub(crate) samples: SampleRule,
     pub(crate) in_regions: bool,
+    pub(crate) region: Region,
 }
 
 impl Surroundings {
@@ -83,6 +84,7 @@ impl Surroundings {
             now_ms,
             self.garbage_grace_ms,
             Arc::clone(&self.rules),
+            self.region.clone(),
         )
         .sampling(self.samples)
         .in_regions(self.in_regions)

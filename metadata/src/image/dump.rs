@@ -89,15 +89,11 @@ fn header(about: &About, source: Source, schema: &Schema, position: Position) ->
 }
 
 fn select(table: &super::tables::Table) -> String {
-    let quoted = |names: &[String]| {
-        let names: Vec<String> = names.iter().map(|name| format!("\"{name}\"")).collect();
-        names.join(", ")
-    };
     format!(
         "SELECT {} FROM \"{}\" ORDER BY {}",
-        quoted(&table.columns),
+        super::quoted_names(&table.columns),
         table.name,
-        quoted(&table.key)
+        super::quoted_names(&table.key)
     )
 }
 

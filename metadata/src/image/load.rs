@@ -9,6 +9,7 @@ use sqlx::sqlite::SqliteArguments;
 use sqlx::{Arguments as _, AssertSqlSafe, PgConnection, SqliteConnection};
 use tokio::sync::mpsc;
 
+use super::bulk::Bulk;
 use super::cell::Cell;
 use super::frames::{Frame, Header, ImageError, ImageInfo, ImageReader};
 use super::tables::{Schema, Table, schema_of_postgres, schema_of_sqlite};
@@ -24,10 +25,6 @@ pub(crate) enum Target<'c> {
 
 /// Frames that wait to be loaded.
 const FRAMES: usize = 4;
-/// Rows that PostgreSQL is given in one statement at most.
-const ROWS_AT_ONCE: usize = 500;
-/// Values in one statement at most: the protocol counts them in 16 bits.
-const VALUES_AT_ONCE: usize = 30_000;
 
 /// Reads `image` into `target`, in the transaction that its connection is in.
 pub(crate) async fn load(image: ImageReader, target: Target<'_>) -> Result<ImageInfo, ImageError> {
@@ -46,6 +43,10 @@ pub(crate) async fn load_counting(
         Target::Postgres(connection) => schema_of_postgres(connection).await?,
     };
     check_schema(&header, &ours)?;
+    let mut bulk = Bulk::default();
+    if let Target::Postgres(connection) = &mut target {
+        bulk.begin(connection, &ours).await?;
+    }
     for table in &ours.tables {
         target
             .run(format!("DELETE FROM \"{}\"", table.name))
@@ -65,7 +66,7 @@ pub(crate) async fn load_counting(
                     generation = Some((table, rows.remove(at)));
                 }
                 if ours.tables.iter().any(|own| own.name == table.name) {
-                    target.insert(table, &rows).await?;
+                    target.insert(&mut bulk, table, &rows).await?;
                 }
             }
             Frame::Counters(counters) => target.set_counters(&ours, &counters).await?,
@@ -74,15 +75,12 @@ pub(crate) async fn load_counting(
     }
     // Last, so that SQLite's triggers do not replace the generation: a recovered database equals its original.
     if let Some((table, row)) = generation {
-        target.insert(table, &[row]).await?;
+        target.insert(&mut bulk, table, &[row]).await?;
+    }
+    if let Target::Postgres(connection) = &mut target {
+        bulk.finish(connection).await?;
     }
     target.reset_derived(ours.version).await?;
-    if let Target::Postgres(connection) = target {
-        // A later schema step can't alter a table whose deferred triggers are pending.
-        sqlx::raw_sql("SET CONSTRAINTS ALL IMMEDIATE")
-            .execute(connection)
-            .await?;
-    }
     reading
         .await
         .map_err(|error| ImageError::Io(std::io::Error::other(error)))
@@ -141,7 +139,8 @@ fn check_schema(header: &Header, ours: &Schema) -> Result<(), ImageError> {
     }
 }
 
-fn names(columns: &[String]) -> String {
+/// Column names for a statement.
+pub(crate) fn quoted_names(columns: &[String]) -> String {
     let quoted: Vec<String> = columns.iter().map(|name| format!("\"{name}\"")).collect();
     quoted.join(", ")
 }
@@ -179,7 +178,12 @@ impl Target<'_> {
         }
     }
 
-    async fn insert(&mut self, table: &Table, rows: &[Vec<Cell>]) -> Result<(), sqlx::Error> {
+    async fn insert(
+        &mut self,
+        bulk: &mut Bulk,
+        table: &Table,
+        rows: &[Vec<Cell>],
+    ) -> Result<(), sqlx::Error> {
         match self {
             Self::Sqlite(connection) => {
                 for row in rows {
@@ -187,13 +191,7 @@ impl Target<'_> {
                 }
                 Ok(())
             }
-            Self::Postgres(connection) => {
-                let at_once = ROWS_AT_ONCE.min(VALUES_AT_ONCE / table.columns.len().max(1));
-                for rows in rows.chunks(at_once.max(1)) {
-                    insert_postgres(connection, table, rows).await?;
-                }
-                Ok(())
-            }
+            Self::Postgres(connection) => bulk.insert(connection, table, rows).await,
         }
     }
 
@@ -248,7 +246,7 @@ pub(crate) async fn insert_sqlite(
     let mut sql = format!(
         "INSERT INTO \"{}\" ({}) VALUES (",
         table.name,
-        names(&table.columns)
+        quoted_names(&table.columns)
     );
     for place in 1..=row.len() {
         let comma = if place == 1 { "" } else { ", " };
@@ -277,38 +275,4 @@ pub(crate) fn arguments<'c>(
         .map_err(sqlx::Error::Encode)?;
     }
     Ok(arguments)
-}
-
-async fn insert_postgres(
-    connection: &mut PgConnection,
-    table: &Table,
-    rows: &[Vec<Cell>],
-) -> Result<(), sqlx::Error> {
-    let mut query = sqlx::QueryBuilder::<sqlx::Postgres>::new(format!(
-        "INSERT INTO \"{}\" ({}) OVERRIDING SYSTEM VALUE VALUES ",
-        table.name,
-        names(&table.columns)
-    ));
-    for (number, row) in rows.iter().enumerate() {
-        query.push(if number == 0 { "(" } else { ", (" });
-        for (place, cell) in row.iter().enumerate() {
-            if place > 0 {
-                query.push(", ");
-            }
-            match cell {
-                // A bound NULL would need the column's type.
-                Cell::Null => query.push("NULL"),
-                Cell::Integer(number) => query.push_bind(*number),
-                Cell::Text(text) => query.push_bind(text.clone()),
-                Cell::Bytes(bytes) => query.push_bind(bytes.clone()),
-            };
-        }
-        query.push(")");
-    }
-    query
-        .build()
-        .persistent(false)
-        .execute(connection)
-        .await
-        .map(drop)
 }

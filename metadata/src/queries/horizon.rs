@@ -3,16 +3,28 @@
 //!
 //! A backup has what was committed before it was begun. What was let go since carries a time of its
 //! own (garbage and strays: not before when they may go, which is later than when they were let go),
-//! so one time divides what it may need from what it can't.
+//! so one time divides what it may need from what it can't. The same holds for the last segment of PostgreSQL's journal.
 
 use holdfast_types::mutant::{self, Mutant};
 
 use crate::backup::Backup;
 use crate::error::MetadataError;
+use crate::row_journal::state::{pending_ms, source};
 use crate::sql::{Row, Tx, values};
 
 /// Nothing may be destroyed: the time before all times.
 pub(crate) const NOTHING: u64 = 0;
+
+/// Deletion waits for the region's journal this long at most, since the journal may be stuck for lack of space.
+const JOURNAL_HOLD_MS: u64 = 24 * 3_600_000;
+
+/// The start of a statement: whether a restore waits, and the time of the oldest backup.
+macro_rules! holds {
+    () => {
+        "SELECT (SELECT COUNT(*) FROM meta WHERE name = 'reconcile_pending'), \
+         (SELECT COALESCE(MIN(taken_ms), $1) FROM backups WHERE expires_ms > $2), "
+    };
+}
 
 /// Garbage and strays whose time is not later than this may go.
 pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
@@ -23,22 +35,44 @@ pub(crate) async fn due_ms(tx: &mut Tx<'_>) -> Result<u64, MetadataError> {
 /// backup may need waits as it always does.
 pub(crate) async fn due_sooner_ms(tx: &mut Tx<'_>, sooner_ms: i64) -> Result<u64, MetadataError> {
     let now_ms = tx.trusted_ms();
+    let sql = tx.dialect().pick(
+        concat!(holds!(), "NULLIF($3, $3)"),
+        concat!(
+            holds!(),
+            "(SELECT ",
+            pending_ms!(),
+            " FROM journal_regions WHERE region = $3 AND base > 0 AND source = ",
+            source!(),
+            ")"
+        ),
+    );
+    let region = tx.region.clone();
     let row = tx
-        .fetch_one(
-            "SELECT (SELECT COUNT(*) FROM meta WHERE name = 'reconcile_pending'), \
-             (SELECT COALESCE(MIN(taken_ms), $1) FROM backups WHERE expires_ms > $2)",
-            values![u64::MAX >> 1, now_ms],
-        )
+        .fetch_one(sql, values![u64::MAX >> 1, now_ms, region.as_str()])
         .await?;
     let row = row.ok_or_else(|| MetadataError::Corrupt("no horizon".to_owned()))?;
     if row.truth(0)? && !mutant::active(Mutant::IgnoreEpoch) {
         return Ok(NOTHING);
     }
-    let due_ms = now_ms.saturating_add_signed(sooner_ms);
+    let mut due_ms = now_ms.saturating_add_signed(sooner_ms);
+    if let Some(pending_ms) = row.optional_signed(2)?.map(i64::unsigned_abs)
+        && pending_ms < JOURNAL_HOLD_MS
+        && !mutant::active(Mutant::SweepBeforeJournal)
+    {
+        due_ms = due_ms.min(freed_before_ms(tx, pending_ms));
+    }
     if mutant::active(Mutant::IgnoreBackups) {
         return Ok(due_ms);
     }
     Ok(due_ms.min(row.number(1)?.saturating_sub(1)))
+}
+
+/// The last due time of bytes that were freed more than `age_ms` ago. The margin is for transactions that began
+/// earlier than the first one in the journal's queue, and waited for a lock.
+fn freed_before_ms(tx: &Tx<'_>, age_ms: u64) -> u64 {
+    let not_before_ms = tx.garbage_not_before_ms();
+    let margin_ms = ((not_before_ms - tx.now_ms()) / 10).clamp(500, 15_000);
+    not_before_ms.saturating_sub(age_ms + margin_ms)
 }
 
 /// Since when a restored metadata waits to be compared with the drives; `None`: it does not.

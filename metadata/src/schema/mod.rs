@@ -6,6 +6,7 @@
 
 mod generation;
 mod index_triggers;
+mod journal_triggers;
 pub(crate) mod own_tables;
 
 use sqlx::AssertSqlSafe;
@@ -140,17 +141,26 @@ const STEPS: &[Step] = &[
         only_adds: true,
         sql: include_str!("0018_links.sql"),
     },
+    Step {
+        version: 19,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: concat!(
+            include_str!("0019_moves.sql"),
+            include_str!("0019_journal.sql")
+        ),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 19,
+        version: 20,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 20,
+        version: 21,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -374,7 +384,14 @@ fn text(step: &Step, dialect: Dialect) -> String {
         "INTEGER PRIMARY KEY AUTOINCREMENT",
         "BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
     );
-    step.sql
+    let journal = match dialect {
+        Dialect::Sqlite => String::new(),
+        Dialect::Postgres => format!(
+            "\n;{}",
+            journal_triggers::after_step(step.version, step.only_adds)
+        ),
+    };
+    (step.sql.to_owned() + &journal)
         .replace("{GENERATION}", &generation::statements(dialect))
         .replace("{INDEX_TRIGGERS}", &index_triggers::statements(dialect))
         .replace("{IDENTITY}", identity)

@@ -12,9 +12,11 @@ use super::STEPS;
 pub(crate) const RECORDED: &str = "tables";
 
 /// Tables that are rebuilt from the others or hold passing state. Images and journals leave them out.
-pub(crate) const DERIVED: [&str; 7] = [
+pub(crate) const DERIVED: [&str; 9] = [
     "changed_blobs",
     "console_records",
+    "journal_queue",
+    "journal_regions",
     "move_tasks",
     "placement_index",
     "placement_sets",

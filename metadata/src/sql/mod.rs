@@ -19,6 +19,7 @@ mod value;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use holdfast_types::Region;
 use sqlx::postgres::PgArguments;
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -96,6 +97,8 @@ pub(crate) struct Tx<'c> {
     rows_visited: u64,
     /// What the names in the running command must resolve to.
     pub(crate) pin: Pin,
+    /// The region of this process.
+    pub(crate) region: Region,
 }
 
 impl<'c> Tx<'c> {
@@ -107,8 +110,10 @@ impl<'c> Tx<'c> {
         now_ms: u64,
         garbage_grace_ms: u64,
         rules: Arc<RuleCache>,
+        region: Region,
     ) -> Self {
         Self {
+            region,
             connection,
             begin: Begin::Done,
             assumption: None,
@@ -171,6 +176,14 @@ impl<'c> Tx<'c> {
         match &mut self.connection {
             Connection::Sqlite(connection) => Some(connection),
             Connection::Postgres(_) => None,
+        }
+    }
+
+    /// PostgreSQL's connection itself, for statements that are generated from the schema.
+    pub(crate) const fn postgres(&mut self) -> Option<&mut PgConnection> {
+        match &mut self.connection {
+            Connection::Sqlite(_) => None,
+            Connection::Postgres(connection) => Some(connection),
         }
     }
 

@@ -8,6 +8,7 @@ pub mod clock;
 mod commit_delay;
 pub mod fragment_store;
 pub mod id;
+mod journal_store;
 pub mod layout;
 pub mod location;
 pub mod mark;
@@ -25,6 +26,7 @@ pub use fragment_store::{
 pub use id::{
     BlobId, ClusterId, DriveId, FragmentId, FragmentIndex, Generation, InvalidId, Region,
 };
+pub use journal_store::JournalStore;
 pub use layout::{Block, Layout, LayoutError, SizeRule};
 pub use location::BlobLocation;
 pub use pool::{DriveClass, Pool, Scheme};

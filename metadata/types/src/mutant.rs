@@ -118,6 +118,16 @@ pub enum Mutant {
     LinkIgnoresGap,
     /// A replica always becomes the current version.
     LastArrivalWins,
+    /// A segment leaves out the transactions that were running during the previous one.
+    JournalSkipsRunning,
+    /// The journal's queue waits only for the region that is furthest ahead.
+    JournalTrimsUnread,
+    /// A recovery applies the changes of a row in the order of their transaction ids.
+    JournalIgnoresNumbers,
+    /// A recovery silently ends at a gap in the journal.
+    JournalIgnoresGap,
+    /// Bytes are deleted before the journal has the change that freed them.
+    SweepBeforeJournal,
 }
 
 impl Mutant {
@@ -180,6 +190,11 @@ impl Mutant {
             Self::LinkDropsChange => "link-drops-change",
             Self::LinkIgnoresGap => "link-ignores-gap",
             Self::LastArrivalWins => "last-arrival-wins",
+            Self::JournalSkipsRunning => "journal-skips-running",
+            Self::JournalTrimsUnread => "journal-trims-unread",
+            Self::JournalIgnoresNumbers => "journal-ignores-numbers",
+            Self::JournalIgnoresGap => "journal-ignores-gap",
+            Self::SweepBeforeJournal => "sweep-before-journal",
         }
     }
 }

@@ -158,6 +158,20 @@ fn summary(view: &StatusView) -> String {
     if let Some(state) = &view.journal {
         row("journal", journal(state));
     }
+    for point in &view.recovery_points {
+        let state = match point.age_ms {
+            Some(0) => "can rebuild the database, with all changes".to_owned(),
+            Some(age_ms) => format!(
+                "can rebuild the database as of {} ago",
+                duration(age_ms.div_ceil(1000))
+            ),
+            None => "can't rebuild the database yet".to_owned(),
+        };
+        row(
+            "recovery",
+            format!("the drives in {} {state}", point.region),
+        );
+    }
     if view.verdict.is_some() {
         let none = || "none (see `holdfast admin metadata backup --help`)".to_owned();
         row("last backup", view.last_backup_ms.map_or_else(none, minute));

@@ -212,7 +212,10 @@ pub(crate) fn fragment_path(drive: DriveId, id: &FragmentId) -> String {
 }
 
 /// The longest slip that a node takes or gives.
-pub(crate) const MAX_SLIP_BYTES: usize = 16 << 20;
+pub(crate) const MAX_SLIP_BYTES: usize = holdfast_storage_node::ShelfFiles::MAX_BYTES;
+
+/// A shorter page of journal files is the last.
+pub(crate) const NAMES_PER_PAGE: usize = 50_000;
 
 /// The path of a drive's slips, or of one of them.
 pub(crate) fn slips_path(drive: DriveId, name: &str) -> String {

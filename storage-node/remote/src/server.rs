@@ -167,10 +167,10 @@ impl NodeApi {
                 let deleted = deleting.await.map_err(Failure::invalid)?;
                 Ok(fragments::deleted(deleted?))
             }
-            (_, ["drives", drive, "slips", slip @ ..]) if slip.len() < 2 => {
+            (_, ["drives", drive, kind @ ("slips" | "journal"), slip @ ..]) if slip.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;
                 let store = self.node.opened_store()?;
-                slips::answer(&store, drive, slip.first().copied(), &head.method, body).await
+                slips::answer(store, drive, kind, slip.first().copied(), &head, body).await
             }
             (_, ["drives", drive, "fragments", fragment @ ..]) if fragment.len() < 2 => {
                 let drive = drive.parse().map_err(Failure::invalid)?;

@@ -1,10 +1,12 @@
-//! The slips on the drives of storage nodes, as whoever takes and finds backups sees those of any drive.
+//! The manifests of backups (slips) and the journal's files on the drives of storage nodes.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use holdfast_types::{DriveId, Shelf, ShelfFile, ShelfRead};
+use holdfast_types::{DriveId, JournalStore, Shelf, ShelfFile, ShelfRead};
 use http::Method;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -13,7 +15,7 @@ use tokio::runtime::Handle;
 use super::sent::Sent;
 use super::{AskError, RemoteStore, read};
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_SLIP_BYTES, open_slip, slips_path};
+use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path};
 
 /// The slips of one drive. Its calls block, as those of a disk do: they are for threads that may.
 #[derive(Clone)]
@@ -33,6 +35,12 @@ struct Written {
 }
 
 impl RemoteStore {
+    /// The journal's files on the drives of all nodes.
+    #[must_use]
+    pub fn journal(&self) -> Arc<dyn JournalStore> {
+        Arc::new(NodeJournal(self.clone()))
+    }
+
     /// Where the drives of all nodes keep slips. To be asked for within a runtime, and used on threads that
     /// may block.
     #[must_use]
@@ -50,21 +58,86 @@ impl RemoteStore {
 impl NodeShelf {
     /// Asks the drive's node about all slips, or about one of them.
     fn ask(&self, method: Method, name: &str, body: Bytes) -> io::Result<Bytes> {
-        // Many slips are looked at one after the other: none waits for a node that is known to be away.
-        let seen = Arc::clone(&read(&self.store.shared.seen));
-        let mut drives = seen.drives.iter();
-        if let Some(away) = drives.find(|it| it.id == self.drive && !it.state.readable()) {
-            return Err(io::Error::other(away.reason.clone()));
-        }
         let path = slips_path(self.drive, name);
-        self.runtime.block_on(async {
-            let link = self.store.link(self.drive).map_err(io::Error::other)?;
-            let asked = link.ask(method, &path, |_| {}, Sent::Whole(body)).await;
-            let answer = asked.map_err(|error| in_words(error, link.name()))?;
-            whole(answer.into_body()).await
-        })
+        self.runtime
+            .block_on(ask(&self.store, self.drive, method, &path, body))
     }
 }
+
+struct NodeJournal(RemoteStore);
+
+impl NodeJournal {
+    async fn ask(
+        &self,
+        drive: DriveId,
+        method: Method,
+        rest: String,
+        body: Bytes,
+    ) -> io::Result<Bytes> {
+        let path = format!("/v{PROTOCOL}/drives/{drive}/journal{rest}");
+        ask(&self.0, drive, method, &path, body).await
+    }
+}
+
+#[async_trait]
+impl JournalStore for NodeJournal {
+    async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
+        let mut names: Vec<String> = Vec::new();
+        loop {
+            let query = format!("?after={}", names.last().map_or("", String::as_str));
+            let page = self.ask(drive, Method::GET, query, Bytes::new()).await?;
+            let page: Vec<String> = serde_json::from_slice(&page)?;
+            let is_last = page.len() < NAMES_PER_PAGE;
+            names.extend(page);
+            if is_last {
+                return Ok(names);
+            }
+        }
+    }
+
+    async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
+        let body = self.ask(drive, Method::GET, format!("/{name}"), Bytes::new());
+        open_slip(body.await?).map_err(io::Error::other)
+    }
+
+    async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
+        let body = [checksum(0, &content), content].concat().into();
+        self.ask(drive, Method::PUT, format!("/{name}"), body)
+            .await
+            .map(drop)
+    }
+
+    async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()> {
+        self.ask(drive, Method::DELETE, format!("/{name}"), Bytes::new())
+            .await
+            .map(drop)
+    }
+}
+
+async fn ask(
+    store: &RemoteStore,
+    drive: DriveId,
+    method: Method,
+    path: &str,
+    body: Bytes,
+) -> io::Result<Bytes> {
+    // Many files are read in turn, so none waits for a node that is known to be offline.
+    let seen = Arc::clone(&read(&store.shared.seen));
+    if let Some(away) = seen
+        .drives
+        .iter()
+        .find(|it| it.id == drive && !it.state.readable())
+    {
+        return Err(io::Error::other(away.reason.clone()));
+    }
+    let link = store.link(drive).map_err(io::Error::other)?;
+    let asked = link.ask(method, path, |_| {}, Sent::Whole(body)).await;
+    let answer = asked.map_err(|error| in_words(error, link.name()))?;
+    tokio::time::timeout(BODY_DEADLINE, whole(answer.into_body())).await?
+}
+
+/// Enough for the longest file at 1 Mbit/s.
+const BODY_DEADLINE: Duration = Duration::from_secs(150);
 
 async fn whole(body: Incoming) -> io::Result<Bytes> {
     let body = Limited::new(body, MAX_SLIP_BYTES + 8).collect().await;
@@ -78,7 +151,7 @@ fn in_words(error: AskError, node: &str) -> io::Error {
         // What a node says of a request that it does not know.
         AskError::Failed(Failure::Invalid { message }) if message.starts_with("there is no ") => {
             io::Error::other(format!(
-                "node {node} runs a release that can't store backup manifests: upgrade it"
+                "node {node} runs a release that can't store these files: upgrade it"
             ))
         }
         AskError::Failed(Failure::Invalid { message } | Failure::Io { message, .. }) => {

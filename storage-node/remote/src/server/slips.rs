@@ -1,101 +1,93 @@
-//! The slips of a node's drives: small files that say of which blobs a backup consists, for when the
-//! metadata is lost. The node does not know what is in them.
+//! Small files that a node's drives keep for the recovery of the metadata: the manifests of backups (slips), and the
+//! journal of PostgreSQL. The node does not interpret them.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_storage_node::{LocalStore, ShelfFolder};
-use holdfast_types::{DriveId, Shelf};
+use holdfast_storage_node::{LocalStore, ShelfFiles, ShelfFolder};
+use holdfast_types::{DriveId, JournalStore as _};
+use http::request::Parts;
 use http::{Method, Response};
 use http_body_util::{BodyExt as _, Limited};
 
 use super::answer::Answer;
 use crate::frame::checksum;
-use crate::message::{Failure, MAX_SLIP_BYTES, is_slip, open_slip};
+use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, is_slip, open_slip};
 
-/// Answers a request for the slips of a drive, or for one of them.
+/// Answers a request for the `slips` or the `journal` of a drive, or for one of their files.
 pub(super) async fn answer<B>(
-    store: &Arc<LocalStore>,
+    store: Arc<LocalStore>,
     drive: DriveId,
+    kind: &str,
     name: Option<&str>,
-    method: &Method,
+    head: &Parts,
     body: B,
 ) -> Result<Response<Answer>, Failure>
 where
     B: http_body::Body<Data = Bytes> + Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let mut shelves = store.shelves(ShelfFolder::Backups).into_iter();
-    let shelf = shelves.find(|shelf| shelf.drive() == drive);
-    let shelf = shelf.ok_or(Failure::NotFound)?;
+    let (folder, what, is_valid) = match kind {
+        "slips" => (
+            ShelfFolder::Backups,
+            "backup manifest",
+            name.is_some_and(is_slip),
+        ),
+        _ => (
+            ShelfFolder::Journal,
+            "journal file",
+            name.is_some_and(is_journal_file),
+        ),
+    };
+    let files = ShelfFiles::Open(store, folder);
     let Some(name) = name else {
-        let names = on_disk(move || shelf.list()).await?;
+        let after = head.uri.query().and_then(|it| it.strip_prefix("after="));
+        let mut names = files.list(drive).await.map_err(failed)?;
+        if let Some(after) = after {
+            names.retain(|name| is_journal_file(name) && name.as_str() > after);
+            names.sort_unstable();
+            names.truncate(NAMES_PER_PAGE);
+        }
         return Ok(Answer::json(&names));
     };
-    if !is_slip(name) {
+    if !is_valid {
         return Err(Failure::invalid(format!(
-            "`{name}` is not a valid backup manifest name"
+            "`{name}` is not a valid {what} name"
         )));
     }
-    let name = name.to_owned();
-    match *method {
-        Method::GET => {
-            let slip = on_disk(move || read(&*shelf, &name)).await?;
+    match &head.method {
+        &Method::GET => {
+            let slip = files.read(drive, name).await.map_err(failed)?;
             let pieces = [checksum(0, &slip), slip];
             Ok(Response::new(pieces.into_iter().collect::<Answer>()))
         }
-        Method::PUT => {
+        &Method::PUT => {
             let body = Limited::new(body, MAX_SLIP_BYTES + 8).collect().await;
             let body = body.map_err(Failure::invalid)?.to_bytes();
             let slip = open_slip(body).map_err(Failure::invalid)?;
-            on_disk(move || {
-                let mut file = shelf.create()?;
-                file.append(&slip)?;
-                file.publish(&name)
-            })
-            .await?;
+            files.write(drive, name, slip).await.map_err(failed)?;
             Ok(Answer::done())
         }
-        Method::DELETE => {
-            on_disk(move || shelf.remove(&name)).await?;
+        &Method::DELETE => {
+            files.remove(drive, name).await.map_err(failed)?;
             Ok(Answer::done())
         }
-        _ => Err(Failure::invalid(format!(
-            "backup manifests do not support {method}"
-        ))),
+        method => Err(Failure::invalid(format!("{what}s do not support {method}"))),
     }
 }
 
-/// Does `work` where it may block.
-async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, Failure> {
-    let done = tokio::task::spawn_blocking(work);
-    let done = done.await.map_err(Failure::invalid)?;
-    done.map_err(|error| match error.kind() {
+fn is_journal_file(name: &str) -> bool {
+    (1..=200).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
+}
+
+fn failed(error: io::Error) -> Failure {
+    match error.kind() {
         io::ErrorKind::NotFound => Failure::NotFound,
         io::ErrorKind::AlreadyExists => Failure::Exists,
         _ => Failure::Io {
             message: error.to_string(),
             os: None,
         },
-    })
-}
-
-fn read(shelf: &dyn Shelf, name: &str) -> io::Result<Bytes> {
-    let file = shelf.open(name)?;
-    let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);
-    if len > MAX_SLIP_BYTES {
-        return Err(io::Error::other("the backup manifest is too long"));
     }
-    let mut bytes = vec![0; len];
-    let mut at = 0;
-    while at < len {
-        match file.read_at(&mut bytes[at..], at as u64)? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            read => at += read,
-        }
-    }
-    Ok(bytes.into())
 }

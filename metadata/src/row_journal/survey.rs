@@ -1,0 +1,268 @@
+//! Which journal files the drives have, and which states of the database they give.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use holdfast_types::mutant::{self, Mutant};
+use holdfast_types::{DriveId, JournalStore};
+
+use super::{FileName, JournalError, SegmentId};
+
+/// Drives that are listed at once.
+const AT_ONCE: usize = 16;
+
+/// The journal files of some drives.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// Each file, oldest first, with the drives that list it. A file without drives counts as lost.
+    pub files: BTreeMap<FileName, Vec<DriveId>>,
+    /// The drives that could not be listed.
+    pub failures: Vec<(DriveId, io::Error)>,
+}
+
+/// A state that can be recovered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// It has everything that was committed before this time.
+    pub taken_ms: u64,
+    /// The time of a newer segment that can't be used: of another region, or of a chain without a finished walk.
+    pub unusable_ms: Option<u64>,
+    /// Newest first.
+    pub files: Vec<FileName>,
+}
+
+/// A segment of which all parts are listed.
+struct Whole {
+    last: FileName,
+    /// The stamp of its oldest ancestor that can be reached without a gap.
+    reaches: u64,
+}
+
+impl Survey {
+    /// Lists the drives.
+    #[boxed]
+    pub async fn take(store: &dyn JournalStore, drives: Vec<DriveId>) -> Self {
+        let mut survey = Self::default();
+        let list = |drive: DriveId| async move { (drive, store.list(drive).await) };
+        let mut lists = stream::iter(drives).map(list).buffer_unordered(AT_ONCE);
+        while let Some((drive, names)) = lists.next().await {
+            match names {
+                Ok(names) => {
+                    for name in names.iter().filter_map(|it| FileName::parse(it)) {
+                        survey.files.entry(name).or_default().push(drive);
+                    }
+                }
+                Err(error) => survey.failures.push((drive, error)),
+            }
+        }
+        survey
+    }
+
+    /// The first intact copy of a file.
+    #[boxed]
+    pub async fn read(&self, store: &dyn JournalStore, name: FileName) -> Option<Bytes> {
+        for drive in self.files.get(&name)? {
+            match store.read(*drive, &name.to_string()).await {
+                Ok(file) if name.is_intact(&file) => return Some(file),
+                Ok(_) => tracing::warn!(%drive, %name, "a copy of a journal file is damaged"),
+                Err(error) => tracing::debug!(%drive, %name, "can't read a journal file: {error}"),
+            }
+        }
+        None
+    }
+
+    /// The files of `head` and of its ancestors up to the first gap, newest first.
+    #[must_use]
+    pub fn chain(&self, head: SegmentId) -> Vec<FileName> {
+        let (whole, mut files) = (self.whole_segments(), Vec::new());
+        let mut next = whole.get(&head.random);
+        while let Some(Whole { last, .. }) = next {
+            files.extend(self.parts(last).rev());
+            next = whole.get(&last.parent).filter(|it| it.last < *last);
+        }
+        files
+    }
+
+    /// The times of the oldest and of the newest state that can be recovered.
+    #[must_use]
+    pub fn span_ms(&self) -> Option<(u64, u64)> {
+        let points = self.recovery_points();
+        Some((points.iter().min()?.taken_ms, points.iter().max()?.taken_ms))
+    }
+
+    /// The time of the newest segment at or before `until_ms` that was a recovery point when it was written.
+    #[must_use]
+    pub fn newest_ms(&self, until_ms: u64) -> Option<u64> {
+        self.files
+            .keys()
+            .rfind(|it| it.base > 0 && it.taken_ms <= until_ms)
+            .map(|it| it.taken_ms)
+    }
+
+    /// Chooses the newest state at or before `until_ms`.
+    ///
+    /// # Errors
+    /// `Incomplete` if there is none. `Gap` if lost files keep a newer one from being recovered.
+    pub fn plan(&self, until_ms: u64) -> Result<Plan, JournalError> {
+        let points = self.recovery_points().into_iter();
+        let best = points.filter(|it| it.taken_ms <= until_ms).max();
+        let best = best.ok_or(JournalError::Incomplete)?;
+        let newer = || {
+            self.files
+                .keys()
+                .rev()
+                .take_while(|it| **it > best)
+                .filter(|it| it.is_last && it.taken_ms <= until_ms)
+        };
+        let is_after_gap = |it: &&FileName| {
+            it.base > 0 && (it.region == best.region || it.segment.epoch > best.segment.epoch)
+        };
+        if let Some(newest) = newer().find(is_after_gap)
+            && !mutant::active(Mutant::JournalIgnoresGap)
+        {
+            return Err(JournalError::Gap {
+                complete_ms: best.taken_ms,
+                newest_ms: newest.taken_ms,
+            });
+        }
+        let mut files = self.chain(best.segment);
+        files.retain(|it| it.segment.stamp >= best.base);
+        let unusable_ms = newer().next().map(|it| it.taken_ms);
+        Ok(Plan {
+            taken_ms: best.taken_ms,
+            unusable_ms,
+            files,
+        })
+    }
+
+    /// The last files of the segments whose chains reach the start of a finished walk.
+    fn recovery_points(&self) -> Vec<FileName> {
+        let whole = self.whole_segments().into_values();
+        whole
+            .filter(|it| it.reaches <= it.last.base)
+            .map(|it| it.last)
+            .collect()
+    }
+
+    /// By their random ids.
+    fn whole_segments(&self) -> HashMap<u64, Whole> {
+        let mut whole: HashMap<u64, Whole> = HashMap::new();
+        for &last in self.files.keys().filter(|it| it.is_last) {
+            if self.parts(&last).map(|it| it.part).eq(0..=last.part) {
+                let reaches = whole
+                    .get(&last.parent)
+                    .map_or(last.segment.stamp, |it| it.reaches);
+                whole.insert(last.segment.random, Whole { last, reaches });
+            }
+        }
+        whole
+    }
+
+    fn parts(&self, last: &FileName) -> impl DoubleEndedIterator<Item = FileName> {
+        let first = FileName {
+            segment: last.segment,
+            ..FileName::default()
+        };
+        self.files
+            .range(first..=*last)
+            .filter(|it| !it.1.is_empty())
+            .map(|it| *it.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A segment of one file, whose id and time are its stamp.
+    fn segment(stamp: u64, parent: u64, base: u64) -> FileName {
+        let segment = SegmentId {
+            epoch: 1,
+            stamp,
+            random: stamp,
+        };
+        FileName {
+            segment,
+            is_last: true,
+            parent,
+            base,
+            taken_ms: stamp,
+            ..FileName::default()
+        }
+    }
+
+    fn planned(names: &[FileName], until_ms: u64) -> Result<Vec<u64>, JournalError> {
+        let files = names
+            .iter()
+            .map(|it| (*it, vec![DriveId::generate()]))
+            .collect();
+        let plan = Survey {
+            files,
+            failures: Vec::new(),
+        }
+        .plan(until_ms)?;
+        Ok(plan.files.iter().map(|it| it.segment.stamp).collect())
+    }
+
+    #[test]
+    fn a_plan_follows_parents_to_the_last_finished_walk() {
+        let names = [
+            segment(1, 0, 0),
+            segment(2, 1, 1),
+            segment(3, 2, 1),
+            segment(4, 2, 1),
+            segment(5, 4, 4),
+        ];
+        assert_eq!(planned(&names, 9).unwrap(), [5, 4]);
+        assert_eq!(planned(&names, 4).unwrap(), [4, 2, 1]);
+        assert!(matches!(planned(&names, 1), Err(JournalError::Incomplete)));
+    }
+
+    #[test]
+    fn a_lost_part_is_a_gap_and_an_unfinished_segment_is_not() {
+        let (first, second) = (segment(1, 0, 1), segment(2, 1, 1));
+        assert_eq!(
+            planned(
+                &[
+                    first,
+                    FileName {
+                        is_last: false,
+                        ..second
+                    }
+                ],
+                9
+            )
+            .unwrap(),
+            [1]
+        );
+        let lost = planned(&[first, FileName { part: 1, ..second }], 9);
+        assert!(
+            matches!(
+                lost,
+                Err(JournalError::Gap {
+                    complete_ms: 1,
+                    newest_ms: 2
+                })
+            ),
+            "no gap: {lost:?}"
+        );
+    }
+
+    #[test]
+    fn another_region_replaces_one_with_a_gap_and_a_later_epoch_wins() {
+        let west = FileName {
+            region: 7,
+            ..segment(3, 0, 3)
+        };
+        assert_eq!(
+            planned(&[segment(1, 0, 1), segment(4, 2, 1), west], 9).unwrap(),
+            [3]
+        );
+        let mut restored = segment(2, 0, 2);
+        restored.segment.epoch = 2;
+        assert_eq!(planned(&[west, restored], 9).unwrap(), [2]);
+    }
+}

@@ -1,0 +1,24 @@
+//! The files in which drives keep the journal of a PostgreSQL database.
+
+use std::io;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::id::DriveId;
+
+/// Small immutable files on each drive, which can be found without the metadata.
+#[async_trait]
+pub trait JournalStore: Send + Sync + 'static {
+    /// The names of a drive's files, in no order.
+    async fn list(&self, drive: DriveId) -> io::Result<Vec<String>>;
+
+    /// A whole file.
+    async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes>;
+
+    /// Creates a file durably. `AlreadyExists` if the name is taken.
+    async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()>;
+
+    /// Removes a file. A missing file is no error.
+    async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()>;
+}

@@ -1,0 +1,87 @@
+//! Keeps the journal of PostgreSQL ([`holdfast_metadata::row_journal`]) on the drives of one region.
+//!
+//! `writer` stores a segment every two seconds, `upkeep` repairs and trims the files, and `holders` chooses their drives.
+
+mod holders;
+mod upkeep;
+mod writer;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::row_journal::{RegionJournal, Survey};
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{DriveId, FragmentStore, JournalStore};
+
+use self::holders::{is_enough, may_hold};
+pub use self::upkeep::JournalUpkeep;
+pub use self::writer::JournalWriter;
+
+/// The database, and the drives of its handle's region.
+#[derive(Clone)]
+pub struct JournalDrives {
+    /// Must be in PostgreSQL.
+    pub metadata: Metadata,
+    /// Tells the drives' states and locations.
+    pub drives: Arc<dyn FragmentStore>,
+    /// Their journal files.
+    pub files: Arc<dyn JournalStore>,
+}
+
+impl JournalDrives {
+    /// Counts the files on a draining drive that a recovery needs, and that the other drives don't protect yet. It gives
+    /// the upkeep some seconds to copy them.
+    #[boxed]
+    pub async fn files_left_on(&self, leaving: DriveId) -> usize {
+        let end = Instant::now() + Duration::from_secs(10);
+        loop {
+            let drives = self.drives.drives();
+            let readable = drives
+                .iter()
+                .filter(|it| it.state.readable())
+                .map(|it| it.id)
+                .collect();
+            let survey = Survey::take(&*self.files, readable).await;
+            let staying =
+                Vec::from_iter(drives.iter().filter(|it| it.id != leaving && may_hold(it)));
+            let is_left = |holders: &&Vec<DriveId>| {
+                let others = staying
+                    .iter()
+                    .copied()
+                    .filter(|it| holders.contains(&it.id));
+                holders.contains(&leaving) && !is_enough(&Vec::from_iter(others), &drives)
+            };
+            // A region that gives up all its drives gives up its journal too.
+            let plan = survey.plan(u64::MAX).ok().filter(|_| !staying.is_empty());
+            let left = plan.map_or(0, |plan| {
+                plan.files
+                    .iter()
+                    .map(|it| &survey.files[it])
+                    .filter(is_left)
+                    .count()
+            });
+            if left == 0 || Instant::now() > end {
+                return left;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn journal(&self) -> Result<Option<RegionJournal>, MetadataError> {
+        let mut all = self.metadata.region_journals().await?.into_iter();
+        Ok(all.find(|it| it.region == *self.metadata.region()))
+    }
+
+    /// The journal survives as many lost drives as the objects of any policy, and at least one.
+    async fn wanted_copies(&self) -> Result<usize, MetadataError> {
+        let policies = self.metadata.policies().await?;
+        let schemes = policies
+            .iter()
+            .flat_map(|it| it.schemes_in(self.metadata.region()));
+        Ok(schemes
+            .map(|it| usize::from(it.layout.m()))
+            .fold(1, usize::max)
+            + 1)
+    }
+}

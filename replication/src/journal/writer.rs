@@ -1,0 +1,230 @@
+//! The worker that stores the journal's segments.
+//!
+//! It takes no lease, because a lease outlives its dead holder by more than the journal may lag. The process that wrote
+//! the last segment continues, and another steps in when the chain stands still. Both at once only waste work.
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use async_trait::async_trait;
+use holdfast_metadata::Metadata;
+use holdfast_metadata::row_journal::{Confirmation, JournalError, RegionJournal, SegmentWriter};
+use holdfast_types::ClusterId;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::JournalDrives;
+use super::holders::Holders;
+use crate::worker::{Progress, WorkError, Worker};
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// How long a chain with waiting changes stands still before another process continues it.
+const TAKEOVER: Duration = Duration::from_secs(3);
+/// How often the policies are read for the number of copies.
+const POLICY_PERIOD: Duration = Duration::from_secs(30);
+/// Rows of a walk in one segment. A slow step takes fewer next time, or another process would overtake each one.
+const MIN_WALK_ROWS: usize = 500;
+const MAX_WALK_ROWS: usize = 64_000;
+
+/// See the module.
+pub struct JournalWriter {
+    region: JournalDrives,
+    segments: SegmentWriter,
+    holders: Holders,
+    step_began: Instant,
+    policies_read: Option<Instant>,
+    /// The stamp of another process's segment, and since when work has waited behind it.
+    stalled: Option<(u64, Instant)>,
+    walk_rows: usize,
+    /// Attempts since the last confirmed segment.
+    unconfirmed: u32,
+    is_failing: bool,
+    doing: String,
+}
+
+impl JournalWriter {
+    /// Journals the metadata of `cluster`.
+    #[must_use]
+    pub fn new(region: JournalDrives, cluster: ClusterId) -> Self {
+        let metadata = &region.metadata;
+        Self {
+            segments: SegmentWriter::new(metadata.clone(), cluster, metadata.region().clone()),
+            holders: Holders::new(region.clone()),
+            region,
+            step_began: Instant::now(),
+            policies_read: None,
+            stalled: None,
+            walk_rows: MAX_WALK_ROWS,
+            unconfirmed: 0,
+            is_failing: false,
+            doing: "waiting for drives".to_owned(),
+        }
+    }
+
+    /// Stores the waiting changes when a process stops, because it may be the last one.
+    ///
+    /// # Errors
+    /// The database or all drives failed.
+    #[boxed]
+    pub async fn flush(mut self) -> Result<(), JournalError> {
+        if self
+            .region
+            .journal()
+            .await?
+            .is_some_and(|it| it.is_current && it.has_changes())
+        {
+            self.write(0).await?;
+        }
+        Ok(())
+    }
+
+    async fn step(&mut self) -> Result<Progress, JournalError> {
+        let drives = self.region.drives.drives();
+        if drives.is_empty() {
+            return Ok(Progress::Idle);
+        }
+        // A walk must not use up the reserves of full drives.
+        let has_room = self.holders.have_room(&drives);
+        if let Some(journal) = self.region.journal().await? {
+            self.doing = describe(&journal, has_room);
+            let walks = has_room && journal.needs_walk(self.region.metadata.now_ms());
+            let is_due = walks || (journal.is_current && journal.has_changes());
+            if !is_due || !self.has_turn(&journal) {
+                return Ok(Progress::Idle);
+            }
+        }
+        // A database that takes no writes has no new changes either.
+        if self.unconfirmed > 1 && self.region.metadata.writable().is_err() {
+            return Ok(Progress::Idle);
+        }
+        // Changes go first after a failure, because the walk may be its cause.
+        let walks = has_room && self.unconfirmed == 0;
+        let progress = self.write(if walks { self.walk_rows } else { 0 }).await;
+        if walks {
+            let is_prompt = self.unconfirmed == 0 && self.step_began.elapsed() < TAKEOVER;
+            let rows = if is_prompt {
+                self.walk_rows * 2
+            } else {
+                self.walk_rows / 4
+            };
+            self.walk_rows = rows.clamp(MIN_WALK_ROWS, MAX_WALK_ROWS);
+        }
+        progress
+    }
+
+    fn has_turn(&mut self, journal: &RegionJournal) -> bool {
+        self.stalled.take_if(|it| it.0 != journal.stamp);
+        let (_, since) = self.stalled.get_or_insert((journal.stamp, Instant::now()));
+        !journal.is_current || self.segments.wrote_last(journal) || since.elapsed() >= TAKEOVER
+    }
+
+    async fn write(&mut self, walk_rows: usize) -> Result<Progress, JournalError> {
+        if self
+            .policies_read
+            .is_none_or(|it| it.elapsed() > POLICY_PERIOD)
+        {
+            self.holders.copies = self.region.wanted_copies().await?;
+            self.policies_read = Some(Instant::now());
+        }
+        self.unconfirmed += 1;
+        let Some(segment) = self.store(walk_rows).await? else {
+            self.unconfirmed = 0;
+            return Ok(Progress::Busy);
+        };
+        let is_walking = walk_rows > 0 && segment.journal().walk_position().is_some();
+        if !self.confirm(segment).await? {
+            return Ok(Progress::Idle);
+        }
+        self.unconfirmed = 0;
+        // A backlog is deleted over several steps, so that it does not delay new changes.
+        let (metadata, end) = (self.region.metadata.clone(), Instant::now() + PERIOD);
+        let trim = async {
+            while metadata.trim_journal_queue().await? && Instant::now() < end {}
+            Ok(())
+        };
+        self.await_commit(trim).await?;
+        Ok(if is_walking {
+            Progress::Busy
+        } else {
+            Progress::Idle
+        })
+    }
+
+    async fn store(&mut self, walk_rows: usize) -> Result<Option<Confirmation>, JournalError> {
+        let stored = self.segments.write(&mut self.holders, walk_rows).await;
+        self.holders.discard_unfinished().await;
+        stored
+    }
+
+    async fn confirm(&mut self, segment: Confirmation) -> Result<bool, JournalError> {
+        let metadata = self.region.metadata.clone();
+        self.await_commit(async { Ok(metadata.confirm_segment(segment).await?) })
+            .await
+    }
+
+    /// Commits hang when the standbys are lost, and the leader may be next. So the last changes are stored meanwhile,
+    /// as a segment that is never confirmed.
+    async fn await_commit<T>(
+        &mut self,
+        commit: impl Future<Output = Result<T, JournalError>>,
+    ) -> Result<T, JournalError> {
+        let mut commit = std::pin::pin!(commit);
+        if let Ok(outcome) = timeout(TAKEOVER, &mut commit).await {
+            return outcome;
+        }
+        if let Err(error) = self.store(0).await {
+            tracing::debug!("can't write the journal while a commit hangs: {error}");
+        }
+        commit.await
+    }
+}
+
+fn describe(journal: &RegionJournal, has_room: bool) -> String {
+    match (journal.walk_position(), journal.recovery_point().age_ms) {
+        (Some(_), _) | (_, None) if !has_room => {
+            "waiting for space on the drives to copy all tables".to_owned()
+        }
+        (Some((table, bytes)), _) => {
+            format!("copying all tables: at {table}, {} MiB so far", bytes >> 20)
+        }
+        (None, Some(age_ms)) => format!("the drives are {} s behind the database", age_ms / 1000),
+        (None, None) => "copying all tables".to_owned(),
+    }
+}
+
+#[async_trait]
+impl Worker for JournalWriter {
+    fn name(&self) -> &'static str {
+        "journal"
+    }
+
+    fn leased(&mut self) -> Option<&mut Metadata> {
+        None
+    }
+
+    /// Returns no error, because the runner would pause for up to a minute. The recovery point's age reports failures.
+    async fn work(&mut self) -> Result<Progress, WorkError> {
+        self.step_began = Instant::now();
+        let step = self.step().await;
+        let was_failing = std::mem::replace(&mut self.is_failing, step.is_err());
+        Ok(step.unwrap_or_else(|error| {
+            self.doing = format!("can't write the metadata journal: {error}");
+            if !was_failing {
+                tracing::warn!("{}", self.doing);
+            }
+            Progress::Idle
+        }))
+    }
+
+    async fn wait(&mut self) {
+        sleep_until(self.step_began + PERIOD).await;
+    }
+
+    fn doing(&self) -> String {
+        self.doing.clone()
+    }
+
+    /// Even at a pace of 1 %, new changes wait only five seconds.
+    fn longest_rest(&self) -> Duration {
+        Duration::from_millis(50)
+    }
+}

@@ -1,0 +1,222 @@
+//! `metadata recover-backup`: chooses between the journal of PostgreSQL and the backups in buckets.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use holdfast_admin::backups::{BackupView, BackupsView};
+use holdfast_metadata::backup::{Slip, Slips};
+use holdfast_metadata::image::ImageInfo;
+use holdfast_metadata::row_journal::{RebuildProgress, Survey, rebuild, rfc3339};
+use holdfast_types::JournalStore;
+use serde_json::json;
+use time::OffsetDateTime;
+use time::format_description::well_known::{Iso8601, Rfc3339};
+use uuid::Uuid;
+
+use super::nodes::{Nodes, NodesArgs};
+use super::{Drives, NewFile, backup_from_drives};
+use crate::admin::metadata::{backups_table, read, tell};
+use crate::admin::out;
+use crate::progress::{Position, Progress};
+use crate::start::DataFolder;
+
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Write the metadata to this new file, for `verify` and `restore`.
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// The id of a backup [default: the journal or the newest backup, whichever is newer].
+    #[arg(long, value_name = "ID", requires = "to")]
+    id: Option<Uuid>,
+    /// Recover the last state before this time, such as 2026-12-26T09:15:00Z.
+    #[arg(long, value_name = "TIME", requires = "to", conflicts_with = "id", value_parser = time_ms)]
+    until: Option<u64>,
+    #[command(flatten)]
+    nodes: NodesArgs,
+}
+
+fn time_ms(text: &str) -> anyhow::Result<u64> {
+    let text = text
+        .trim()
+        .to_uppercase()
+        .replace(" UTC", "Z")
+        .replacen(' ', "T", 1);
+    let time = OffsetDateTime::parse(&text, &Rfc3339)
+        .or_else(|_| OffsetDateTime::parse(&text, &Iso8601::DEFAULT));
+    let ms = time
+        .ok()
+        .and_then(|it| u64::try_from(it.unix_timestamp_nanos() / 1_000_000).ok());
+    ms.context("write a date and a time with its zone, like 2026-12-26T09:15:00Z or 2026-12-26T10:15:00+01:00")
+}
+
+pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
+    let drives = match Nodes::of(&args.nodes).await? {
+        Some(nodes) => Drives::OnNodes(nodes),
+        // Held to the end: nothing moves meanwhile.
+        None => Drives::Here(DataFolder::take(data)?),
+    };
+    let (slips, (files, survey)) = (drives.slips().await?, drives.journal().await?);
+    for why in &slips.bad {
+        eprintln!("! {why}");
+    }
+    for (drive, error) in &survey.failures {
+        eprintln!("! can't list the journal on drive {drive}: {error}");
+    }
+    let Some(to) = args.to else {
+        return list(&slips, &survey, as_json);
+    };
+    let until_ms = args.until.unwrap_or(u64::MAX);
+    let is_wanted =
+        |slip: &&Slip| args.id.is_none_or(|id| id == slip.backup) && slip.taken_ms <= until_ms;
+    let slip = slips.found.iter().find(is_wanted);
+    let journal_ms = survey.newest_ms(until_ms).filter(|_| args.id.is_none());
+    let source = match slip {
+        Some(slip) if journal_ms <= Some(slip.taken_ms) => {
+            backup_from_drives(&drives, slip, &to, as_json).await?;
+            place_of(slip)
+        }
+        None if args.id.is_some() || survey.files.is_empty() => {
+            bail!("no reachable drive has a manifest of such a backup, or a journal of PostgreSQL")
+        }
+        _ => {
+            let rebuilt = from_journal(&*files, survey, until_ms, &to, as_json).await;
+            if let (Err(_), Some(slip)) = (&rebuilt, slip) {
+                eprintln!(
+                    "`--id {}` recovers the backup of {}.",
+                    slip.backup.simple(),
+                    rfc3339(slip.taken_ms)
+                );
+            }
+            rebuilt.map(|()| "the journal".to_owned())?
+        }
+    };
+    let file = to.clone();
+    let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
+    tell(&info, as_json)?;
+    warn_of_unread_nodes(&drives, &info);
+    eprintln!(
+        "recovered {source} from the drives, with everything up to {}. To restore it, run `holdfast admin metadata \
+         restore {}`, for PostgreSQL with `--into URL`.",
+        rfc3339(info.taken_ms),
+        to.display()
+    );
+    Ok(())
+}
+
+async fn from_journal(
+    files: &dyn JournalStore,
+    survey: Survey,
+    until_ms: u64,
+    to: &Path,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    let (new, counts) = (NewFile::create(to)?, Arc::<RebuildProgress>::default());
+    let shown = Arc::clone(&counts);
+    let progress = Progress::poll(as_json, move || {
+        let (step, [done, total]) = match shown.rows[1].load(Relaxed) {
+            0 => ("reading the journal's files", &shown.files),
+            _ => ("writing the rows", &shown.rows),
+        };
+        Position::new(step, done.load(Relaxed), total.load(Relaxed))
+    });
+    let staging = to.with_added_extension("staging");
+    let plan = rebuild(
+        files,
+        survey,
+        until_ms,
+        &staging,
+        new.file.try_clone()?,
+        counts,
+    )
+    .await?;
+    progress.stop();
+    if let Some(newer_ms) = plan.unusable_ms {
+        eprintln!(
+            "! another journal continues until {}, but it is incomplete on the reachable drives",
+            rfc3339(newer_ms)
+        );
+    }
+    new.finish()
+}
+
+/// The end of the journal leaves no gap if all its holders are missing.
+fn warn_of_unread_nodes(drives: &Drives, info: &ImageInfo) {
+    let known = info
+        .tables
+        .iter()
+        .find(|it| it.0 == "nodes")
+        .map_or(0, |it| it.1);
+    if let Drives::OnNodes(nodes) = drives
+        && let read = nodes.store.nodes().len() as u64
+        && read < known
+    {
+        eprintln!(
+            "! only {read} of the cluster's {known} storage nodes were read. If the time below is too early, the others may have newer changes"
+        );
+    }
+}
+
+fn place_of(slip: &Slip) -> String {
+    format!("s3://{}/{}", slip.bucket, slip.key)
+}
+
+fn list(slips: &Slips, survey: &Survey, as_json: bool) -> anyhow::Result<()> {
+    let backups = slips.found.iter().map(|slip| BackupView {
+        id: slip.backup.simple().to_string(),
+        taken_ms: slip.taken_ms,
+        expires_ms: slip.expires_ms,
+        place: place_of(slip),
+        bytes: slip.bytes,
+        holds_bytes: None,
+    });
+    let view = BackupsView {
+        backups: backups.collect(),
+        reconcile_pending_since_ms: None,
+    };
+    let span = survey.span_ms();
+    if as_json {
+        let mut view = serde_json::to_value(&view)?;
+        view["journal"] = span
+            .map(|(from, until)| json!({"from_ms": from, "until_ms": until}))
+            .into();
+        return out(&format!("{view}\n"));
+    }
+    let journal = span.map(|(from, until)| {
+        format!(
+            "the journal has states from {} to {}\n",
+            rfc3339(from),
+            rfc3339(until)
+        )
+    });
+    out(&(backups_table(&view) + &journal.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_its_zone_and_can_be_copied_from_messages() {
+        let ms = 1_798_276_500_000;
+        for text in [
+            "2026-12-26T09:15:00Z",
+            "2026-12-26 10:15:00+01:00",
+            "2026-12-26 09:15 UTC",
+            " 20261226t091500z\r",
+        ] {
+            assert_eq!(time_ms(text).ok(), Some(ms), "{text}");
+        }
+        assert_eq!(time_ms(&rfc3339(ms + 7)).unwrap(), ms + 7);
+        for text in [
+            "",
+            "2026-12-26",
+            "2026-12-26 09:15:00",
+            "1969-01-01T00:00:00Z",
+        ] {
+            assert!(time_ms(text).is_err(), "{text}");
+        }
+    }
+}

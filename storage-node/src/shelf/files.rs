@@ -1,0 +1,82 @@
+//! Whole files on the shelves of local drives, for async callers.
+
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::{DriveId, JournalStore, Shelf};
+
+use super::ShelfFolder;
+use crate::LocalStore;
+
+/// One folder on each of several local drives.
+pub enum ShelfFiles {
+    /// The drives of an open store.
+    Open(Arc<LocalStore>, ShelfFolder),
+    /// These shelves.
+    Listed(Vec<Arc<dyn Shelf>>),
+}
+
+impl ShelfFiles {
+    /// The longest file that is read.
+    pub const MAX_BYTES: usize = 16 << 20;
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        drive: DriveId,
+        work: impl FnOnce(&dyn Shelf) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let shelves = match self {
+            Self::Open(store, folder) => store.shelves(*folder),
+            Self::Listed(shelves) => shelves.clone(),
+        };
+        let shelf = shelves.into_iter().find(|it| it.drive() == drive);
+        let shelf = shelf.ok_or(io::ErrorKind::NotFound)?;
+        tokio::task::spawn_blocking(move || work(&*shelf)).await?
+    }
+}
+
+#[async_trait]
+impl JournalStore for ShelfFiles {
+    async fn list(&self, drive: DriveId) -> io::Result<Vec<String>> {
+        self.on_disk(drive, |shelf| shelf.list()).await
+    }
+
+    async fn read(&self, drive: DriveId, name: &str) -> io::Result<Bytes> {
+        let name = name.to_owned();
+        self.on_disk(drive, move |shelf| read(shelf, &name)).await
+    }
+
+    async fn write(&self, drive: DriveId, name: &str, content: Bytes) -> io::Result<()> {
+        let name = name.to_owned();
+        let write = move |shelf: &dyn Shelf| {
+            let mut file = shelf.create()?;
+            file.append(&content)?;
+            file.publish(&name)
+        };
+        self.on_disk(drive, write).await
+    }
+
+    async fn remove(&self, drive: DriveId, name: &str) -> io::Result<()> {
+        let name = name.to_owned();
+        self.on_disk(drive, move |shelf| shelf.remove(&name)).await
+    }
+}
+
+fn read(shelf: &dyn Shelf, name: &str) -> io::Result<Bytes> {
+    let file = shelf.open(name)?;
+    let len = usize::try_from(file.len_bytes()?).unwrap_or(usize::MAX);
+    if len > ShelfFiles::MAX_BYTES {
+        return Err(io::Error::other(format!("the file {name} is too long")));
+    }
+    let mut bytes = vec![0; len];
+    let mut at = 0;
+    while at < len {
+        match file.read_at(&mut bytes[at..], at as u64)? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            read => at += read,
+        }
+    }
+    Ok(bytes.into())
+}
