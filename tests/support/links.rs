@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::server::binary;
 
@@ -28,6 +28,8 @@ pub enum Cut {
     Everything,
     /// Requests arrive, and their answers do not.
     Answers,
+    /// Nothing passes on connections that were opened before this moment. Later ones work.
+    OpenedBefore(Instant),
 }
 
 /// One that listens for as long as the test process runs.
@@ -151,12 +153,17 @@ fn join(
     round_trips: Arc<AtomicU64>,
     delay: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
+    let opened = Instant::now();
     let holds = |kinds: &'static [Cut]| {
         let cuts = cuts.clone();
         move || {
             let cuts = cuts.lock().unwrap();
             let mut cuts = cuts.iter();
-            cuts.any(|(pid, cut)| Some(*pid) == opener && kinds.contains(cut))
+            let applies = |cut: &Cut| match cut {
+                Cut::OpenedBefore(moment) => opened < *moment,
+                _ => kinds.contains(cut),
+            };
+            cuts.any(|(pid, cut)| Some(*pid) == opener && applies(cut))
         }
     };
     let (requests, answers) = ((from.again()?, to.again()?), (to, from));

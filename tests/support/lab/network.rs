@@ -66,6 +66,8 @@ struct Shared {
 struct State {
     directions: BTreeMap<(Site, Site), Direction>,
     cut: BTreeSet<(Site, Site)>,
+    /// A site whose connections from before that moment carry nothing.
+    silent: Option<(Site, Instant)>,
     sites_by_pid: BTreeMap<u32, Site>,
     random: Random,
     lost_packets: u64,
@@ -86,6 +88,7 @@ impl Network {
         let state = Mutex::new(State {
             directions: BTreeMap::new(),
             cut: BTreeSet::new(),
+            silent: None,
             sites_by_pid: BTreeMap::new(),
             random: Random::new(seed),
             lost_packets: 0,
@@ -187,6 +190,12 @@ impl Network {
         }
     }
 
+    /// Lets nothing pass on the open connections between a site and the others, as a firewall does that has lost its
+    /// state. New connections work.
+    pub fn silence(&self, site: Site) {
+        self.shared.state().silent = Some((site, Instant::now()));
+    }
+
     /// Closes all connections between sites, as a firewall does when it restarts. Data in flight is lost.
     pub fn reset_connections(&self) {
         self.shared.reset.notify_waiters();
@@ -195,6 +204,7 @@ impl Network {
     /// Ends all faults, and gives the links their usual round trips.
     pub fn heal(&self) {
         self.shared.state().cut.clear();
+        self.shared.state().silent = None;
         for (one, other, ms) in ROUND_TRIPS_MS {
             self.set(one, other, Quality::round_trip_ms(ms));
         }
@@ -298,9 +308,17 @@ impl Shared {
                 }
             }
         };
+        let opened = Instant::now();
+        let is_silent = move || {
+            let silent = self.state().silent;
+            silent.is_some_and(|(site, since)| opened < since && [ends.0, ends.1].contains(&site))
+        };
         let deliver = async move {
             while let Some((arrival, chunk)) = in_flight.recv().await {
                 self.await_arrival(ends, arrival).await;
+                while is_silent() {
+                    sleep(POLL).await;
+                }
                 sink.write_all(&chunk).await?;
             }
             sink.shutdown().await

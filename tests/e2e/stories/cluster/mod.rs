@@ -11,6 +11,7 @@ mod described;
 mod drives;
 mod exported;
 mod history;
+mod impatient;
 mod load;
 mod machines;
 mod master_keys;

@@ -1,13 +1,13 @@
 //! Parts of the network fail while clients work: each side knows only what it can reach, and neither does
 //! harm.
 
-use std::collections::BTreeMap;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::impatient::{self, Impatient};
 use super::load::Load;
 use super::{CONFIG, DEADLINE, seeds};
-use crate::support::cluster::ZONES;
+use crate::support::cluster::{Cluster, ZONES};
 use crate::support::links::Cut;
 use crate::support::random::Random;
 use crate::support::server::Server;
@@ -19,45 +19,92 @@ enum To {
     Database,
 }
 
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    /// The named process is cut off.
+    Cut(&'static str, To, Cut),
+    /// Its open connections carry nothing any more, and new ones work.
+    Silent(&'static str, To),
+    /// The database, or one node of a zone, responds late to all processes.
+    Slow(To),
+}
+
 #[test]
 fn f39_f40_a_process_is_cut_off_from_a_zone_or_the_database() {
+    let faults: Vec<Fault> = ["g1", "w1"]
+        .into_iter()
+        .flat_map(|name| [(name, To::Zone), (name, To::Database)])
+        .flat_map(|(name, to)| [Cut::Everything, Cut::Answers].map(|cut| Fault::Cut(name, to, cut)))
+        .collect();
+    story("partitions", &faults);
+}
+
+#[test]
+fn links_to_nodes_and_the_database_are_slow_or_fall_silent() {
+    let faults = [To::Zone, To::Database].map(|to| {
+        [
+            Fault::Slow(to),
+            Fault::Silent("g1", to),
+            Fault::Silent("w1", to),
+        ]
+    });
+    story("slow-links", &faults.concat());
+}
+
+/// Injects all `faults`, in an order that the seed decides.
+fn story(name: &str, faults: &[Fault]) {
     for seed in seeds() {
-        let mut random = Random::new(seed);
-        let server = Server::prepare("partitions").in_cluster().with_links();
+        let server = Server::prepare(name).in_cluster().with_links();
         let mut server = server.with_config(CONFIG);
         server.restart();
+        server.client().create_bucket(impatient::BUCKET);
+        let mut impatient =
+            Impatient::new(vec![server.client_of("g1"), server.client_of("g2")], seed);
         let load = Load::new(server.client(), seed);
-        let mut done: BTreeMap<(To, Cut), u32> = BTreeMap::new();
-        load.during(|load| {
-            load.await_each_kind("before");
-            let mut left: Vec<(&str, To, Cut)> = ["g1", "w1"]
-                .into_iter()
-                .flat_map(|name| [(name, To::Zone), (name, To::Database)])
-                .flat_map(|(name, to)| [Cut::Everything, Cut::Answers].map(|cut| (name, to, cut)))
-                .collect();
-            while !left.is_empty() {
-                let (name, to, cut) = left.swap_remove(random.below(left.len() as u64) as usize);
-                let zone = ZONES[random.below(ZONES.len() as u64) as usize];
-                let when = format!("seed {seed}: {name} without {to:?} {zone} ({cut:?})");
-                println!("{when}");
-                match to {
-                    To::Zone => {
-                        server.cluster().cut_from_zone(name, zone, cut);
-                        load.await_each_kind(&when);
-                    }
-                    // What it was asked waits until the database answers again.
-                    To::Database => {
-                        server.cluster().cut_from_database(name, cut);
-                        thread::sleep(Duration::from_millis(random.between(1000, 3500)));
-                    }
+        let (mut random, mut left) = (Random::new(seed), faults.to_vec());
+        impatient.during(|| {
+            load.during(|load| {
+                load.await_each_kind("before");
+                while !left.is_empty() {
+                    let fault = left.swap_remove(random.below(left.len() as u64) as usize);
+                    println!("seed {seed}: {fault:?}");
+                    inject(fault, server.cluster(), load, &mut random);
                 }
-                server.cluster().heal();
-                load.await_each_kind(&format!("{when}, and back"));
-                *done.entry((to, cut)).or_default() += 1;
-            }
+            });
         });
-        println!("seed {seed}: {done:?}");
         load.check();
+        impatient.check();
         server.end_whole(DEADLINE);
     }
+}
+
+fn inject(fault: Fault, cluster: &mut Cluster, load: &Load, random: &mut Random) {
+    let zone = ZONES[random.below(ZONES.len() as u64) as usize];
+    let (when, began) = (format!("{fault:?}, zone {zone}"), Instant::now());
+    let mut between_ms = |least, most| Duration::from_millis(random.between(least, most));
+    match fault {
+        Fault::Cut(name, To::Zone, cut) => cluster.cut_from_zone(name, zone, cut),
+        Fault::Cut(name, To::Database, cut) => cluster.cut_from_database(name, cut),
+        Fault::Silent(name, To::Zone) => {
+            cluster.cut_from_zone(name, zone, Cut::OpenedBefore(began))
+        }
+        Fault::Silent(name, To::Database) => {
+            cluster.cut_from_database(name, Cut::OpenedBefore(began))
+        }
+        Fault::Slow(To::Zone) => {
+            let node = cluster.zone(zone).next().expect("a zone has nodes");
+            node.link().delay_answers(between_ms(300, 700));
+        }
+        Fault::Slow(To::Database) => cluster.database_link().delay_answers(between_ms(20, 80)),
+    }
+    if !matches!(fault, Fault::Cut(_, To::Zone, _)) {
+        thread::sleep(between_ms(1000, 3500));
+    }
+    // Without a database, requests wait until it responds again.
+    if !matches!(fault, Fault::Cut(_, To::Database, _)) {
+        load.await_each_kind(&when);
+    }
+    println!("{when}: healed after {:.1?}", began.elapsed());
+    cluster.heal();
+    load.await_each_kind(&format!("{when}, and back"));
 }

@@ -8,6 +8,7 @@ use super::bodies::Scan;
 use super::clients::{Clients, Operation};
 use super::watermark::Auditor;
 use super::{ASYNC, await_copies, create_buckets, items};
+use crate::stories::cluster::impatient::{self, Impatient};
 use crate::stories::cluster::seeds;
 use crate::support::cluster::Role;
 use crate::support::lab::network::Quality;
@@ -27,6 +28,10 @@ enum Fault {
     WorkerKilled,
     /// The leader's site is cut off, a standby is promoted, and the old leader returns.
     LeaderFailover,
+    /// A region's link to the leader's site has a round trip of up to half a second.
+    Slow,
+    /// A region's open connections to other sites carry nothing any more, and new ones work.
+    Silent,
 }
 
 /// Each run has all of these, in an order that the seed decides.
@@ -45,32 +50,42 @@ const READ_LEASE: Duration = Duration::from_secs(12);
 
 #[test]
 fn all_regions_see_one_history_under_partitions_and_failovers() {
-    story(THREE_REGIONS);
+    story(
+        THREE_REGIONS,
+        &[&FAULTS[..], &[Fault::Slow, Fault::Silent]].concat(),
+    );
 }
 
 #[test]
 fn two_regions_with_a_witness_see_one_history() {
-    story(TWO_REGIONS);
+    story(TWO_REGIONS, &FAULTS);
 }
 
-fn story(regions: &'static [Site]) {
+fn story(regions: &'static [Site], faults: &[Fault]) {
     for seed in seeds() {
         let mut lab = Lab::start("wan-histories", regions, seed);
         create_buckets(&lab);
+        lab.admin(
+            Site::East,
+            &["bucket", "create", impatient::BUCKET, "--policy", ASYNC],
+        );
+        let gateways = regions.iter().map(|&site| lab.client(site));
+        let mut impatient = Impatient::new(gateways.collect(), seed);
         let (clients, mut auditor) = (Clients::new(&lab, seed), Auditor::new(&lab));
         await_copies(&lab);
         lab.network.heal();
         auditor.during(&clients, || {
-            clients.during(|| inject_all(&mut lab, &clients, seed))
+            clients.during(|| impatient.during(|| inject_all(&mut lab, &clients, faults, seed)))
         });
         println!("seed {seed}: {auditor}");
         clients.check(regions);
         every_debt_is_settled(&lab, &clients);
+        impatient.check();
     }
 }
 
-fn inject_all(lab: &mut Lab, clients: &Clients, seed: u64) {
-    let (mut random, mut left) = (Random::new(seed), FAULTS.to_vec());
+fn inject_all(lab: &mut Lab, clients: &Clients, faults: &[Fault], seed: u64) {
+    let (mut random, mut left) = (Random::new(seed), faults.to_vec());
     let mut counts: BTreeMap<Fault, u32> = BTreeMap::new();
     clients.await_full_service();
     while !left.is_empty() {
@@ -131,6 +146,16 @@ fn inject(fault: Fault, lab: &mut Lab, clients: &Clients, random: &mut Random) {
             lab.restart(site, &[Role::Worker]);
         }
         Fault::LeaderFailover => fail_over(lab, clients),
+        Fault::Slow => {
+            let quality = Quality::round_trip_ms(random.between(250, 500));
+            lab.network.set(leader, follower, quality);
+            thread::sleep(duration);
+            clients.await_success(lab.regions, &[ASYNC_WRITE, Operation::Get]);
+        }
+        Fault::Silent => {
+            lab.network.silence(follower);
+            clients.await_success(lab.regions, &[ASYNC_WRITE, Operation::List]);
+        }
     }
 }
 
