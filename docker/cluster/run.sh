@@ -56,6 +56,11 @@ empty-database)
         -c "CREATE DATABASE holdfast OWNER holdfast ENCODING 'UTF8' TEMPLATE template0"
     echo "The database holdfast is empty. The previous one is kept as $aside."
     ;;
+recover)
+    shift
+    holdfast admin metadata recover-backup --cluster-file /cluster/cluster.toml --to /tmp/metadata.image "$@" >&2
+    exec cat /tmp/metadata.image
+    ;;
 restore)
     . /data/cluster.env
     cat >/tmp/metadata.image

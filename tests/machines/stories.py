@@ -260,8 +260,15 @@ class Stories:
         lab = self.lab
         lab.do(self.backup_page.take(RESTORE))
         leader = self.wait_until_healthy("m1")
+        lab.do("holdfast admin metadata verify monday.image")
+        wait_until("the journal has all changes", lambda: "with all changes" in lab.do("sudo holdfast admin status", "m1"))
+        lab.do("sudo -u postgres psql -c 'DROP DATABASE holdfast WITH (FORCE)' -c 'CREATE DATABASE holdfast OWNER holdfast'", leader)
+        lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl restart holdfast-cluster; done")
+        for name in THREE:
+            wait_until("the log names the recovery",
+                       lambda name=name: "recover-backup" in lab.do("sudo journalctl -u holdfast-cluster -n 200", name))
+        lab.do(self.backup_page.take(RESTORE), leader)
         lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl stop holdfast-cluster; done")
-        lab.do(f"scp -r monday.image {leader}:")
         lab.do(self.backup_page.take(RESTORE), leader)
         lab.do("for m in m1 m2 m3; do ssh $m sudo systemctl start holdfast-cluster; done")
         for name in THREE:

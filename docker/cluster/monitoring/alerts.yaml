@@ -155,6 +155,11 @@ groups:
         expr: max(holdfast_journal_degraded_seconds) > 600
         labels: {severity: look}
         annotations: {summary: "The metadata journal is on too few drives"}
+      - alert: MetadataNotRecoverable
+        expr: max by (region) (holdfast_metadata_recoverable) == 0 or min by (region) (holdfast_recovery_point_age_seconds) > 30
+        for: 5m
+        labels: {severity: look}
+        annotations: {summary: "The drives in {{ $labels.region }} can't rebuild the current database"}
       - alert: NoJournalImage
         expr: holdfast_journal_record_bytes > 2 * clamp_min(holdfast_journal_image_bytes, 67108864)
         for: 5m
@@ -260,7 +265,7 @@ groups:
       - alert: WarningFinding
         expr: >-
           max by (code, region, zone, node, folder, process, server, worker) (holdfast_finding{level="warning",
-          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|redundancy-reduced|redundancy-unknown|audit-log-failing|key-service-failing"})
+          code!~"region-offline|zone-offline|node-offline|drive-offline|drive-read-only|drive-rolled-back|space-low|database-server-offline|replication-behind|certificate-expiring|clock-untrusted|journal-degraded|no-recovery-point|recovery-point-old|redundancy-reduced|redundancy-unknown|audit-log-failing|key-service-failing"})
         for: 15m
         labels: {severity: look}
         annotations: {summary: "Finding {{ $labels.code }}{{ with or $labels.server $labels.process $labels.worker $labels.node $labels.region }} ({{ . }}){{ end }}. Run holdfast admin status"}

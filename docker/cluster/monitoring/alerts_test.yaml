@@ -172,3 +172,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: look, instance: "gateway1:9001"}
             exp_annotations: {summary: "Calls of gateway1:9001 to the key service fail"}
+
+  - interval: 1m
+    input_series:
+      - {series: 'holdfast_metadata_recoverable{region="west"}', values: 1 0+0x10}
+      - {series: 'holdfast_recovery_point_age_seconds{region="east"}', values: 2+60x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MetadataNotRecoverable}
+      - eval_time: 8m
+        alertname: MetadataNotRecoverable
+        exp_alerts:
+          - exp_labels: {severity: look, region: west}
+            exp_annotations: {summary: "The drives in west can't rebuild the current database"}
+          - exp_labels: {severity: look, region: east}
+            exp_annotations: {summary: "The drives in east can't rebuild the current database"}

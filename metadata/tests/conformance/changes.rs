@@ -229,7 +229,7 @@ fn the_newest_transaction_counts_as_running() {
 /// After a dump of a store without webhooks, only the keys still name transactions of the former server.
 #[test]
 fn a_key_that_was_last_written_on_another_server_is_logged_again() {
-    on_postgres(|world| async move {
+    super::world::on_postgres_unjournalled(|world| async move {
         world.bucket("b").await;
         world.put("b", "k", 1, "before").await;
         let dumped = "DELETE FROM changes; UPDATE heads SET last_transaction = 1000000000000; \

@@ -343,7 +343,7 @@ fn postgres_is_made_new_by_one_of_many() {
 
 #[test]
 fn postgres_that_can_lose_commits_is_refused() {
-    super::world::on_postgres(|world: World| async move {
+    super::world::on_postgres_unjournalled(|world: World| async move {
         let Place::Postgres(database) = &world.place else {
             return;
         };

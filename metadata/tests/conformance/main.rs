@@ -78,6 +78,7 @@ mod rename;
 mod repair;
 mod round_trips;
 mod row_checks;
+mod row_journal;
 mod seals;
 mod secrets;
 mod shared_locks;

@@ -8,11 +8,11 @@ use holdfast_types::{Clock, SystemClock};
 use sqlx::Connection as _;
 
 use super::postgres_server;
-use super::world::{HOUR_MS, Place, World, on_postgres, region};
+use super::world::{HOUR_MS, Place, World, on_postgres_unjournalled, region};
 
 #[test]
 fn a_cluster_shares_its_metadata_with_itself_alone() {
-    on_postgres(|world: World| async move {
+    on_postgres_unjournalled(|world: World| async move {
         let open = async || -> Metadata { world.handle("one of them", None).await };
         let (gateway, worker, serve) = (open().await, open().await, open().await);
         let first = gateway.serve_together().await.unwrap().unwrap();
@@ -34,7 +34,7 @@ fn a_cluster_shares_its_metadata_with_itself_alone() {
 
 #[test]
 fn who_was_overtaken_is_told_and_does_nothing_more() {
-    on_postgres(|world: World| async move {
+    on_postgres_unjournalled(|world: World| async move {
         let Place::Postgres(database) = &world.place else {
             return;
         };
@@ -67,6 +67,8 @@ fn who_was_overtaken_is_told_and_does_nothing_more() {
 }
 
 const BACK_TO_SCHEMA_11: &str = "\
+    DROP FUNCTION holdfast_journal_row CASCADE; DROP TABLE journal_queue, journal_regions; \
+    ALTER TABLE strays DROP COLUMN old_copy_bytes; \
     DROP TABLE histories, cuts, snapshots, history, kept_versions, dropped_cuts, cut_ranges, restores, forks, \
     fork_keys, snapshot_copies; ALTER TABLE buckets DROP COLUMN history_flags; \
     DROP TABLE console_records, iam_sessions; \
@@ -132,12 +134,14 @@ async fn migrate_beside(world: World, transactions: Vec<(&str, String)>) {
 fn a_migration_lets_a_running_write_finish() {
     let write = "LOCK TABLE changes IN ROW EXCLUSIVE MODE NOWAIT";
     let write = format!("{}; {write}", until_awaited("buckets"));
-    on_postgres(|world| migrate_beside(world, vec![("SELECT FROM buckets", write.clone())]));
+    on_postgres_unjournalled(|world| {
+        migrate_beside(world, vec![("SELECT FROM buckets", write.clone())])
+    });
 }
 
 #[test]
 fn a_migration_starts_again_after_a_deadlock() {
-    on_postgres(|world| {
+    on_postgres_unjournalled(|world| {
         // It leaves the search for deadlocks to the migration.
         let reader = (
             "SET deadlock_timeout = '1h'; SELECT FROM access_keys",
@@ -154,7 +158,7 @@ fn a_migration_starts_again_after_a_deadlock() {
 
 #[test]
 fn a_schema_is_not_made_newer_below_those_who_would_not_survive_it() {
-    on_postgres(|world: World| async move {
+    on_postgres_unjournalled(|world: World| async move {
         let Place::Postgres(database) = &world.place else {
             return;
         };
@@ -187,7 +191,7 @@ impl Clock for Ahead {
 
 #[test]
 fn what_time_it_is_the_database_says() {
-    on_postgres(|world: World| async move {
+    on_postgres_unjournalled(|world: World| async move {
         world.bucket("b").await;
         let config = world.place.config("ahead");
         let ahead = Metadata::open(&config, region(), Arc::new(Ahead)).await;

@@ -22,6 +22,7 @@ use holdfast_types::{
 use sqlx::Connection as _;
 use uuid::Uuid;
 
+use super::row_journal::Chain;
 use super::{journal, postgres_server};
 
 /// When stories begin.
@@ -69,8 +70,20 @@ pub(crate) fn on_sqlite<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) 
     });
 }
 
-/// Tells a story over PostgreSQL, if there is one.
+/// Tells a story over PostgreSQL, if there is one. Its journal must rebuild the database afterwards.
 pub(crate) fn on_postgres<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
+    on_postgres_unjournalled(|world| async move {
+        // The journal of the story's own region would delay its deletions.
+        let chain = Chain::begin(&world.metadata, "witness").await;
+        let (config, clock) = (world.place.config("journal"), world.clock.clone());
+        story(world).await;
+        let metadata = Metadata::open(&config, region(), clock).await.unwrap();
+        chain.through(&metadata).assert_rebuilds().await;
+    });
+}
+
+/// The same for a story that has journals of its own, or leaves the database unusable.
+pub(crate) fn on_postgres_unjournalled<F: Future<Output = ()>>(story: impl FnOnce(World) -> F) {
     let Some(server) = postgres_server::server() else {
         return;
     };

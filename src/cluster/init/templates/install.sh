@@ -180,7 +180,7 @@ rejoin_etcd() {
         members=$(retry ask_etcd member list 2>/dev/null) ||
             fail "$name has used drives but no database, and the other two database machines do not respond." \
                 "Start them, then run this script again. If the database is lost on all three machines, run it with" \
-                "--new-database and restore a metadata backup. If the drives are from an earlier cluster, empty them."
+                "--new-database and recover the metadata with recover-backup. If the drives are from an earlier cluster, empty them."
     else
         # In a new cluster, etcd responds only when two machines are installed.
         members=$(ask_etcd member list 2>/dev/null) || return 0

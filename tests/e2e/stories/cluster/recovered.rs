@@ -79,7 +79,11 @@ fn f57_a_cluster_whose_database_is_lost_comes_back_from_its_drives() {
     let file = file.to_str().unwrap().to_owned();
     let described = server.cluster().describe("");
     let described = format!("--cluster-file={}", described.display());
-    recover(&mut server, &[described], &["--to", &file]);
+    recover(
+        &mut server,
+        &[described],
+        &["--to", &file, "--id", taken["id"].as_str().unwrap()],
+    );
     assert_eq!(
         taken["bytes"].as_u64(),
         Some(fs::metadata(&file).unwrap().len())

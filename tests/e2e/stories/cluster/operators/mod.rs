@@ -4,5 +4,5 @@ mod database;
 mod nodes;
 mod promises;
 pub(super) mod regions;
-mod rollback;
+pub(super) mod rollback;
 mod seeded;

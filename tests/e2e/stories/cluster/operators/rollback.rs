@@ -94,7 +94,7 @@ fn sql(statement: &str) {
 }
 
 /// The name of the database that it is started with.
-fn database(server: &Server) -> String {
+pub(in crate::stories::cluster) fn database(server: &Server) -> String {
     let url = server.variable(URL);
     url.split(['/', '?']).nth(3).unwrap().to_owned()
 }

@@ -16,6 +16,7 @@ use self::oracle::{BUCKET, COPIES, HOT_KEY, Ledger, Region, Write, items};
 use super::regions::{pause, skip_the_silent_minute};
 use super::rollback::{await_marks, copy_database, replace_database};
 use crate::stories::cluster::regions::{copy_to_both, is_all_there, start};
+use crate::stories::cluster::unattended::journal;
 use crate::stories::cluster::wan::bodies::Body;
 use crate::stories::cluster::{DEADLINE, seeds};
 use crate::support::client::{Call, Client};
@@ -42,15 +43,18 @@ enum Action {
     RestoreDatabase,
     Drain,
     StopNodes,
+    /// PostgreSQL and a node are lost, and the other drives rebuild the database.
+    DestroyDatabase,
 }
 
-const ACTIONS: [Action; 6] = [
+const ACTIONS: [Action; 7] = [
     Action::CloneNode,
     Action::RollBackNode,
     Action::RollBackRegion,
     Action::RestoreDatabase,
     Action::Drain,
     Action::StopNodes,
+    Action::DestroyDatabase,
 ];
 
 struct Run<'a> {
@@ -152,6 +156,7 @@ impl<'a> Run<'a> {
             Action::RollBackNode => self.roll_back(&nodes[..1]),
             Action::RollBackRegion => self.roll_back(&nodes),
             Action::RestoreDatabase => self.restore_database(),
+            Action::DestroyDatabase => self.destroy_database(nodes[0]),
             Action::Drain => self.drain(region, &nodes[..2]),
             Action::StopNodes => self.stop_nodes(&nodes[..2]),
         }
@@ -206,6 +211,25 @@ impl<'a> Run<'a> {
         pause(&mut self.server, "repair");
         replace_database(&self.server, &backup);
         self.ledger.objects.lock().unwrap().truncate(known);
+        self.accept_restore();
+    }
+
+    /// Only the last versions of the hot key may be lost.
+    fn destroy_database(&mut self, node: &str) {
+        // Nodes of the other release keep no journal.
+        if std::env::var_os("HOLDFAST_OTHER_BINARY").is_some() {
+            return self.restore_database();
+        }
+        self.write();
+        journal::await_journal(&self.server);
+        journal::destroy_database(&mut self.server);
+        self.server.cluster().process(node).kill();
+        journal::rebuild(&mut self.server, &[]);
+        self.server.restart();
+        self.accept_restore();
+    }
+
+    fn accept_restore(&mut self) {
         let mut hot = self.ledger.hot.lock().unwrap();
         hot.iter_mut().for_each(|version| version.1 = None);
         drop(hot);

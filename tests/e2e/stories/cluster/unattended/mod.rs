@@ -3,7 +3,7 @@
 mod connections;
 mod drive_checks;
 mod idle;
-mod journal;
+pub(super) mod journal;
 mod moves;
 mod region_loss;
 mod slow_parts;
