@@ -208,14 +208,22 @@ fn a_start_on_a_full_disk_says_so_and_calls_nothing_damaged() {
     journal::runtime().block_on(async {
         let drives = tempfile::tempdir().unwrap();
         let shelves = journal::shelves(drives.path(), 3);
-        let world = World::new(Place::Sqlite(Arc::clone(&disk.folder))).await;
+        let elsewhere = Arc::new(tempfile::tempdir().unwrap());
+        let mut world = World::new(Place::Sqlite(Arc::clone(&elsewhere))).await;
         let config = journal::config(&shelves, 1);
         world.metadata.keep_journal(config).await.unwrap();
         let bucket = world.bucket("b").await;
         world.put("b", "k", 10, "e").await;
         world.metadata.clone().close().await;
-        disk.fill();
+        // A copy has no shared memory file, with which a start needs no space, and no open files that free some later.
         let database = journal::database(disk.folder.path());
+        let original = journal::database(elsewhere.path());
+        let connection = rusqlite::Connection::open(&original).unwrap();
+        let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+        assert_eq!(is_busy.ok(), Some(false));
+        fs::copy(original, &database).unwrap();
+        world.place = Place::Sqlite(Arc::clone(&disk.folder));
+        disk.fill();
         let recovered = journal::restore(&database, &shelves, Permission::Careful).await;
         let error = recovered.unwrap_err().to_string();
         assert!(names(&error, disk.folder.path()), "{error}");
