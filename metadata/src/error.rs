@@ -232,6 +232,15 @@ const SQLITE_AWAY: [i64; 4] = [5, 6, 10, 14];
 /// operator has to mend is mended without a restart here.
 const POSTGRES_AWAY: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55", "57", "58"];
 
+/// Replaces PostgreSQL's message, which may be in any language.
+const LOCK_TIMEOUT: &str = "lock timeout: another transaction holds a lock that this one needs";
+
+impl MetadataError {
+    pub(crate) fn is_lock_timeout(&self) -> bool {
+        matches!(self, Self::Unavailable(why) if why == LOCK_TIMEOUT)
+    }
+}
+
 impl From<sqlx::Error> for MetadataError {
     /// Sorts a database error by what the caller does: 503 where it may pass, 500 where it won't.
     fn from(error: sqlx::Error) -> Self {
@@ -251,7 +260,9 @@ impl From<sqlx::Error> for MetadataError {
                 } else {
                     sqlite.is_ok_and(|code| SQLITE_AWAY.contains(&code))
                 };
-                if away {
+                if code == "55P03" {
+                    Self::Unavailable(LOCK_TIMEOUT.to_owned())
+                } else if away {
                     Self::Unavailable(error.to_string())
                 } else {
                     Self::Database(Arc::new(error))

@@ -82,6 +82,14 @@ const PROMPT_COMMIT: Duration = Duration::from_secs(1);
 /// reference that was added meanwhile, and delete bytes that are in use.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 
+/// Begins a client's command. A frozen gateway may hold as many keys as this one has connections, so a command that waits
+/// for a lock gives up its connection every second, and starts again.
+const BEGIN_FOR_CLIENT: &str =
+    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = 1000";
+
+/// How long such a command leaves its connection to the writes that wait for one.
+const BLOCKED_PAUSE: Duration = Duration::from_secs(1);
+
 /// Begins a query of several statements that see one state.
 const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
@@ -115,6 +123,8 @@ enum Attempt {
     /// Its connection or its server went before COMMIT was sent: to be tried again after a look at who
     /// leads.
     Moved(MetadataError),
+    /// Rolled back after waiting for a lock: to be tried again until the deadline.
+    Blocked(MetadataError),
     /// COMMIT was sent, and nobody knows what came of it.
     Unknown,
 }
@@ -445,6 +455,8 @@ impl Shared {
                 // Whoever met here shall not meet again at once.
                 Attempt::Again(_) if may_try => sleep(jitter(attempts)).await,
                 Attempt::Moved(_) if may_try => self.seen.look_again(deadline).await,
+                Attempt::Blocked(_) if Instant::now() < deadline => attempts -= 1,
+                Attempt::Blocked(error) => return Err(error),
                 Attempt::Again(error) | Attempt::Moved(error) => {
                     return Err(MetadataError::Unavailable(error.to_string()));
                 }
@@ -472,7 +484,10 @@ impl Shared {
         connection.close_on_drop();
         let silent = connection.silent();
         let mut tx = self.surroundings.tx(Connection::Postgres(&mut connection));
-        tx.begin_with(BEGIN);
+        tx.begin_with(match requester {
+            Requester::Process => BEGIN,
+            _ => BEGIN_FOR_CLIENT,
+        });
         let ended = match leader
             .during_loan(&silent, deadline, job.apply(&mut tx))
             .await
@@ -489,8 +504,13 @@ impl Shared {
                 }
             }
         };
+        let must_pause = matches!(ended.attempt, Attempt::Blocked(_))
+            && leader.queue(Need::Writes).has_waiters();
         if ended.reusable {
             connection.give_back();
+            if must_pause {
+                sleep(BLOCKED_PAUSE).await;
+            }
         } else if matches!(ended.attempt, Attempt::Unknown) {
             connection.close_after_commit();
         }
@@ -611,6 +631,7 @@ fn after_rollback(error: MetadataError) -> Attempt {
         _ => false,
     };
     match error {
+        error if error.is_lock_timeout() => Attempt::Blocked(error),
         error if again => Attempt::Again(error),
         // The connection broke, or the server is shutting down or a standby by now.
         error @ MetadataError::Unavailable(_) => Attempt::Moved(error),

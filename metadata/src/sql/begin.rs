@@ -110,7 +110,7 @@ impl Tx<'_> {
             self.begin = Begin::Done;
         }
         let mut answers = answers?;
-        answers.drain(..usize::from(begin.is_some()));
+        answers.drain(..begin.map_or(0, |sql| sql.split(';').count()));
         if let Some(check) = check {
             check.decide(answers.pop().unwrap_or_default().first())?;
         }

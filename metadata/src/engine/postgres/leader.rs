@@ -194,7 +194,7 @@ impl Leader {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    const fn queue(&self, need: Need) -> &Arc<ClientQueue> {
+    pub(super) const fn queue(&self, need: Need) -> &Arc<ClientQueue> {
         match need {
             Need::Reads => &self.reads,
             Need::Writes => &self.writes,

@@ -61,6 +61,10 @@ impl ClientQueue {
         Some(place)
     }
 
+    pub(super) fn has_waiters(&self) -> bool {
+        self.backlog().waiting > 0
+    }
+
     /// Whether a new request would get a slot soon enough.
     pub(super) fn admits(&self) -> bool {
         self.backlog().admits(Instant::now())

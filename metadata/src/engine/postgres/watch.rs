@@ -144,7 +144,6 @@ impl Watch {
         let (mut ticks, mut warning_ticks) = (interval(EVERY), interval(WARN_EVERY));
         warning_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut pool_ticks = interval(CHECK_POOL_EVERY);
-        pool_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.claim.as_ref().is_some_and(Claim::is_lost) {
                 self.seen
@@ -179,6 +178,12 @@ impl Watch {
                         return End::Gone;
                     }
                 }
+                _ = pool_ticks.tick() => {
+                    if timeout(PATIENCE, self.seen.check_pool(&mut connection)).await.is_err() {
+                        return End::Gone;
+                    }
+                    pool_ticks.reset();
+                }
                 _ = warning_ticks.tick() => {
                     let check = warnings::check(&mut connection, self.hosts.failover());
                     match timeout(PATIENCE, check).await {
@@ -194,11 +199,6 @@ impl Watch {
                     }
                     if barrier.is_due(&self.seen) {
                         barrier = self.barrier(&options, marker, leads, is_new);
-                    }
-                }
-                _ = pool_ticks.tick() => {
-                    if timeout(PATIENCE, self.seen.check_pool(&mut connection)).await.is_err() {
-                        return End::Gone;
                     }
                 }
             }

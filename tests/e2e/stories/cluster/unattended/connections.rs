@@ -193,8 +193,8 @@ fn writers_of_locked_keys_leave_connections_to_others() {
     let impatient = [(); 8].map(|()| begin(&client, &put("hot", "abandoned")));
     server.wait_until("a writer waits", DEADLINE, |it| lock_waiters(it) > 0);
     client.expect(200, &put("free", "bytes"));
+    assert!(lock_waiters(&server) <= 1);
     impatient.into_iter().for_each(give_up);
-    assert_eq!(lock_waiters(&server), 1);
 
     let patient = Vec::from_iter(
         keys[1..]
@@ -205,7 +205,8 @@ fn writers_of_locked_keys_leave_connections_to_others() {
         lock_waiters(it) >= 3
     });
     assert_eq!(client.get(BUCKET, "free").body, b"bytes");
-    assert_eq!(lock_waiters(&server), 3);
+    assert!(lock_waiters(&server) <= 3);
+    client.expect(200, &put("free", "again"));
 
     holder.wait().unwrap();
     for stream in patient {
