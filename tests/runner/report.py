@@ -1,5 +1,6 @@
 """Prints progress and the summary. CI reads the last line."""
 
+import re
 from collections import Counter
 
 from . import LOGS, ROOT
@@ -8,6 +9,9 @@ from .mutants import PANIC
 
 SLOWEST_SHOWN = 10
 FAILURE_LINES = 40
+DIFF_CONTEXT = 2
+# A line of pytest's diff that only one side has.
+DIFFERING = re.compile(r"E\s+[-+] ")
 
 
 def forbid_skips(result: Result, allowed: dict[str, str]) -> None:
@@ -16,12 +20,30 @@ def forbid_skips(result: Result, allowed: dict[str, str]) -> None:
             it.status, it.detail = "failed", f"CI allows no skip: {it.detail}"
 
 
+def pytest_error(lines: list[str]) -> list[str]:
+    """pytest's last error, without the equal parts of its diff. Empty unless that error is long."""
+    starts = [at for at in range(len(lines) - 1) if lines[at].startswith("> ")]
+    if not starts or sum(it.startswith("E ") for it in lines[starts[-1] :]) < FAILURE_LINES // 2:
+        return []
+    lines = lines[starts[-1] :]
+    diff = next((at for at, it in enumerate(lines) if "Full diff:" in it or DIFFERING.match(it)), len(lines))
+    kept = lines[:diff]
+    for at in range(diff, len(lines)):
+        if at == len(lines) - 1 or any(map(DIFFERING.match, lines[max(at - DIFF_CONTEXT, 0) : at + DIFF_CONTEXT + 1])):
+            kept.append(lines[at])
+        elif kept[-1] != "...":
+            kept.append("...")
+    return kept
+
+
 def excerpt(output: str) -> str:
-    """The first panic, or else the end."""
+    """The first panic, the differences in a long pytest error, or else the end."""
     panic = PANIC.search(output)
     lines = output[panic.start() if panic else 0 :].strip().splitlines()
+    error = lines if panic else pytest_error(lines)
+    lines = error or lines
     if len(lines) > FAILURE_LINES:
-        lines = [*lines[:FAILURE_LINES], "...", lines[-1]] if panic else lines[-FAILURE_LINES:]
+        lines = [*lines[:FAILURE_LINES], "...", lines[-1]] if error else lines[-FAILURE_LINES:]
     return "\n".join(f"    {line[:300]}" for line in lines)
 
 

@@ -70,6 +70,17 @@ def statuses(job):
     return {it.test.split("::", 1)[-1]: it.status for it in run(job).outcomes}
 
 
+def test_a_long_diff_is_reported_by_its_differing_lines(tmp_path):
+    (tmp_path / "test_diff.py").write_text("""def test_diff():
+        same = {key: [*range(50)] for key in "abc"}
+        assert same | {"b": [*range(25), "extra", *range(25, 50)]} == same""")
+    job = PythonJob(PART, "diff", ["test_diff.py::test_diff"], folder=tmp_path, env={"CI": "true"})
+    [failure] = run(job).outcomes
+    shown = report.excerpt(failure.detail)
+    assert re.search(r"(?s)assert same.*\{'b':.*24,\n\s+E\s+\+\s+'extra',.*test_diff.py:3: AssertionError", shown), shown
+    assert "40," not in shown
+
+
 def test_the_longest_entry_decides_and_gaps_are_named():
     one = Part("one", "", default=["a::", "b::"], full=["a::slow", "a::renamed"])
     two = Part("two", "", default=["a::slow_too"], full=["b::"])
