@@ -8,7 +8,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,6 @@ impl Link {
         let (count, delay) = (link.round_trips.clone(), link.answer_delay.clone());
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
-                // Finding its opener takes long on a busy machine, and must not delay the next connection.
                 let (end, cuts, count) = (end.clone(), cuts.clone(), count.clone());
                 let delay = delay.clone();
                 thread::spawn(move || pass(from, &end, listen, &cuts, count, delay));
@@ -127,7 +126,11 @@ fn pass(
     delay: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
     from.set_nodelay(true)?;
-    let opener = opener(from.peer_addr()?.port(), listen.port());
+    // Finding the opener takes seconds on a busy machine, so data waits for it only while the link has a cut.
+    let (port, found) = (from.peer_addr()?.port(), Arc::new(OnceLock::new()));
+    let result = found.clone();
+    thread::spawn(move || result.set(opener(port, listen.port())));
+    let opener = found;
     match end {
         End::Tcp(address) => {
             let to = TcpStream::connect(address)?;
@@ -148,22 +151,22 @@ fn pass(
 fn join(
     from: TcpStream,
     to: impl Stream,
-    opener: Option<u32>,
+    opener: Arc<OnceLock<Option<u32>>>,
     cuts: &Arc<Mutex<Vec<(u32, Cut)>>>,
     round_trips: Arc<AtomicU64>,
     delay: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
     let opened = Instant::now();
     let holds = |kinds: &'static [Cut]| {
-        let cuts = cuts.clone();
+        let (cuts, opener) = (cuts.clone(), opener.clone());
         move || {
-            let cuts = cuts.lock().unwrap();
+            let cuts = cuts.lock().unwrap().clone();
             let mut cuts = cuts.iter();
             let applies = |cut: &Cut| match cut {
                 Cut::OpenedBefore(moment) => opened < *moment,
                 _ => kinds.contains(cut),
             };
-            cuts.any(|(pid, cut)| Some(*pid) == opener && applies(cut))
+            cuts.any(|(pid, cut)| applies(cut) && Some(*pid) == *opener.wait())
         }
     };
     let (requests, answers) = ((from.again()?, to.again()?), (to, from));
@@ -210,7 +213,8 @@ fn copy(
 fn opener(from: u16, to: u16) -> Option<u32> {
     let connections = fs::read_to_string("/proc/net/tcp").ok()?;
     let ends = [format!("0100007F:{from:04X}"), format!("0100007F:{to:04X}")];
-    let inode = connections.lines().find_map(|line| {
+    let mut lines = connections.lines().filter(|line| line.contains(&ends[0]));
+    let inode = lines.find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         (fields.get(1..3)? == ends).then(|| fields.get(9).copied())?
     })?;
