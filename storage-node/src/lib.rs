@@ -20,6 +20,7 @@ mod checksum;
 mod counters;
 mod drive;
 mod failure;
+mod fan_out;
 mod format;
 mod identity;
 mod marks;

@@ -3,18 +3,18 @@
 //! A mark is the name of an empty file in `fence/`. It advances by a rename, so a crash leaves the old mark or the
 //! new one. If there are several, the highest counter counts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
 use holdfast_types::{DriveId, Shelf as _};
 
 use crate::shelf::DriveShelf;
-use crate::{LocalStore, ShelfFolder};
+use crate::{LocalStore, ShelfFolder, fan_out};
 
 /// A [`MarkStore`] over local drives.
 pub struct LocalMarks {
@@ -33,17 +33,44 @@ impl LocalMarks {
         }
     }
 
+    fn shelf(&self, drive: DriveId) -> io::Result<(DriveShelf, Arc<tokio::sync::Mutex<()>>)> {
+        let local = self.store.drive(drive).map_err(io::Error::other)?;
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = Arc::clone(locks.entry(drive).or_default());
+        Ok((DriveShelf::new(local, ShelfFolder::Fence), lock))
+    }
+
+    /// [`Self::on_disk`] for several drives. Those that no other operation is using share a thread.
+    async fn on_disks<T, W>(&self, all: Vec<(DriveId, W)>) -> BTreeMap<DriveId, io::Result<T>>
+    where
+        T: Send + 'static,
+        W: FnOnce(&DriveShelf) -> io::Result<T> + Send + 'static,
+    {
+        let (mut free, mut busy, mut results) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for (drive, work) in all {
+            results.insert(drive, Err(io::Error::from(io::ErrorKind::TimedOut)));
+            match self
+                .shelf(drive)
+                .map(|(shelf, lock)| (shelf, lock.try_lock_owned()))
+            {
+                Ok((shelf, Ok(guard))) => free.push(move || {
+                    let _until_done = guard;
+                    (drive, work(&shelf))
+                }),
+                _ => busy.push(async move { (drive, self.on_disk(drive, work).await) }),
+            }
+        }
+        let (free, busy) = join(fan_out::run(free, DEADLINE), join_all(busy)).await;
+        results.extend(free.into_iter().chain(busy));
+        results
+    }
+
     async fn on_disk<T: Send + 'static>(
         &self,
         drive: DriveId,
         work: impl FnOnce(&DriveShelf) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let local = self.store.drive(drive).map_err(io::Error::other)?;
-        let shelf = DriveShelf::new(local, ShelfFolder::Fence);
-        let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(locks.entry(drive).or_default())
-        };
+        let (shelf, lock) = self.shelf(drive)?;
         let done = tokio::time::timeout(DEADLINE, async {
             let guard = lock.lock_owned().await;
             let working = tokio::task::spawn_blocking(move || {
@@ -59,8 +86,7 @@ impl LocalMarks {
 #[async_trait]
 impl MarkStore for LocalMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
-        self.on_disk(drive, |shelf| Ok(newest(&shelf.list_without_limit()?)))
-            .await
+        self.on_disk(drive, read).await
     }
 
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()> {
@@ -69,18 +95,23 @@ impl MarkStore for LocalMarks {
     }
 
     async fn read_all(&self, drives: Vec<DriveId>) -> ReadMarks {
-        let read = |drive| async move { (drive, self.read(drive).await) };
-        let reads: Vec<_> = drives.into_iter().map(read).collect();
-        join_all(reads).await.into_iter().collect()
+        let reads: Vec<_> = drives.into_iter().map(|drive| (drive, read)).collect();
+        self.on_disks(reads).await
     }
 
     async fn advance_all(&self, changes: Vec<MarkChange>) -> Vec<DriveId> {
-        let advance = |MarkChange { drive, from, to }| async move {
-            self.advance(drive, from, to).await.ok().map(|()| drive)
-        };
-        let writes: Vec<_> = changes.into_iter().map(advance).collect();
-        join_all(writes).await.into_iter().flatten().collect()
+        let mut writes = Vec::new();
+        for MarkChange { drive, from, to } in changes {
+            writes.push((drive, move |shelf: &DriveShelf| advance(shelf, from, to)));
+        }
+        let mut results = self.on_disks(writes).await;
+        results.retain(|_, result| result.is_ok());
+        results.into_keys().collect()
     }
+}
+
+fn read(shelf: &DriveShelf) -> io::Result<Option<Mark>> {
+    Ok(newest(&shelf.list_without_limit()?))
 }
 
 fn advance(shelf: &DriveShelf, from: Option<Mark>, to: Mark) -> io::Result<()> {

@@ -186,7 +186,9 @@ impl Scrub {
         match self.try_step(report).await {
             Ok(Moved::Done) => {
                 self.is_away = false;
-                self.due = Instant::now() + LOOK_AGAIN;
+                // At a multiple of the period, so that one timer wakes the resting scrubs of all drives.
+                let past_ms = self.clock.now_ms() % LOOK_AGAIN.as_millis() as u64;
+                self.due = Instant::now() + LOOK_AGAIN - Duration::from_millis(past_ms);
                 Ok(ScrubStep::Done)
             }
             Ok(Moved::Read(bytes)) => {

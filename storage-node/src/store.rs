@@ -265,11 +265,9 @@ impl LocalStore {
     /// measures the room. To be called every second or so.
     #[boxed]
     pub async fn refresh(&self) {
-        let each = self.all().into_iter().map(|drive| {
-            let job = tokio::task::spawn_blocking(move || drive.refresh());
-            tokio::time::timeout(REFRESH_PATIENCE, job)
-        });
-        futures::future::join_all(each).await;
+        let job = |drive: Arc<LocalDrive>| move || drive.refresh();
+        let jobs: Vec<_> = self.all().into_iter().map(job).collect();
+        crate::fan_out::run(jobs, REFRESH_PATIENCE).await;
     }
 
     /// Counts `time` as passed: a drive whose disk leaves a call without an answer for half a minute

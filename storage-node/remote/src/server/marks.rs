@@ -94,18 +94,17 @@ impl Marks {
         readable.inspect(|(_, mark)| self.learn(*mark)).collect()
     }
 
-    /// Returns the drives whose new marks are durable. The first of them sets the node's epoch.
+    /// Returns the drives whose new marks are durable.
     pub(super) async fn advance_all(
         &self,
         store: &Arc<LocalStore>,
         changes: Vec<MarkChange>,
     ) -> Vec<DriveId> {
-        let advance = |MarkChange { drive, from, to }| async move {
-            let advanced = self.advance(store, drive, AdvanceMark { from, to }).await;
-            advanced.ok().map(|()| drive)
-        };
-        let writes: Vec<_> = changes.into_iter().map(advance).collect();
-        join_all(writes).await.into_iter().flatten().collect()
+        let durable = self.load(store).await.advance_all(changes.clone()).await;
+        for change in changes.iter().filter(|it| durable.contains(&it.drive)) {
+            self.learn(Some(change.to));
+        }
+        durable
     }
 
     /// Reads all marks the first time. A drive that comes later is read with the first request for its mark.

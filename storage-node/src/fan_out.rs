@@ -1,0 +1,57 @@
+//! Runs a short disk job for each drive. Waking a thread costs more than such a job, so the jobs share one thread
+//! until a slow drive delays the others.
+
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+
+/// After this, each job that has not begun gets a thread of its own.
+const SHARED_FOR: Duration = Duration::from_millis(10);
+
+/// The results of the jobs that ended within `limit`, in any order. No job begins after this future has ended.
+pub(crate) async fn run<T, J>(jobs: Vec<J>, limit: Duration) -> Vec<T>
+where
+    T: Send + 'static,
+    J: FnOnce() -> T + Send + 'static,
+{
+    let queue = Arc::new(Mutex::new(jobs));
+    let (done, results) = mpsc::channel();
+    let start_thread = || {
+        let (queue, done) = (Arc::downgrade(&queue), done.clone());
+        tokio::task::spawn_blocking(move || {
+            while let Some(job) = queue.upgrade().and_then(|queue| pop(&queue)) {
+                let _is_awaited = done.send(job());
+            }
+        })
+    };
+    let mut first = start_thread();
+    let is_running = timeout(SHARED_FOR, &mut first).await.is_err();
+    let waiting = queue.lock().unwrap_or_else(PoisonError::into_inner).len();
+    let mut threads: Vec<_> = (0..waiting).map(|_| start_thread()).collect();
+    threads.extend(is_running.then_some(first));
+    let _in_time = timeout(limit, join_all(threads)).await;
+    results.try_iter().collect()
+}
+
+fn pop<J>(queue: &Mutex<Vec<J>>) -> Option<J> {
+    queue.lock().unwrap_or_else(PoisonError::into_inner).pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_that_blocks_does_not_hold_up_the_others() {
+        let all_run = Arc::new(Barrier::new(3));
+        let jobs = (0..3).map(|_| {
+            let all_run = Arc::clone(&all_run);
+            move || all_run.wait()
+        });
+        assert_eq!(run(jobs.collect(), Duration::from_secs(60)).await.len(), 3);
+    }
+}
