@@ -240,7 +240,16 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
     let mut server = Server::prepare("drives-truncated").with_config(CONFIG);
     server.restart();
     let client = server.client();
-    let objects = Objects::put(&client);
+    let mut objects = Objects::put(&client);
+    // Only its identity tells a file from another of its length. Of this many, some are data and not parity on drive 5.
+    for number in 0..12 {
+        let (key, body) = (
+            format!("object/alike/{number}"),
+            Random::new(number).bytes(3_000_000),
+        );
+        client.put(BUCKET, &key, &body);
+        objects.bodies.push((key, body));
+    }
     server.kill();
     for path in data_files(&server.drive(2)) {
         let len = path.metadata().unwrap().len();
@@ -248,7 +257,8 @@ fn truncated_and_misplaced_fragments_are_not_believed() {
         file.set_len(len / 2).unwrap();
     }
     // On drive 5 each file gets the contents of the next one: all checksums hold, for others.
-    let files = data_files(&server.drive(5));
+    let mut files = data_files(&server.drive(5));
+    files.sort_by_key(|path| path.metadata().unwrap().len());
     let contents: Vec<Vec<u8>> = files.iter().map(|path| fs::read(path).unwrap()).collect();
     for (number, path) in files.iter().enumerate() {
         fs::write(path, &contents[(number + 1) % contents.len()]).unwrap();
