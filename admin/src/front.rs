@@ -134,7 +134,14 @@ impl GatewayFront {
                 let body = Limited::new(body, MAX_BODY_LEN).collect().await;
                 let body = body.map_err(|error| AdminError::invalid(error.to_string()))?;
                 name_client(&self.metadata, &self.facts.root_access_key, &mut head).await?;
-                return self.ask_a_worker(head, body.to_bytes()).await;
+                let is_probe = crate::open::is_probe(&head);
+                let mut response = self.ask_a_worker(head, body.to_bytes()).await?;
+                if is_probe && !response.status().is_client_error() {
+                    response
+                        .extensions_mut()
+                        .insert(holdfast_net::server::Routine);
+                }
+                return Ok(response);
             }
         };
         Ok(own.map(Body::new))
