@@ -182,5 +182,6 @@ def build_release(folder: Path) -> None:
     source.mkdir(parents=True)
     run("git", "archive", "--output", source / "source.tar", RELEASED)
     run("tar", "-xf", "source.tar", cwd=source)
-    run("cargo", "install", "--locked", "--path", ".", "--root", folder, cwd=source)
+    # The profile of its own tests builds several times faster than its release profile, and keeps its assertions.
+    run("cargo", "install", "--debug", "--config=build.incremental=false", "--locked", "--path", ".", "--root", folder, cwd=source)
     shutil.rmtree(source)
