@@ -43,10 +43,10 @@ def parse_arguments(table: Table) -> argparse.Namespace:
     parser.add_argument("words", nargs="*", help=argparse.SUPPRESS)
     parser.add_argument("-k", metavar="TEXT", default="", help="only tests or mutants whose names contain TEXT")
     parser.add_argument("--seed", type=int, help="repeat the seed that a full run printed")
-    parser.add_argument("--resume", action="store_true", help="continue an unfinished full run although the sources changed")
+    parser.add_argument("--resume", action="store_true", help="continue an unfinished full run although the sources changed, or with only some parts")
     arguments = parser.parse_intermixed_args()
-    if arguments.resume and (arguments.words != ["full"] or arguments.k):
-        parser.error("--resume works only with `tests/run full`, without parts or -k")
+    if arguments.resume and (arguments.words[:1] != ["full"] or arguments.k):
+        parser.error("--resume works only with `tests/run full`, without -k")
     if arguments.seed is not None and not 0 <= arguments.seed < 1 << 32:
         parser.error("a seed is a number from 0 to 4294967295")
     return arguments
@@ -81,7 +81,7 @@ def set_environment() -> None:
 def run_tests(table: Table, arguments: argparse.Namespace) -> bool:
     started, words, seed = time.monotonic(), arguments.words, arguments.seed
     selection, progress, notes = select(table, words, arguments.k), None, []
-    if words == ["full"] and not arguments.k:
+    if arguments.resume or (words == ["full"] and not arguments.k):
         progress = resume.Progress(LOGS / "full.json", resume.sources(), seed, arguments.resume)
         seed = progress.seed
     elif words[:1] == ["full"] and seed is None:
@@ -116,7 +116,7 @@ def run_tests(table: Table, arguments: argparse.Namespace) -> bool:
         notes.append(f"Tests left to `tests/run full`: {', '.join(left)}.")
     notes.append(f"Took {time.monotonic() - started:.0f} s, of which {build_seconds:.0f} s to build and install.")
     has_passed = report.summary(results, notes)
-    if progress and has_passed and not report.counts(results)["skipped"]:
+    if progress and words == ["full"] and has_passed and not report.counts(results)["skipped"]:
         progress.file.unlink(missing_ok=True)
     return has_passed
 
