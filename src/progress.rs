@@ -87,7 +87,10 @@ impl Progress {
         // A duplicate descriptor shares the offset. A pipe has neither offset nor length.
         let (mut file, len) = (file.try_clone()?, file.metadata()?.len());
         Ok(Self::poll(json, move || {
-            Position::bytes(step, file.stream_position().unwrap_or(0), len)
+            match file.stream_position().unwrap_or(0) {
+                offset if len > 0 && offset >= len => Position::new("finishing", 0, 0),
+                offset => Position::bytes(step, offset, len),
+            }
         }))
     }
 
@@ -234,5 +237,6 @@ mod tests {
         let position = progress.source.lock().unwrap()();
         assert_eq!((position.done, position.total), (4, 10));
         assert_eq!(io::read_to_string(file).unwrap(), "456789");
+        assert_eq!(progress.source.lock().unwrap()().step, "finishing");
     }
 }

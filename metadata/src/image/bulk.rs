@@ -1,4 +1,4 @@
-//! Loads rows into PostgreSQL by COPY, without triggers, and builds the indexes afterwards.
+//! Loads rows into PostgreSQL by COPY, without triggers, and builds each table's indexes after its rows.
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -24,7 +24,9 @@ const INDEXES: &str = "SELECT \
 pub(super) struct Bulk {
     /// The tables whose indexes were dropped.
     tables: Vec<String>,
-    /// The statements that undo the preparations.
+    /// The statements that build the indexes of the last of them.
+    builds: Vec<String>,
+    /// The statements that enable the triggers again.
     afterwards: Vec<String>,
 }
 
@@ -58,8 +60,9 @@ impl Bulk {
                 .fetch_all(&mut *connection)
                 .await?;
             let (drops, builds): (Vec<_>, Vec<_>) = indexes.into_iter().unzip();
+            // Not all at the end, so that the share of the image that was read shows the progress.
+            run(connection, &std::mem::replace(&mut self.builds, builds)).await?;
             run(connection, &drops).await?;
-            self.afterwards.extend(builds);
         }
         let sql = format!(
             "COPY \"{}\" ({}) FROM STDIN (FORMAT binary)",
@@ -72,6 +75,7 @@ impl Bulk {
     }
 
     pub(super) async fn finish(mut self, connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+        run(connection, &self.builds).await?;
         // The disabled triggers would have done this.
         let generation = "UPDATE meta SET value = replace(CAST(gen_random_uuid() AS TEXT), '-', '') WHERE name = 'context_generation'";
         self.afterwards.push(generation.to_owned());
