@@ -158,13 +158,13 @@ impl Inventory {
         let drives = self.store.known_drives();
         drives
             .iter()
-            .any(|found| found.id == drive && found.state.is_well())
+            .any(|found| found.id == drive && is_compared(found))
     }
 
     /// Whether a drive that a pass skipped is back, or the pass adopted a fragment. A drive takes one fragment of a
     /// placement, so an adoption may have made room for another.
     fn calls_for_repeat(&self, report: &InventoryReport) -> bool {
-        let is_back = |drive: &Drive| drive.state.is_well() && report.skipped.contains(&drive.id);
+        let is_back = |drive: &Drive| is_compared(drive) && report.skipped.contains(&drive.id);
         report.adopted > 0
             || !report.skipped.is_empty() && self.store.known_drives().iter().any(is_back)
     }
@@ -178,6 +178,11 @@ impl Inventory {
         self.last.send_replace(cycle.report);
         Ok(self.save(None).await?)
     }
+}
+
+/// A full drive counts as online here: it may stay full for months, and reads from it are reliable.
+fn is_compared(drive: &Drive) -> bool {
+    drive.state.is_well() || drive.is_full()
 }
 
 #[async_trait]

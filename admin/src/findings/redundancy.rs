@@ -210,7 +210,7 @@ fn rolled_back(facts: &Facts) -> Option<Finding> {
 
 fn unchecked(facts: &Facts, background: &Background) -> Option<Finding> {
     let places: Vec<String> = (facts.drives.iter())
-        .filter(|it| it.state.is_well() && background.unchecked_drives.contains(&it.id))
+        .filter(|it| it.state.readable() && background.unchecked_drives.contains(&it.id))
         .map(|it| format!("{}:{}", it.node, it.path))
         .collect();
     (!places.is_empty()).then(|| {

@@ -26,7 +26,9 @@ impl Inventory {
             return Ok(false);
         };
         let drives = self.store.known_drives();
-        let mut online = drives.iter().filter(|it| it.state == DriveState::Online);
+        let mut online = drives
+            .iter()
+            .filter(|it| it.state == DriveState::Online || it.is_full());
         if !online.any(|it| it.id == drive)
             || !self.is_lacking(home, fragment).await?
             || !self.is_whole(drive, fragment).await

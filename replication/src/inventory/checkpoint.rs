@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::behind::RECENT_MS;
 use super::cycle::Cycle;
 use super::walk::{NEWEST, OLDEST};
-use super::{Inventory, InventoryReport};
+use super::{Inventory, InventoryReport, is_compared};
 use crate::file_check::FileCheck;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl Inventory {
         }
         let (mut drives, last) = (Vec::new(), self.last.borrow());
         for drive in self.store.drives() {
-            if !drive.state.is_well() {
+            if !is_compared(&drive) {
                 report.skipped.insert(drive.id);
             } else if !is_repeat
                 || last.skipped.contains(&drive.id)

@@ -9,7 +9,7 @@ use holdfast_metadata::walk::{PlacementPage, PlacementWalk};
 use holdfast_types::{BlobId, DriveId, FragmentId};
 
 use super::walk::{Expected, NEWEST, Walk, Walks, expected_by};
-use super::{Inventory, InventoryReport, PAGE};
+use super::{Inventory, InventoryReport, PAGE, is_compared};
 use crate::file_check::FileCheck;
 use crate::worker::{Progress, WorkError};
 
@@ -161,7 +161,7 @@ impl Inventory {
         }
         cycle.drives_seen_ms = Some(now_ms);
         for drive in self.store.drives() {
-            if drive.state.is_well() {
+            if is_compared(&drive) {
                 cycle.walks.add(drive.id);
             } else {
                 cycle.skip(drive.id);

@@ -136,6 +136,20 @@ async fn a_fragment_that_vanished_is_found_without_a_reader() {
 }
 
 #[tokio::test]
+async fn a_full_drive_is_compared_too() {
+    let world = world().await;
+    let blob = world.put("film").await;
+    let (drive, lost) = fragment(&world, blob, 4).await;
+    assert!(world.store.lose(drive, &lost));
+    world
+        .store
+        .set_state(drive, DriveState::ReadOnly, Drive::FULL);
+    let report = run(&mut inventory(&world)).await;
+    assert_eq!((report.missing, report.skipped.len()), (1, 0));
+    assert_eq!(debts(&world).await, [(lost, DebtKind::Missing)]);
+}
+
+#[tokio::test]
 async fn all_that_a_wiped_drive_had_is_owed() {
     let world = world().await;
     for number in 0..20 {

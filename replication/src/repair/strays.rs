@@ -32,7 +32,7 @@ pub(super) struct StrayPass {
     scan_took: Duration,
 }
 
-/// What one step works with.
+/// The inputs of one step.
 pub(super) struct StrayStep<'a> {
     /// For the old copies on the [next drive](StrayPass::next_drive).
     pub(super) cutoff: Cutoff,
