@@ -33,7 +33,7 @@ pub(super) fn amend_advice(facts: &Facts, findings: &mut [Finding]) {
         Code::PolicyUnwritable,
     ];
     for finding in findings.iter_mut().filter(|it| codes.contains(&it.code)) {
-        let (mut old_bytes, mut is_enough) = (0, true);
+        let (mut old_bytes, mut is_enough, mut is_partial) = (0, true, false);
         for drive in facts
             .drives
             .iter()
@@ -43,18 +43,21 @@ pub(super) fn amend_advice(facts: &Facts, findings: &mut [Finding]) {
             if drive.state != DriveState::Online && !drive.is_full() {
                 is_enough = false;
             } else if drive.is_full() || drive.free_bytes < wanted_bytes {
-                let on_drive = facts.old_copies_on(drive).bytes;
-                old_bytes += on_drive;
+                let on_drive = facts.old_copies_on(drive);
+                old_bytes += on_drive.bytes;
+                is_partial |= on_drive.is_partial;
                 // A full drive's free bytes are its reserve.
                 let free_bytes = if drive.is_full() { 0 } else { drive.free_bytes };
-                is_enough &= free_bytes + on_drive >= wanted_bytes;
+                // The count stops after a few thousand fragments, which is far below a tenth of a large drive.
+                is_enough &= on_drive.is_partial || free_bytes + on_drive.bytes >= wanted_bytes;
             }
         }
         if old_bytes == 0 {
             continue;
         }
+        let at_least = if is_partial { "at least " } else { "" };
         let advice = format!(
-            "Wait for repair to delete {} of old copies of moved objects. They stay while repair is paused, a \
+            "Wait for repair to delete {at_least}{} of old copies of moved objects. They stay while repair is paused, a \
              new copy is damaged or offline, the metadata's journal is behind, a restore is not confirmed, \
              or a backup in `holdfast admin metadata backups list` needs them.",
             bytes(old_bytes)

@@ -80,6 +80,23 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let region = servers.first()?.region.as_ref();
+    // A managed service has one address, and its standbys can't be listed. A warning could never be cleared.
+    if let Some(site) = region.filter(|site| {
+        facts
+            .regions()
+            .iter()
+            .all(|it| it.as_str() != site.as_str())
+    }) {
+        return Some(Finding::new(
+            Info,
+            Code::DatabaseInOneRegion,
+            format!(
+                "`[metadata] servers` places the database in {site}, which is no region of this store"
+            ),
+            "Holdfast assumes that the database survives the loss of any region, and can't check that.",
+            "Test the database's own failover. If it depends on a region of this store, list it with that region.",
+        ));
+    }
     let cause = match region {
         Some(region) => {
             format!("all database servers in `[metadata] servers` are in region {region}")
@@ -93,8 +110,9 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
         Code::DatabaseInOneRegion,
         cause,
         "The loss of that region would stop all regions until the metadata is recovered, and lose the latest writes.",
-        "Run a PostgreSQL standby in another region, and list all servers in `[metadata] servers` on every gateway \
-         and worker. `holdfast admin region plan REGION` shows what could be recovered now.",
+        "Run a synchronous PostgreSQL standby in another region, and list all servers in `[metadata] servers` on \
+         every gateway and worker. List a managed service that fails over between regions as one server with \
+         `region = \"global\"`. `holdfast admin region plan REGION` shows what could be recovered now.",
     );
     Some(finding.about(region.map(Subject::region).unwrap_or_default()))
 }

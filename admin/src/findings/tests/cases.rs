@@ -4,6 +4,7 @@ use holdfast_metadata::clock_guard::ClockDoubt;
 use holdfast_metadata::cluster::ProcessRole::{Gateway, Worker};
 use holdfast_metadata::cluster::{AuditFailure, SlowDatabase};
 use holdfast_metadata::journal::{JournalState, JournalStatus, Position};
+use holdfast_metadata::repair::OldCopies;
 use holdfast_metadata::snapshots::History;
 use holdfast_types::{Drive, DriveState};
 
@@ -43,6 +44,10 @@ fn storage_failures_are_reported_once_at_their_widest_extent() {
         ("full", |it| (it.drives[0].state, it.drives[0].reason) = (DriveState::ReadOnly, Drive::FULL.to_owned()),
          &["warning space-low"], &["drive add PATH --node n1"]),
         ("nearly full", |it| it.drives[0].free_bytes = 9 << 30, &["warning space-low"], &["9.00 GiB of 100 GiB free"]),
+        ("too many old copies to count", |it| {
+            it.drives[0].free_bytes = 1 << 30;
+            it.work().old_copies = [(it.drives[0].id, OldCopies { fragments: 8000, bytes: 2 << 30, is_partial: true })].into();
+        }, &["warning space-low"], &["at least 2.00 GiB of old copies", "!drive add"]),
         ("draining", |it| it.drives[0].state = DriveState::Draining, &["info drive-draining"], &[]),
         ("slow drive", |it| it.rows().processes[0].process.storage.slow_drives_ms = [(it.drives[3].id, 300)].into(),
          &["warning drive-slow"], &["drive /disk1 on node n2 is slow", "from http://g1:9001 take 300 ms"]),
@@ -115,6 +120,8 @@ fn regions_and_replication() {
          &["warning database-in-one-region"], &["is not set"]),
         ("database in the east", |it| { it.add_west(0); it.servers().iter_mut().for_each(|it| it.region = Some(region("east"))); },
          &["warning database-in-one-region"], &["are in region east"]),
+        ("managed database", |it| { it.add_west(0); it.servers().iter_mut().for_each(|it| it.region = Some(region("global"))); },
+         &["info database-in-one-region"], &["in global, which is no region of this store"]),
         ("zone there", |it| { it.add_west(0); it.stop(&["x1"]); },
          &["warning zone-offline"], &["zone a of region west", "!All objects", "!Repair"]),
         ("no processes there", |it| it.add_west(90),
