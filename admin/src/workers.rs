@@ -189,13 +189,14 @@ async fn resume(admin: &Admin, call: &Call<api::ResumeWorker>) -> Reply<DoneView
 }
 
 async fn run(admin: &Admin, call: &Call<api::RunWorker>) -> Reply<DoneView> {
-    order(
-        admin,
-        &call.params.name,
-        WorkerOrder::Run,
-        "starts a pass now",
-    )
-    .await
+    let name = &call.params.name;
+    let message = match admin.upkeep.workers.orders(name).paused {
+        true => {
+            format!("is paused, so no pass starts: run `holdfast admin worker resume {name}` first")
+        }
+        false => "starts a pass now".to_owned(),
+    };
+    order(admin, name, WorkerOrder::Run, &message).await
 }
 
 async fn order(admin: &Admin, name: &str, order: WorkerOrder, words: &str) -> Reply<DoneView> {

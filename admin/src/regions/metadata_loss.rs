@@ -14,6 +14,9 @@ use crate::findings::{QUERY_LIMIT, RegionState};
 use crate::status::{DatabaseRole, DatabaseStatus, database_status};
 use crate::units::{count, duration};
 
+/// The journal's promise. An idle store's journal is 0 s behind, but the loss may come under load.
+const JOURNAL_WINDOW_SECONDS: u64 = 10;
+
 /// The effect of a loss on the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -126,11 +129,11 @@ impl MetadataCopies {
         if matches!(database, DatabaseEffect::Lost | DatabaseEffect::Unknown) {
             summary += &match journal {
                 Some((region, age_ms)) => format!(
-                    ". Without it, all requests fail until you rebuild it from the drives of {region} with `holdfast \
+                    ". Without the database, all requests fail until you rebuild it from the drives of {region} with `holdfast \
                      admin metadata recover-backup`, and the changes of the last {} may be lost",
-                    duration(age_ms.div_ceil(1000))
+                    duration(age_ms.div_ceil(1000).max(JOURNAL_WINDOW_SECONDS))
                 ),
-                None => ". Without it, ALL objects are lost unless you have a metadata backup elsewhere: no remaining \
+                None => ". Without the database, ALL objects are lost unless you have a metadata backup elsewhere: no remaining \
                          region's drives hold a complete journal".to_owned(),
             };
         }
@@ -303,5 +306,6 @@ mod tests {
         let loss = copies.region_loss(&region("east"));
         assert_eq!(loss.recovery_point_age_ms, Some(3000));
         assert!(loss.summary.contains("drives of west"), "{loss:?}");
+        assert!(loss.summary.contains("the last 10 s"), "{loss:?}");
     }
 }

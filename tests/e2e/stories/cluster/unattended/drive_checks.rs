@@ -136,6 +136,9 @@ fn worker_run_scrub_starts_a_pass_on_one_machine() {
     server.admin_does(&["worker", "pause", "scrub"]);
     let error = server.admin_refuses(&["worker", "run", "scrub"]);
     assert!(error.contains("worker resume scrub"), "{error}");
+    server.admin_does(&["worker", "pause", "inventory"]);
+    let output = server.admin_does(&["worker", "run", "inventory"]);
+    assert!(output.contains("no pass starts"), "{output}");
 }
 
 /// The segment and offset of each copy of a small object's bytes on a drive.
