@@ -225,6 +225,12 @@ impl Blobs {
         self.shared.store.drives()
     }
 
+    /// The same without a copy, for a caller that polls.
+    #[must_use]
+    pub fn known_drives(&self) -> Arc<Vec<Drive>> {
+        self.shared.store.known_drives()
+    }
+
     /// The drives that keep committing this process's writes late, and by how many milliseconds.
     #[must_use]
     pub fn slow_drives(&self) -> BTreeMap<DriveId, u64> {

@@ -259,7 +259,7 @@ impl Worker for Census {
             if owes_else && self.last_ended.elapsed() >= self.last_took * 10 {
                 return;
             }
-            let drives = self.store.drives();
+            let drives = self.store.known_drives();
             let is_outdated = |risk: &Risk| risk.is_outdated(&drives, self.marks.as_ref());
             let changed = self.result.borrow().as_ref().is_some_and(is_outdated)
                 || drives

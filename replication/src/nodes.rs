@@ -178,10 +178,10 @@ impl Worker for NodeWatch {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        let drives = self.store.drives();
+        let drives = self.store.known_drives();
         self.seen.log_changes(&drives);
         if !self.seen.is_told(&drives) {
-            self.record(drives.clone()).await?;
+            self.record(drives.to_vec()).await?;
             self.seen.told(&drives);
         }
         self.log_conflicts();

@@ -25,8 +25,10 @@ impl RepairTimer {
                 let (Some(since), Some(store)) = (since.upgrade(), store.upgrade()) else {
                     return;
                 };
-                let drives = store.drives().into_iter();
-                let offline = drives.filter(|it| !it.state.readable() && store.may_be_lost(it.id));
+                let drives = store.known_drives();
+                let offline = drives
+                    .iter()
+                    .filter(|it| !it.state.readable() && store.may_be_lost(it.id));
                 let mut since = since.lock().unwrap_or_else(PoisonError::into_inner);
                 *since = offline
                     .map(|it| (it.id, *since.get(&it.id).unwrap_or(&Instant::now())))

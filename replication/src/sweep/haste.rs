@@ -85,7 +85,7 @@ impl Haste {
         let now_ms = metadata.now_ms();
         // The embedded database often shares a disk with the drives, and has a reserve of its own.
         let is_database_full = metadata.is_embedded() && metadata.writable().is_err();
-        if is_database_full || self.blobs.drives().iter().any(is_short) {
+        if is_database_full || self.blobs.known_drives().iter().any(is_short) {
             self.short_ms = Some(now_ms);
         }
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < STAYS_SHORT_MS;

@@ -250,7 +250,7 @@ impl RemoteStore {
         nodes
             .filter_map(|node| {
                 let view = usable_view(links.get(&node.name)?, &members);
-                Some((node.clone(), view))
+                Some((node.clone(), view.map(Arc::unwrap_or_clone)))
             })
             // Where one is that does not answer nobody knows.
             .filter(|(_, view)| !view.as_ref().is_ok_and(|view| !self.shows(&view.region)))
@@ -548,7 +548,7 @@ impl FragmentStore for RemoteStore {
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         match &self.region {
             None => Arc::clone(&read(&self.shared.seen).drives),
-            Some(_) => Arc::new(self.drives()),
+            Some(region) => read(&self.shared.seen).drives_in(region),
         }
     }
 

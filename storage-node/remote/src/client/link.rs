@@ -5,7 +5,7 @@ mod pools;
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use holdfast_net::HttpUrl;
 use holdfast_net::client::Connector;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
-use holdfast_types::{Drive, DriveId, StoreError};
+use holdfast_types::{DriveId, StoreError};
 use http::header::CONTENT_LENGTH;
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
@@ -137,7 +137,7 @@ impl Silence {
 /// What came of the last looks.
 #[derive(Debug, Default)]
 struct Seen {
-    view: Option<NodeView>,
+    view: Option<Arc<NodeView>>,
     clock: Option<NodeClock>,
     round_trips: RoundTrips,
     /// Looks without an answer since the last one that had one, and why.
@@ -233,7 +233,7 @@ impl Link {
                 *seen = Seen {
                     round_trips: std::mem::take(&mut seen.round_trips),
                     clock: Some(NodeClock::of(&view, asked)),
-                    view: Some(view),
+                    view: Some(Arc::new(view)),
                     ..Seen::default()
                 };
                 self.silence.send_if_modified(|silence| {
@@ -273,10 +273,10 @@ impl Link {
     }
 
     /// How it described itself last; why it is taken for away, if it is.
-    pub(super) fn view(&self) -> Result<NodeView, String> {
+    pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
         let seen = self.seen();
         match &seen.view {
-            Some(view) if seen.failed < FAILURES => Ok(view.clone()),
+            Some(view) if seen.failed < FAILURES => Ok(Arc::clone(view)),
             _ if seen.why.is_empty() => Err(format!(
                 "node {} has not been contacted yet",
                 self.member.name
@@ -298,11 +298,9 @@ impl Link {
             .filter(|_| seen.failed < FAILURES)
     }
 
-    /// The drives that it had when it was last seen.
-    pub(super) fn last_drives(&self) -> Vec<Drive> {
-        let seen = self.seen();
-        let view = seen.view.as_ref();
-        view.map_or_else(Vec::new, |view| view.drives.clone())
+    /// The node's last description of itself, even if it is offline now.
+    pub(super) fn last_view(&self) -> Option<Arc<NodeView>> {
+        self.seen().view.clone()
     }
 
     pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {

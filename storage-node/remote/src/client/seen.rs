@@ -5,7 +5,7 @@
 //! used for it. Only an operator changes the record.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, Region};
@@ -27,6 +27,8 @@ pub(super) struct Seen {
     /// Drives whose node does not answer this process, or can't be used.
     pub(super) on_offline_nodes: HashSet<DriveId>,
     pub(super) conflicts: Vec<DriveConflict>,
+    /// The results of [`Self::drives_in`].
+    pub(super) by_region: Mutex<BTreeMap<Region, Arc<Vec<Drive>>>>,
 }
 
 /// A node shows a drive that is recorded on another node.
@@ -63,25 +65,32 @@ impl Seen {
     /// The drives of `members` as their nodes described them last.
     pub(super) fn of(members: &Members, links: &[Arc<Link>], zones: &Zones) -> Self {
         let views = links.iter().map(|link| {
-            let known = (link, usable_view(link, members), link.last_drives());
+            let known = (link, usable_view(link, members), link.last_view());
             (link.name(), known)
         });
         let views: BTreeMap<&str, _> = views.collect();
         let mut seen = Self::default();
+        seen.places.reserve(members.drives.len());
         let mut drives = Vec::with_capacity(members.drives.len());
         for recorded in &members.drives {
-            let mut drive = Drive {
-                state: DriveState::Missing,
-                reason: format!("node {} does not report this drive", recorded.node),
-                ..recorded.clone()
+            let node = views.get(&*recorded.node);
+            let last_view = node.and_then(|(_, _, last_view)| last_view.as_ref());
+            let shown =
+                last_view.and_then(|view| view.drives.iter().find(|it| it.id == recorded.id));
+            let mut drive = match shown {
+                Some(shown) => Drive {
+                    region: recorded.region.clone(),
+                    class: recorded.class.clone(),
+                    ..shown.clone()
+                },
+                None => Drive {
+                    state: DriveState::Missing,
+                    reason: format!("node {} does not report this drive", recorded.node),
+                    ..recorded.clone()
+                },
             };
-            if let Some((link, view, last_drives)) = views.get(&*recorded.node) {
-                if let Some(shown) = last_drives.iter().find(|it| it.id == recorded.id) {
-                    drive = Drive {
-                        region: recorded.region.clone(),
-                        class: recorded.class.clone(),
-                        ..shown.clone()
-                    };
+            if let Some((link, view, _)) = node {
+                if shown.is_some() {
                     let (link, zone) = (Arc::clone(link), zones.get(&drive.zone));
                     seen.places.insert(drive.id, Place { link, zone });
                 } else if let Ok(view) = view {
@@ -108,11 +117,27 @@ impl Seen {
         seen.drives = Arc::new(drives);
         seen
     }
+
+    /// The drives of one region. Idle workers read them several times a second, so they share one list.
+    pub(super) fn drives_in(&self, region: &Region) -> Arc<Vec<Drive>> {
+        if self.regions.keys().all(|it| it == region) {
+            return Arc::clone(&self.drives);
+        }
+        let mut lists = self
+            .by_region
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let list = lists.entry(region.clone()).or_insert_with(|| {
+            let own = self.drives.iter().filter(|it| it.region == *region);
+            Arc::new(own.cloned().collect())
+        });
+        Arc::clone(list)
+    }
 }
 
 /// The node's last description of itself, or why it counts as offline. A node that names another region than its
 /// drives are recorded in counts as offline: its fragments may no longer be where the reports on regions say.
-pub(super) fn usable_view(link: &Link, members: &Members) -> Result<NodeView, String> {
+pub(super) fn usable_view(link: &Link, members: &Members) -> Result<Arc<NodeView>, String> {
     let view = link.view()?;
     let is_misplaced = |recorded: &&Drive| {
         recorded.node == view.node

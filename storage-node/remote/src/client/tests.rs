@@ -152,6 +152,31 @@ async fn a_node_that_was_away_is_asked_again_before_its_drives_are_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_drives_of_a_region_are_one_list_until_the_next_check() {
+    let folder = TempDir::new().unwrap();
+    let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
+    let store = joined(&[&node], ClusterId::generate()).await;
+    let mut members = Members::clone(&read(&store.shared.members));
+    let local = store.in_region(members.drives[0].region.clone());
+    let before = local.known_drives();
+    assert!(Arc::ptr_eq(&before, &local.known_drives()));
+
+    members.draining.insert(before[0].id);
+    members.drives.push(Drive {
+        id: DriveId::generate(),
+        region: Region::parse("west").unwrap(),
+        ..before[0].clone()
+    });
+    store.set_members(members);
+    store.look().await;
+    let after = local.known_drives();
+    let states: Vec<_> = after.iter().map(|it| it.state).collect();
+    assert_eq!(states, [DriveState::Draining, DriveState::Online]);
+    assert!(Arc::ptr_eq(&after, &local.known_drives()));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_waits_for_a_node_that_has_fallen_silent() {
     // It takes connections and says nothing, as one behind a network that loses everything.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

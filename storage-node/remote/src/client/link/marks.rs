@@ -143,7 +143,6 @@ impl MarkStore for NodeMarks {
     }
 
     fn session(&self, drive: DriveId) -> Option<u64> {
-        // Not through `Link::view`, which copies all drives of the node.
         let link = self.0.link(drive).ok()?;
         let seen = link.seen();
         let session = seen.view.as_ref()?.session;
