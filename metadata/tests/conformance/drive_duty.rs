@@ -5,6 +5,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::{GARBAGE_GRACE, ReportDebts};
 use holdfast_metadata::drives::{DriveDuty, PlacedOn, WorkerOrders};
+use holdfast_metadata::membership::Membership;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::repair::{
     Reservation, ReserveTargets, SettleDebts, Settled, Settlement, StrayVerdict,
@@ -21,6 +22,7 @@ super::on_both! {
     nobody_settles_on_a_drive_that_was_removed,
     what_a_write_left_elsewhere_is_a_stray,
     orders_are_remembered,
+    the_membership_follows_each_change_of_a_drive,
     a_drive_keeps_its_class_whoever_reports_its_state,
 }
 
@@ -272,4 +274,36 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         .unwrap();
     metadata.upsert_drives(vec![fast]).await.unwrap();
     assert_eq!(recorded().await, described(id));
+}
+
+async fn assert_refreshed(world: &World, known: &mut Membership) {
+    let mut records = world.metadata.drive_records().await.unwrap();
+    records.sort_by_key(|record| record.id);
+    // The second time the digest is unchanged.
+    for _ in 0..2 {
+        world.metadata.refresh_membership(known).await.unwrap();
+        assert_eq!(known.drives, records);
+    }
+}
+
+async fn the_membership_follows_each_change_of_a_drive(world: World) {
+    let (metadata, id) = (&world.metadata, DriveId::generate());
+    let mut known = Membership::default();
+    assert_refreshed(&world, &mut known).await;
+    for free_bytes in [1, 0] {
+        let drive = Drive {
+            free_bytes,
+            ..described(id)
+        };
+        metadata.upsert_drives(vec![drive]).await.unwrap();
+        assert_refreshed(&world, &mut known).await;
+    }
+    let nvme: DriveClass = "nvme".parse().unwrap();
+    metadata.set_drive_class(id, nvme).await.unwrap();
+    assert_refreshed(&world, &mut known).await;
+    metadata
+        .set_drive_duty(id, &ALL, DriveDuty::Draining)
+        .await
+        .unwrap();
+    assert_refreshed(&world, &mut known).await;
 }
