@@ -16,6 +16,7 @@ use holdfast_types::{Drive, DriveId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use super::{Marks, counter};
 
@@ -47,6 +48,8 @@ pub struct Marker {
     /// For how long the marks must stand still before a waiting claim is granted.
     quiet: Duration,
     observation: Option<Observation>,
+    /// Another process was granted all counters of the last round.
+    has_lost_race: bool,
 }
 
 /// The marks that were seen while a claim waits.
@@ -93,6 +96,7 @@ impl Marker {
             marks,
             quiet,
             observation: None,
+            has_lost_race: false,
         }
     }
 
@@ -129,7 +133,16 @@ impl Marker {
                 Ok(_) => {}
                 Err(error) => tracing::debug!("can't mark the drives: {error}"),
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(self.next_pause()).await;
+        }
+    }
+
+    /// Processes that race for the counters wait for one lock, so equal pauses would keep them in step, and each
+    /// would read all drives in every round. The loser's pause is shorter, never longer, so that no mark is late.
+    pub(super) fn next_pause(&mut self) -> Duration {
+        match std::mem::take(&mut self.has_lost_race) {
+            true => TICK * (25 + Uuid::new_v4().as_fields().0 % 50) / 100,
+            false => TICK,
         }
     }
 
@@ -148,7 +161,11 @@ impl Marker {
         }
     }
 
-    async fn compare(&self, records: &MarkRecords, round: Round) -> Result<Claim, MetadataError> {
+    async fn compare(
+        &mut self,
+        records: &MarkRecords,
+        round: Round,
+    ) -> Result<Claim, MetadataError> {
         let metadata = &self.marks.metadata;
         let now_ms = metadata.now_ms();
         let age_ms = |drive: &Drive| now_ms.abs_diff(records.of(drive.id).issued_ms);
@@ -197,7 +214,11 @@ impl Marker {
     }
 
     /// Issues counters, writes them to the drives, and records those that are durable.
-    async fn mark(&self, records: &MarkRecords, found: &Found) -> Result<(), MetadataError> {
+    pub(super) async fn mark(
+        &mut self,
+        records: &MarkRecords,
+        found: &Found,
+    ) -> Result<(), MetadataError> {
         if found.is_empty() {
             return Ok(());
         }
@@ -209,6 +230,7 @@ impl Marker {
         };
         let requests: Vec<MarkRequest> = found.iter().map(request).collect();
         let granted = metadata.issue_marks(epoch, requests.clone()).await?;
+        self.has_lost_race = !granted.contains(&true);
         let (mut changes, mut counters) = (Vec::new(), BTreeMap::new());
         for (request, _) in requests.iter().zip(granted).filter(|it| it.1) {
             let (drive, counter) = (request.drive, request.next_counter());

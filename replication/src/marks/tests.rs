@@ -200,6 +200,18 @@ async fn lost_messages_offline_drives_and_older_nodes_raise_no_alarm() {
 }
 
 #[tokio::test]
+async fn the_loser_of_a_race_shortens_one_pause() {
+    let mut marked = Marked::new().await;
+    let (stale, drive) = (marked.records().await, marked.world.drive(0));
+    let found = BTreeMap::from([(drive, marked.marks.of(drive).await.unwrap())]);
+    marked.round().await;
+    let usual = marked.marker.next_pause();
+    marked.marker.mark(&stale, &found).await.unwrap();
+    assert!(marked.marker.next_pause() < usual);
+    assert_eq!(marked.marker.next_pause(), usual);
+}
+
+#[tokio::test]
 async fn a_counter_is_granted_once_and_only_in_the_held_epoch() {
     let marked = Marked::new().await;
     let (before, metadata) = (marked.records().await, &marked.world.metadata);
