@@ -166,6 +166,7 @@ impl From<MetadataError> for AdminError {
             | MetadataError::NoRoom(_)
             | MetadataError::OutcomeUnknown(_)
             | MetadataError::Abandoned
+            | MetadataError::KeyBusy
             | MetadataError::Fenced
             | MetadataError::DrivesRemoved
             | MetadataError::LeaseLost(_)

@@ -133,6 +133,9 @@ pub enum MetadataError {
     /// Give up: the client left before the commit began. Nothing was changed.
     #[error("the client disconnected before the write was committed")]
     Abandoned,
+    /// Respond with `SlowDown`: the key's queue is longer than its clients wait. Nothing was changed.
+    #[error("too many writes of this key are waiting")]
+    KeyBusy,
     /// Answer 503, retry later: too many commands are waiting, or the database is away.
     #[error("the metadata is not available: {0}")]
     Unavailable(String),

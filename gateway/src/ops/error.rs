@@ -10,6 +10,7 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
 use holdfast_metadata::snapshots::HistoryError;
+use holdfast_net::server::AbortReason;
 use holdfast_types::{Drive, FailureDomain, Layout};
 
 use crate::metrics::PutFailure;
@@ -136,6 +137,7 @@ impl<'a> Target<'a> {
             .because(error),
             MetadataError::Unavailable(_)
             | MetadataError::Abandoned
+            | MetadataError::KeyBusy
             | MetadataError::StaleContext
             | MetadataError::Secret(_) => metadata_failure(error),
             MetadataError::Refused(refusal) => super::public_access::refusal(&refusal),
@@ -189,6 +191,9 @@ pub(crate) fn metadata_failure(error: MetadataError) -> S3Error {
     match error {
         MetadataError::Unavailable(_) | MetadataError::Abandoned | MetadataError::StaleContext => {
             unavailable("The metadata store is unavailable. Please retry.").because(error)
+        }
+        MetadataError::KeyBusy => {
+            S3Error::slow_down(AbortReason::DatabaseBusy, &error.to_string(), 1)
         }
         MetadataError::Secret(_) => {
             let message = format!("Not authenticated: {error}.");

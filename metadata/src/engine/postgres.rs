@@ -443,7 +443,7 @@ impl Shared {
     async fn run(&self, job: &mut dyn Job) -> Result<(), MetadataError> {
         let deadline = Instant::now() + DEADLINE;
         let turns = timeout_at(deadline, self.keys.wait_for(job.queued_keys()));
-        let turns = async { turns.await.map_err(|_| late()) };
+        let turns = async { turns.await.unwrap_or_else(|_| Err(late())) };
         let _turns = job.requester().while_present(turns).await?;
         let mut attempts = 0;
         loop {

@@ -2,12 +2,19 @@
 //!
 //! The others would only wait there for the key's lock, each on a connection. The database's locks still decide the order
 //! between processes, so a collision of two keys' hashes costs only time.
+//!
+//! In a queue that is longer than its clients' timeout, each client leaves before its commit, and the key stops changing.
+//! So once a client has timed out in a moving queue, that queue is limited to half the turns that the client waited for.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+
+use crate::error::MetadataError;
 
 #[derive(Default)]
 pub(super) struct KeyQueues {
@@ -19,6 +26,9 @@ pub(super) struct KeyQueues {
 struct KeyQueue {
     lock: Arc<tokio::sync::Mutex<()>>,
     members: usize,
+    finished_turns: usize,
+    /// The most members, and until when that applies.
+    limit: Option<(usize, Instant)>,
 }
 
 /// A place in a key's queue, until it is dropped.
@@ -26,33 +36,48 @@ pub(super) struct KeyTurn<'q> {
     queues: &'q KeyQueues,
     hash: u64,
     guard: Option<OwnedMutexGuard<()>>,
+    joined: Instant,
+    /// The queue's finished turns at that time.
+    earlier_turns: usize,
 }
 
 impl KeyQueues {
     /// Waits for all the keys. They are taken in one order, so two commands can't deadlock.
-    pub(super) async fn wait_for<K: Hash>(&self, keys: Vec<K>) -> Vec<KeyTurn<'_>> {
+    pub(super) async fn wait_for<K: Hash>(
+        &self,
+        keys: Vec<K>,
+    ) -> Result<Vec<KeyTurn<'_>>, MetadataError> {
         let mut hashes = Vec::from_iter(keys.into_iter().map(|key| self.hasher.hash_one(key)));
         hashes.sort_unstable();
         hashes.dedup();
         let mut turns = Vec::with_capacity(hashes.len());
         for hash in hashes {
-            let lock = self.join(hash);
+            let (lock, earlier_turns) = self.join(hash)?;
             let mut turn = KeyTurn {
                 queues: self,
                 hash,
                 guard: None,
+                joined: Instant::now(),
+                earlier_turns,
             };
             turn.guard = Some(lock.lock_owned().await);
             turns.push(turn);
         }
-        turns
+        Ok(turns)
     }
 
-    fn join(&self, hash: u64) -> Arc<tokio::sync::Mutex<()>> {
+    /// Returns the queue's lock and its finished turns.
+    fn join(&self, hash: u64) -> Result<(Arc<tokio::sync::Mutex<()>>, usize), MetadataError> {
         let mut queues = self.lock();
         let queue = queues.entry(hash).or_default();
+        if let Some((limit, until)) = queue.limit
+            && queue.members >= limit
+            && Instant::now() < until
+        {
+            return Err(MetadataError::KeyBusy);
+        }
         queue.members += 1;
-        Arc::clone(&queue.lock)
+        Ok((Arc::clone(&queue.lock), queue.finished_turns))
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, KeyQueue>> {
@@ -60,22 +85,76 @@ impl KeyQueues {
     }
 }
 
+impl KeyQueue {
+    fn leave(&mut self, member: &KeyTurn<'_>) {
+        self.members -= 1;
+        let awaited_turns = self.finished_turns - member.earlier_turns;
+        if member.guard.is_some() {
+            self.finished_turns += 1;
+        } else if awaited_turns >= MIN_TURNS && member.joined.elapsed() >= MIN_TIMEOUT {
+            self.limit = Some((awaited_turns / 2, Instant::now() + LIMIT_DURATION));
+        }
+    }
+}
+
 impl Drop for KeyTurn<'_> {
     fn drop(&mut self) {
-        drop(self.guard.take());
         let mut queues = self.queues.lock();
         match queues.get_mut(&self.hash) {
-            Some(queue) if queue.members > 1 => queue.members -= 1,
+            Some(queue) if queue.members > 1 => queue.leave(self),
             _ => drop(queues.remove(&self.hash)),
         }
     }
 }
 
+/// After fewer turns the queue was stalled, and its length was not the cause.
+const MIN_TURNS: usize = 4;
+/// A client that leaves sooner has cancelled its request.
+const MIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// A limit also ends when its queue is empty.
+const LIMIT_DURATION: Duration = Duration::from_secs(60);
+
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
+    use std::time::Duration;
 
-    use super::KeyQueues;
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+    use tokio::time::{sleep, timeout};
+
+    use super::{KeyQueues, MetadataError};
+
+    /// Sends 200 writes at twice the key's capacity. Returns how many were stored, and how many refused.
+    async fn overload(client_timeout: Duration) -> (usize, usize) {
+        let queues = &KeyQueues::default();
+        let writes = (0..200).map(|number| async move {
+            sleep(Duration::from_millis(125 * number)).await;
+            let began = tokio::time::Instant::now();
+            let Ok(turns) = timeout(client_timeout, queues.wait_for(vec!["hot"])).await else {
+                return Err(MetadataError::Abandoned);
+            };
+            let _turns = turns?;
+            sleep(Duration::from_millis(250)).await;
+            match began.elapsed() < client_timeout {
+                true => Ok(()),
+                false => Err(MetadataError::Abandoned),
+            }
+        });
+        let results = join_all(writes).await;
+        assert!(queues.lock().is_empty());
+        let refused = results
+            .iter()
+            .filter(|it| matches!(it, Err(MetadataError::KeyBusy)));
+        (results.iter().flatten().count(), refused.count())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hot_key_refuses_writes_only_after_a_client_has_timed_out() {
+        assert_eq!(overload(Duration::from_secs(30)).await, (200, 0));
+        // Without a limit, only the first 22 are stored.
+        let (stored, refused) = overload(Duration::from_secs(3)).await;
+        assert!(stored > 75 && refused > 50, "{stored}, {refused}");
+    }
 
     #[test]
     fn only_writers_of_the_same_key_wait_and_nothing_is_left_behind() {

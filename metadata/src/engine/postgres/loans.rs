@@ -37,7 +37,7 @@ struct Loan {
     pid: i32,
     silent: Arc<Silence>,
     checks: u32,
-    /// What the last check found, and how many consecutive checks found the same.
+    /// The result of the last check, and how many consecutive checks found the same.
     waiting_since_us: Option<i64>,
     sightings: u32,
 }

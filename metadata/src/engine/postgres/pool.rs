@@ -58,7 +58,7 @@ pub(crate) struct Pooled {
     cleanup: Cleanup,
 }
 
-/// What a connection needs if it is dropped.
+/// The action for a connection that is dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cleanup {
     Ping,
@@ -71,7 +71,7 @@ struct Ticket {
     pool: Arc<Pool>,
     loan: u64,
     silent: Arc<Silence>,
-    /// What the connection leaves behind if it is silent. `None` once it was returned.
+    /// The backend to terminate if the connection is silent. `None` once it was returned.
     orphan: Option<Orphan>,
     _slot: OwnedSemaphorePermit,
     _place: Option<QueuePlace>,
