@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::JournalDrives;
 
 /// After this time without progress, other drives get the file too.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// PostgreSQL ends the snapshot of a segment after 30 s without a statement.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long a drive that failed or was slow is the last choice.
@@ -98,7 +98,7 @@ impl Holders {
     pub(super) async fn discard_unfinished(&mut self) {
         while let Some((drive, name)) = self.unfinished.pop() {
             if !matches!(
-                timeout(PATIENCE, self.region.files.remove(drive, &name)).await,
+                timeout(STALL_TIMEOUT, self.region.files.remove(drive, &name)).await,
                 Ok(Ok(()))
             ) {
                 // The upkeep deletes them later.
@@ -153,7 +153,7 @@ impl FileSink for Holders {
             } else if is_over {
                 return Err(failure);
             }
-            let given_up: Vec<DriveId> = match timeout(PATIENCE, writes.next()).await {
+            let given_up: Vec<DriveId> = match timeout(STALL_TIMEOUT, writes.next()).await {
                 Ok(Some((drive, Ok(())))) => {
                     stored.push(drive);
                     self.unfinished.push((drive, name.clone()));
@@ -164,7 +164,7 @@ impl FileSink for Holders {
                     vec![drive]
                 }
                 // While no drive has answered, the delay is more likely in this process or its network.
-                Ok(None) | Err(_) if stored.is_empty() && began.elapsed() < 3 * PATIENCE => {
+                Ok(None) | Err(_) if stored.is_empty() && began.elapsed() < 3 * STALL_TIMEOUT => {
                     continue;
                 }
                 Ok(None) | Err(_) => {

@@ -27,7 +27,7 @@ const MIN_VERIFIED_FILES: usize = 16;
 const TASKS_PER_STEP: usize = 64;
 const TASKS_AT_ONCE: usize = 4;
 
-/// See the module.
+/// Maintains the journal files of one region.
 pub struct JournalUpkeep {
     region: JournalDrives,
     round: Round,

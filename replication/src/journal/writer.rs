@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
-use holdfast_metadata::Metadata;
 use holdfast_metadata::row_journal::{Confirmation, JournalError, RegionJournal, SegmentWriter};
+use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::ClusterId;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -25,15 +25,18 @@ const POLICY_PERIOD: Duration = Duration::from_secs(30);
 const MIN_WALK_ROWS: usize = 500;
 const MAX_WALK_ROWS: usize = 64_000;
 
-/// See the module.
+/// Stores the changes of the database on one region's drives.
 pub struct JournalWriter {
     region: JournalDrives,
+    cluster: ClusterId,
     segments: SegmentWriter,
     holders: Holders,
     step_began: Instant,
     policies_read: Option<Instant>,
     /// The stamp of another process's segment, and since when work has waited behind it.
     stalled: Option<(u64, Instant)>,
+    /// This process has not tried to write a segment yet.
+    is_new: bool,
     walk_rows: usize,
     /// Attempts since the last confirmed segment.
     unconfirmed: u32,
@@ -50,9 +53,11 @@ impl JournalWriter {
             segments: SegmentWriter::new(metadata.clone(), cluster, metadata.region().clone()),
             holders: Holders::new(region.clone()),
             region,
+            cluster,
             step_began: Instant::now(),
             policies_read: None,
             stalled: None,
+            is_new: true,
             walk_rows: MAX_WALK_ROWS,
             unconfirmed: 0,
             is_failing: false,
@@ -112,12 +117,35 @@ impl JournalWriter {
     }
 
     fn has_turn(&mut self, journal: &RegionJournal) -> bool {
+        // A new process counts the time before its start, or a worker that restarts every few seconds would never write.
+        let age = journal.recovery_point().age_ms.map(Duration::from_millis);
+        if self.is_new && age.is_some_and(|it| it >= TAKEOVER) {
+            return true;
+        }
         self.stalled.take_if(|it| it.0 != journal.stamp);
         let (_, since) = self.stalled.get_or_insert((journal.stamp, Instant::now()));
         !journal.is_current || self.segments.wrote_last(journal) || since.elapsed() >= TAKEOVER
     }
 
+    /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
+    /// worker reaches the drives until it next compares their marks, and a recovery would choose its newer, empty state.
+    async fn check_cluster(&self) -> Result<(), MetadataError> {
+        #[derive(serde::Deserialize)]
+        struct Setting {
+            cluster: ClusterId,
+        }
+        let text = self.region.metadata.setting("cluster").await?;
+        match text.and_then(|it| serde_json::from_str::<Setting>(&it).ok()) {
+            Some(setting) if setting.cluster == self.cluster => Ok(()),
+            _ => Err(MetadataError::Unavailable(format!(
+                "the database does not belong to cluster {}",
+                self.cluster
+            ))),
+        }
+    }
+
     async fn write(&mut self, walk_rows: usize) -> Result<Progress, JournalError> {
+        self.check_cluster().await?;
         if self
             .policies_read
             .is_none_or(|it| it.elapsed() > POLICY_PERIOD)
@@ -125,6 +153,7 @@ impl JournalWriter {
             self.holders.copies = self.region.wanted_copies().await?;
             self.policies_read = Some(Instant::now());
         }
+        self.is_new = false;
         self.unconfirmed += 1;
         let Some(segment) = self.store(walk_rows).await? else {
             self.unconfirmed = 0;

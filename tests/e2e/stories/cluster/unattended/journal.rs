@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use crate::stories::cluster::operators::rollback::database;
 use crate::stories::cluster::regions::{self, copy_to_both, is_all_there};
@@ -165,6 +165,62 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     client.put(BUCKET, "later", &body);
     await_journal(&server);
     server.end_whole(DEADLINE);
+}
+
+/// No worker lives for the four seconds in which it could see the chain stand still.
+#[test]
+fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
+    let mut server = start("journal-restarts");
+    let client = server.client().persisting();
+    client.create_bucket(BUCKET);
+    await_journal(&server);
+    let (holder, _) = copies(&mut server).pop_first().unwrap().1.remove(0);
+    for name in ["w1", "w2", holder.as_str()] {
+        server.cluster().process(name).kill();
+    }
+    let keys = ["first", "second"];
+    for key in keys {
+        client.put(BUCKET, key, b"bytes");
+        let written = SystemTime::now();
+        eventually("the drives have the write", || {
+            server.cluster().process("w1").restart();
+            std::thread::sleep(Duration::from_millis(2500));
+            server.cluster().process("w1").kill();
+            let (_, said) = recover(&mut server, &[]);
+            let (_, rest) = said.split_once("with everything up to ").unwrap();
+            let recovered = humantime::parse_rfc3339(rest.split_once(". ").unwrap().0).unwrap();
+            (recovered > written).then_some(()).ok_or(said)
+        });
+    }
+    destroy_database(&mut server);
+    rebuild(&mut server, &[]);
+    server.restart();
+    for key in keys {
+        assert!(client.get(BUCKET, key).body == b"bytes", "{key}");
+    }
+}
+
+/// The marks stop a worker within a second of a real replacement. Here they still match, so that second lasts.
+#[test]
+fn the_database_of_a_new_cluster_does_not_reach_the_journal() {
+    let mut server = Server::prepare("journal-replaced").on_postgres();
+    server.restart();
+    server.client().create_bucket(BUCKET);
+    server.client().put(BUCKET, "kept", b"bytes");
+    await_journal(&server);
+    sql(
+        &server,
+        "UPDATE settings SET value = CAST(value AS JSONB) || jsonb_build_object('cluster', gen_random_uuid()) \
+         WHERE name = 'cluster'; DELETE FROM journal_regions",
+    );
+    wait_until("the writer refuses the database", || {
+        let workers = server.admin_json(&["worker", "list"]).to_string();
+        workers.contains("does not belong to cluster")
+    });
+    destroy_database(&mut server);
+    rebuild(&mut server, &[]);
+    server.restart();
+    assert!(server.client().get(BUCKET, "kept").body == b"bytes");
 }
 
 #[test]
