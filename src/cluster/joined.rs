@@ -257,7 +257,10 @@ impl Joined {
         drop((self.sharing, self.data));
         marked?;
         if is_lost {
-            bail!("stopped because a `holdfast serve` has taken over the metadata database");
+            bail!(
+                "stopped because a `holdfast serve` or a schema migration has taken over the metadata database. If the \
+                 database was lost, rebuild it from the drives with `holdfast admin metadata recover-backup` and `metadata restore`"
+            );
         }
         tracing::info!("stopped");
         Ok(())

@@ -78,6 +78,17 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
             backup_from_drives(&drives, slip, &to, as_json).await?;
             place_of(slip)
         }
+        None if matches!(drives, Drives::Here(_))
+            && args.id.is_none()
+            && survey.files.is_empty() =>
+        {
+            bail!(
+                "no drive in {} has a manifest of such a backup, or a journal of PostgreSQL. If the data folder is new, run \
+                 `holdfast serve` with the store's drives once, which links them there. In a cluster, name the storage \
+                 nodes with --cluster-file or --node",
+                data.join("drives").display()
+            )
+        }
         None if args.id.is_some() || survey.files.is_empty() => {
             bail!("no reachable drive has a manifest of such a backup, or a journal of PostgreSQL")
         }
@@ -113,6 +124,12 @@ async fn from_journal(
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
+    if let Some((oldest_ms, _)) = survey.span_ms().filter(|it| it.0 > until_ms) {
+        eprintln!(
+            "! the oldest state in the journal is of {}",
+            rfc3339(oldest_ms)
+        );
+    }
     let (new, counts) = (NewFile::create(to)?, Arc::<RebuildProgress>::default());
     let shown = Arc::clone(&counts);
     let progress = Progress::poll(as_json, move || {
