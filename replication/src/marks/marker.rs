@@ -26,7 +26,8 @@ pub enum MarkError {
     /// Another database has the drives.
     #[error(
         "the drives belong to another database: this one is an older copy, or was restored or promoted \
-         while the other was in use. Start this process with the URL of the current database. To give the drives \
+         while the other was in use. Start this process with the URL of the current database. If that was lost, \
+         rebuild it with `holdfast admin metadata recover-backup` and `metadata restore`. To give the drives \
          to this one instead, which lacks the other's newer objects, stop all gateways and workers and \
          run `holdfast admin metadata take-over URL`"
     )]
