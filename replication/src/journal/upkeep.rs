@@ -243,7 +243,7 @@ impl JournalUpkeep {
                     .map(|it| (it.id, it.state.readable(), may_hold(it))),
             )
         };
-        states(&self.round.drives) != states(&self.region.drives.drives())
+        states(&self.round.drives) != states(&self.region.drives.known_drives())
     }
 }
 

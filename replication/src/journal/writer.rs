@@ -83,7 +83,7 @@ impl JournalWriter {
     }
 
     async fn step(&mut self) -> Result<Progress, JournalError> {
-        let drives = self.region.drives.drives();
+        let drives = self.region.drives.known_drives();
         if drives.is_empty() {
             return Ok(Progress::Idle);
         }
