@@ -51,7 +51,7 @@ pub enum Verdict {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// Planned work is in progress.
+    /// No action is needed, as during planned work.
     Info,
     /// Redundancy is reduced, or something will fail unless it is corrected.
     Warning,
