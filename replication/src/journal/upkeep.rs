@@ -38,6 +38,9 @@ pub struct JournalUpkeep {
     /// Drives that refused a copy in the last round.
     refusing: BTreeSet<DriveId>,
     failed_rounds: u32,
+    /// The drives changed before this round. The writer may still store a segment on the former ones, which the
+    /// round does not see, so another follows soon.
+    follows_change: bool,
 }
 
 #[derive(Default)]
@@ -73,6 +76,7 @@ impl JournalUpkeep {
             unreadable: BTreeSet::new(),
             refusing: BTreeSet::new(),
             failed_rounds: 0,
+            follows_change: false,
         }
     }
 
@@ -267,6 +271,7 @@ impl Worker for JournalUpkeep {
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         if self.have_drives_changed() {
+            self.follows_change = true;
             self.unreadable.clear();
             self.round.tasks.clear();
         }
@@ -307,7 +312,7 @@ impl Worker for JournalUpkeep {
     }
 
     async fn wait(&mut self) {
-        let pause = if self.failed_rounds > 0 {
+        let pause = if std::mem::take(&mut self.follows_change) || self.failed_rounds > 0 {
             Duration::from_secs(3)
         } else {
             self.pause()

@@ -107,6 +107,18 @@ fn copies(server: &mut Server) -> BTreeMap<PathBuf, Vec<(String, PathBuf)>> {
     copies
 }
 
+/// A node with the first file. Waits until each file is on another node too: the cluster began with only one.
+fn first_holder(server: &mut Server) -> String {
+    eventually("each file is on two nodes", || {
+        let mut all = copies(server);
+        let is_spread = |of: &Vec<(String, PathBuf)>| of.iter().any(|it| it.0 != of[0].0);
+        match all.values().all(is_spread) {
+            true => Ok(all.pop_first().unwrap().1.remove(0).0),
+            false => Err(format!("{all:?}")),
+        }
+    })
+}
+
 fn sql(server: &Server, statement: &str) {
     assert!(postgres().run("psql", &["-d", &database(server), "-c", statement]));
 }
@@ -125,6 +137,7 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     client.create_bucket(BUCKET);
     client.put(BUCKET, "deleted", &body);
     await_journal(&server);
+    let holder = first_holder(&mut server);
     server.admin_does(&["snapshot", "create", BUCKET, "before"]);
     client.expect(204, &Call::object("DELETE", BUCKET, "deleted"));
     let versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -152,7 +165,6 @@ fn the_drives_rebuild_a_destroyed_database_without_one_node() {
     await_journal(&server);
 
     destroy_database(&mut server);
-    let (holder, _) = copies(&mut server).pop_first().unwrap().1.remove(0);
     server.cluster().process(&holder).kill();
     let said = rebuild(&mut server, &[]);
     assert!(said.contains("only 5 of the cluster's 6"), "{said}");
@@ -174,7 +186,7 @@ fn a_worker_that_is_killed_repeatedly_continues_the_journal() {
     let client = server.client().persisting();
     client.create_bucket(BUCKET);
     await_journal(&server);
-    let (holder, _) = copies(&mut server).pop_first().unwrap().1.remove(0);
+    let holder = first_holder(&mut server);
     for name in ["w1", "w2", holder.as_str()] {
         server.cluster().process(name).kill();
     }
