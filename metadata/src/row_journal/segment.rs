@@ -45,6 +45,7 @@ pub struct SegmentWriter {
     region: Region,
     id: Uuid,
     catalog: Option<Catalog>,
+    checks_cluster: bool,
 }
 
 impl SegmentWriter {
@@ -57,7 +58,15 @@ impl SegmentWriter {
             region,
             id: Uuid::new_v4(),
             catalog: None,
+            checks_cluster: true,
         }
+    }
+
+    /// For tests whose database belongs to no cluster.
+    #[must_use]
+    pub const fn for_any_database(mut self) -> Self {
+        self.checks_cluster = false;
+        self
     }
 
     /// Whether this writer was the last to continue the chain.
@@ -79,6 +88,9 @@ impl SegmentWriter {
     ) -> Result<Option<Confirmation>, JournalError> {
         let mut reader = self.metadata.journal_snapshot().await?;
         let (moment, all) = read_state(&mut reader).await?;
+        if self.checks_cluster {
+            self.check_cluster(&moment)?;
+        }
         let newest_stamp = all.iter().map(|it| it.stamp).max().unwrap_or(0);
         let seen = all.into_iter().find(|it| it.region == self.region);
         if let Some(last) = seen.clone().filter(|it| it.is_current) {
@@ -118,6 +130,22 @@ impl SegmentWriter {
         Ok(None)
     }
 
+    /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
+    /// worker reaches the drives until it next compares their marks, and a recovery would choose its newer, empty state.
+    fn check_cluster(&self, moment: &Moment) -> Result<(), MetadataError> {
+        #[derive(serde::Deserialize)]
+        struct Setting {
+            cluster: ClusterId,
+        }
+        match serde_json::from_str::<Setting>(&moment.cluster_setting) {
+            Ok(setting) if setting.cluster == self.cluster => Ok(()),
+            _ => Err(MetadataError::Unavailable(format!(
+                "the database does not belong to cluster {}",
+                self.cluster
+            ))),
+        }
+    }
+
     fn name(&self, last: &RegionJournal, moment: &Moment, newest_stamp: u64) -> FileName {
         FileName {
             segment: SegmentId {
@@ -143,6 +171,7 @@ struct Moment {
     server: String,
     schema_version: u64,
     position: Position,
+    cluster_setting: String,
 }
 
 async fn read_state(reader: &mut Reader) -> Result<(Moment, Vec<RegionJournal>), MetadataError> {
@@ -156,7 +185,8 @@ async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment, MetadataError> {
         CAST(ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())) AS TEXT), (SELECT last_value FROM journal_numbers), \
         CAST(date_part('epoch', clock_timestamp()) * 1000 AS BIGINT), CAST(pg_postmaster_start_time() AS TEXT), \
         (SELECT CAST(value AS BIGINT) FROM meta WHERE name = 'schema_version'), \
-        (SELECT value FROM meta WHERE name = 'cluster_epoch'), (SELECT value FROM meta WHERE name = 'last_group') \
+        (SELECT value FROM meta WHERE name = 'cluster_epoch'), (SELECT value FROM meta WHERE name = 'last_group'), \
+        (SELECT value FROM settings WHERE name = 'cluster') \
         WHERE NOT EXISTS (SELECT 1 FROM meta WHERE name = 'drive_epoch' AND value NOT LIKE '% held')";
     let row = tx.fetch_one(sql, values![]).await?;
     let row = row.ok_or_else(|| {
@@ -172,6 +202,7 @@ async fn read_moment(tx: &mut Tx<'_>) -> Result<Moment, MetadataError> {
             row.optional_text(6)?.as_deref(),
             row.optional_text(7)?.as_deref(),
         )?,
+        cluster_setting: row.optional_text(8)?.unwrap_or_default(),
     })
 }
 

@@ -59,7 +59,8 @@ pub(crate) struct Chain {
 impl Chain {
     fn new(metadata: &Metadata, region: &str) -> Self {
         let (metadata, region) = (metadata.clone(), Region::parse(region).unwrap());
-        let writer = SegmentWriter::new(metadata.clone(), CLUSTER, region.clone());
+        let writer =
+            SegmentWriter::new(metadata.clone(), CLUSTER, region.clone()).for_any_database();
         Self {
             metadata,
             region,

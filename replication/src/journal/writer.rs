@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
+use holdfast_metadata::Metadata;
 use holdfast_metadata::row_journal::{Confirmation, JournalError, RegionJournal, SegmentWriter};
-use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::ClusterId;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -28,7 +28,6 @@ const MAX_WALK_ROWS: usize = 64_000;
 /// Stores the changes of the database on one region's drives.
 pub struct JournalWriter {
     region: JournalDrives,
-    cluster: ClusterId,
     segments: SegmentWriter,
     holders: Holders,
     step_began: Instant,
@@ -53,7 +52,6 @@ impl JournalWriter {
             segments: SegmentWriter::new(metadata.clone(), cluster, metadata.region().clone()),
             holders: Holders::new(region.clone()),
             region,
-            cluster,
             step_began: Instant::now(),
             policies_read: None,
             stalled: None,
@@ -127,25 +125,7 @@ impl JournalWriter {
         !journal.is_current || self.segments.wrote_last(journal) || since.elapsed() >= TAKEOVER
     }
 
-    /// A lost database may return empty, and be set up as a new cluster by the first process that starts. A running
-    /// worker reaches the drives until it next compares their marks, and a recovery would choose its newer, empty state.
-    async fn check_cluster(&self) -> Result<(), MetadataError> {
-        #[derive(serde::Deserialize)]
-        struct Setting {
-            cluster: ClusterId,
-        }
-        let text = self.region.metadata.setting("cluster").await?;
-        match text.and_then(|it| serde_json::from_str::<Setting>(&it).ok()) {
-            Some(setting) if setting.cluster == self.cluster => Ok(()),
-            _ => Err(MetadataError::Unavailable(format!(
-                "the database does not belong to cluster {}",
-                self.cluster
-            ))),
-        }
-    }
-
     async fn write(&mut self, walk_rows: usize) -> Result<Progress, JournalError> {
-        self.check_cluster().await?;
         if self
             .policies_read
             .is_none_or(|it| it.elapsed() > POLICY_PERIOD)
