@@ -106,13 +106,28 @@ impl Pool {
                     return Ok(pooled);
                 }
                 pooled.close_on_drop();
-            } else if let Some(open) = self.connect().await? {
-                return Ok(self.lend(open, slot));
+            } else if let Some(pooled) = self.lend_new(slot).await? {
+                return Ok(pooled);
             } else {
                 sleep(pause).await;
                 pause = MAX_PAUSE.min(2 * pause);
             }
         }
+    }
+
+    /// Finishes the handshake even if the caller leaves. Otherwise clients that are about to give up never fill the pool.
+    async fn lend_new(
+        self: &Arc<Self>,
+        slot: OwnedSemaphorePermit,
+    ) -> Result<Option<Pooled>, sqlx::Error> {
+        let pool = Arc::clone(self);
+        let opening = tokio::spawn(async move {
+            tokio::select! {
+                open = pool.connect() => Ok(open?.map(|it| pool.lend(it, slot))),
+                () = pool.closed.cancelled() => Err(sqlx::Error::PoolClosed),
+            }
+        });
+        opening.await.map_err(|_| sqlx::Error::PoolClosed)?
     }
 
     /// `None` if another attempt may succeed. Boxed, because a TLS handshake would add 57 kB to each query's future.

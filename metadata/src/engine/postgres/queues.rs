@@ -87,7 +87,8 @@ impl Drop for QueuePlace {
 
 impl Backlog {
     fn new(slots: u32) -> Self {
-        let holds = vec![Duration::ZERO; HOLDS_PER_SLOT * slots as usize].into();
+        // The first hold of each slot includes a handshake, and must not count as an overload by itself.
+        let holds = vec![Duration::ZERO; slots as usize].into();
         Self {
             slots,
             waiting: 0,
@@ -97,7 +98,9 @@ impl Backlog {
     }
 
     fn record(&mut self, hold: Duration) {
-        self.holds.pop_front();
+        if self.holds.len() == HOLDS_PER_SLOT * self.slots as usize {
+            self.holds.pop_front();
+        }
         self.holds.push_back(hold);
     }
 
@@ -155,9 +158,20 @@ mod tests {
     #[test]
     fn two_stalls_are_no_overload() {
         let mut backlog = Backlog::new(3);
+        (0..20).for_each(|_| backlog.record(Duration::from_millis(1)));
         (0..6).for_each(|_| backlog.record(Duration::from_secs(20)));
         backlog.waiting = 1000;
         assert!(backlog.admits(Instant::now()));
+    }
+
+    #[test]
+    fn a_new_queue_finds_an_overload_right_after_its_handshakes() {
+        let mut backlog = Backlog::new(3);
+        backlog.waiting = 50;
+        for admits in [true, true, true, false] {
+            backlog.record(Duration::from_secs(1));
+            assert_eq!(backlog.admits(Instant::now()), admits);
+        }
     }
 
     #[test]
