@@ -204,6 +204,12 @@ impl Metadata {
         self.inner.engine.healthy()
     }
 
+    /// False while queries wait for a PostgreSQL leader, or are refused without one.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.inner.engine.has_leader()
+    }
+
     /// Whether the metadata takes writes now. On a full disk it does not, and can still be read.
     ///
     /// # Errors

@@ -135,8 +135,10 @@ impl GatewayFront {
         let (readiness, layout) = self.readiness_and_layout().await;
         let is_offline = |drive: &Drive| self.drives.is_on_offline_node(drive.id);
         let reads_all = is_within_parity(&self.drives.drives(), is_offline, layout);
-        match readiness.reads {
-            true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes),
+        // Readiness allows time for a failover. If a peer has a leader, there is no failover to wait for.
+        let has_leader = self.metadata.has_leader();
+        match readiness.reads && (has_leader || self.metadata.serves_local_reads()) {
+            true => 1 + u8::from(reads_all) + 2 * u8::from(readiness.writes && has_leader),
             false => 0,
         }
     }

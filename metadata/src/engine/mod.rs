@@ -289,6 +289,13 @@ impl Engine {
         }
     }
 
+    pub(crate) fn has_leader(&self) -> bool {
+        match self {
+            Self::Sqlite(_) => true,
+            Self::Postgres(engine) => engine.has_leader(),
+        }
+    }
+
     /// `Err` with the reason while it refuses writes, whatever becomes of reads.
     pub(crate) fn writable(&self) -> Result<(), String> {
         match self {

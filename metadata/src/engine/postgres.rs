@@ -333,6 +333,10 @@ impl PostgresEngine {
         self.shared.seen.pool_health()
     }
 
+    pub(super) fn has_leader(&self) -> bool {
+        self.shared.seen.is_ready()
+    }
+
     /// See [`super::Engine::writable`].
     pub(super) fn writable(&self) -> Result<(), String> {
         self.refusal(Need::Writes)
