@@ -81,12 +81,8 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
     }
     let region = servers.first()?.region.as_ref();
     // A managed service has one address, and its standbys can't be listed. A warning could never be cleared.
-    if let Some(site) = region.filter(|site| {
-        facts
-            .regions()
-            .iter()
-            .all(|it| it.as_str() != site.as_str())
-    }) {
+    let is_own = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
+    if let Some(site) = region.filter(|it| it.as_str() == "global" && !is_own("global")) {
         return Some(Finding::new(
             Info,
             Code::DatabaseInOneRegion,

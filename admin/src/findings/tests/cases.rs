@@ -120,6 +120,8 @@ fn regions_and_replication() {
          &["warning database-in-one-region"], &["is not set"]),
         ("database in the east", |it| { it.add_west(0); it.servers().iter_mut().for_each(|it| it.region = Some(region("east"))); },
          &["warning database-in-one-region"], &["are in region east"]),
+        ("mistyped database region", |it| { it.add_west(0); it.servers().iter_mut().for_each(|it| it.region = Some(region("esat"))); },
+         &["warning database-in-one-region"], &["are in region esat"]),
         ("managed database", |it| { it.add_west(0); it.servers().iter_mut().for_each(|it| it.region = Some(region("global"))); },
          &["info database-in-one-region"], &["in global, which is no region of this store"]),
         ("zone there", |it| { it.add_west(0); it.stop(&["x1"]); },
