@@ -80,7 +80,7 @@ impl Roles {
         let ground = Ground {
             cluster: &cluster,
             blobs: &gateway.blobs,
-            gateway: &gateway.operations,
+            links: &gateway.links,
             fragments: node.fragments(),
             journal_files: Arc::new(ShelfFiles::Open(
                 Arc::clone(&node.store),

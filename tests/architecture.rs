@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 17] = [
+const MAY_IMPORT: [(&str, &[&str]); 18] = [
     ("holdfast-test-support", &[]),
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
@@ -48,7 +48,6 @@ const MAY_IMPORT: [(&str, &[&str]); 17] = [
     (
         "holdfast-gateway",
         &[
-            "holdfast-s3-client",
             "holdfast-types",
             "holdfast-identity",
             "holdfast-net",
@@ -72,6 +71,18 @@ const MAY_IMPORT: [(&str, &[&str]); 17] = [
         ],
     ),
     (
+        "holdfast-links",
+        &[
+            "holdfast-gateway",
+            "holdfast-identity",
+            "holdfast-metadata",
+            "holdfast-net",
+            "holdfast-replication",
+            "holdfast-s3-client",
+            "holdfast-types",
+        ],
+    ),
+    (
         "holdfast-admin",
         &[
             "holdfast-types",
@@ -84,6 +95,7 @@ const MAY_IMPORT: [(&str, &[&str]); 17] = [
             "holdfast-erasure",
             "holdfast-gateway",
             "holdfast-replication",
+            "holdfast-links",
         ],
     ),
     (
@@ -112,6 +124,7 @@ const MAY_IMPORT: [(&str, &[&str]); 17] = [
             "holdfast-erasure",
             "holdfast-gateway",
             "holdfast-replication",
+            "holdfast-links",
             "holdfast-admin",
         ],
     ),

@@ -145,6 +145,8 @@ pub struct Admin {
     pub nodes: Option<Arc<NodeSet>>,
     /// Takes backups of the metadata.
     pub backups: Backups,
+    /// Imports and links.
+    pub links: holdfast_links::Engine,
     /// Verifies the store.
     pub verification: Arc<LiveVerification>,
     /// Keeps the master keys.
@@ -159,13 +161,6 @@ pub struct Admin {
     pub findings: findings::Sources,
     /// How fast the drives fill.
     pub space_history: Arc<forecast::SpaceHistory>,
-}
-
-impl Admin {
-    /// The read and write paths of this process.
-    pub(crate) const fn gateway(&self) -> &holdfast_gateway::ops::Gateway {
-        &self.backups.gateway
-    }
 }
 
 impl std::ops::Deref for Admin {

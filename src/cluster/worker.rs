@@ -30,7 +30,7 @@ impl ClusterWorker {
         let ground = Ground {
             cluster,
             blobs: &gateway.blobs,
-            gateway: &gateway.operations,
+            links: &gateway.links,
             fragments: Arc::new(store.clone()),
             journal_files: store.journal(),
             host: &|workers| {

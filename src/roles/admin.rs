@@ -88,6 +88,7 @@ impl Administered<'_> {
                     upkeep: Arc::clone(&worker.upkeep),
                 })
             }),
+            links: gateway.links.clone(),
             backups: Backups {
                 metadata: cluster.metadata.clone(),
                 cluster: cluster.id,

@@ -31,6 +31,7 @@ use crate::start::{S3Settings, Settings};
 pub(crate) struct Gateway {
     pub(super) cluster: Cluster,
     pub(crate) operations: ops::Gateway,
+    pub(crate) links: holdfast_links::Engine,
     pub(crate) blobs: Blobs,
     pub(crate) metrics: Metrics,
     pub(crate) audit: AuditLog,
@@ -74,6 +75,8 @@ impl Gateway {
             new_bucket_ownership: settings.s3.new_bucket_ownership,
         })
         .with_kms(settings.kms.open(&metrics)?);
+        let links = holdfast_links::Engine::new(operations);
+        let operations = links.gateway().clone();
         let audit = match settings.audit.open(&operations, clock)? {
             Some(target) => {
                 AuditLog::start(this_process(), Arc::clone(clock), target, metrics.clone())
@@ -86,6 +89,7 @@ impl Gateway {
         Ok(Self {
             cluster: cluster.clone(),
             operations,
+            links,
             blobs,
             audit,
             iam: Iam::new(metadata.for_clients(), Arc::clone(clock)).with_issuers(issuers),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::drives::{DriveHost, DriveSet, RetireDrives};
-use holdfast_admin::links::{ImportWorker, LinkWorker};
 use holdfast_admin::upkeep::{Upkeep, remember_orders};
 use holdfast_erasure::Blobs;
+use holdfast_links::workers::{ImportWorker, LinkWorker};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_replication::journal::{JournalDrives, JournalUpkeep, JournalWriter};
 use holdfast_replication::{
@@ -41,7 +41,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) blobs: &'a Blobs,
     /// The read and write paths, for imports and links.
-    pub(crate) gateway: &'a holdfast_gateway::ops::Gateway,
+    pub(crate) links: &'a holdfast_links::Engine,
     /// The drives.
     pub(crate) fragments: Arc<dyn FragmentStore>,
     /// Their files of PostgreSQL's journal.
@@ -99,10 +99,10 @@ impl Worker {
         workers.start(spreader);
         let (lifecycle, lifecycle_report) = Lifecycle::new(metadata.clone());
         workers.start(lifecycle);
-        workers.start(ImportWorker::new(metadata.clone(), ground.gateway.clone()));
+        workers.start(ImportWorker::new(metadata.clone(), ground.links.clone()));
         workers.start(LinkWorker::new(
             metadata.clone(),
-            ground.gateway.clone(),
+            ground.links.clone(),
             ground.cluster.first_region.clone(),
         ));
         start_chores(&workers, &ground, config);

@@ -1,6 +1,7 @@
 //! Live imports of buckets from another S3 service.
 
-use holdfast_gateway::ops::ImportOptions;
+use holdfast_links::ImportOptions;
+use holdfast_links::workers::{self, IMPORT};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::SeenProcess;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::registry::{self, LinkFields};
 use super::routes::KeyProblem;
-use super::workers::{self, IMPORT};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::findings::RegionState;
@@ -268,7 +268,7 @@ async fn link_buckets(
     call: &Call<api::ListLinkBuckets>,
 ) -> Reply<SourceBucketsView> {
     let link = registry::require(admin, &call.params.name).await?;
-    let buckets = admin.gateway().remote(&link.name).await?.buckets().await?;
+    let buckets = admin.links.remote(&link.name).await?.buckets().await?;
     Ok(SourceBucketsView {
         buckets: buckets.unwrap_or_default(),
     })
@@ -284,7 +284,7 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
     let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
     let options = options(&request.bucket, request.skip_settings, request.mirror_back)?;
     let page = admin
-        .gateway()
+        .links
         .preview_import(request.source.open().await?, options, from)
         .await?;
     Ok(PreviewView {
@@ -302,7 +302,7 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
     call.note_body();
     let link = registry::require(admin, &new.link).await?.name;
     let notes = admin
-        .gateway()
+        .links
         .start_import(link, options(name, new.skip_settings, new.mirror_back)?)
         .await?;
     // An import worker in another process finds the change at its next poll.
@@ -350,7 +350,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
         };
         if !phase.is_detached() {
             import.job.is_versioned |=
-                !import.job.is_current_only && admin.gateway().is_source_versioned(&import).await?;
+                !import.job.is_current_only && admin.links.is_source_versioned(&import).await?;
             import.job.pass = Pass {
                 began_ms: metadata.now_ms(),
                 ..pass

@@ -1,17 +1,12 @@
 //! Other stores: links, replication to other buckets, and imports.
-//!
-//! Their workers are here because they need the gateway's read and write paths, which `replication` can't import.
 
 pub mod imports;
-mod jobs;
 pub mod registry;
 pub mod routes;
-mod workers;
 
-use holdfast_gateway::ops::TransferError;
+use holdfast_links::TransferError;
 use http::StatusCode;
 
-pub use self::workers::{ImportWorker, LinkWorker};
 use crate::error::AdminError;
 
 impl From<TransferError> for AdminError {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_gateway::ops::Remote;
+use holdfast_links::Remote;
 use holdfast_metadata::links::{Link, LinkSettings};
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,10 @@
 //! The state of replication to other buckets.
 
+use holdfast_links::workers::{self, LINKS};
 use holdfast_metadata::links::{Comparison, Route, RouteStatus};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::workers::{self, LINKS};
 use crate::endpoint::endpoints;
 use crate::error::AdminError;
 use crate::route::{Call, DoneView, Reply, done, page_limit};

@@ -243,6 +243,7 @@ impl Server {
             marks: None,
             upkeep,
             nodes: None,
+            links: holdfast_links::Engine::new(backups.gateway.clone()),
             backups,
             verification,
             master_keys,

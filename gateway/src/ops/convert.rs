@@ -32,7 +32,7 @@ const CONTENT_LANGUAGE: &str = "content-language";
 const EXPIRES: &str = "expires";
 
 /// What is kept with an object.
-pub(super) fn stored_attributes(
+pub fn stored_attributes(
     attributes: ObjectAttributes,
     checksum: Option<&ObjectChecksum>,
     class: Option<&StorageClass>,
@@ -69,7 +69,7 @@ pub(super) fn stored_attributes(
 }
 
 /// A storage class as it is kept: `STANDARD` is the absence of one.
-pub(super) fn stored_class(class: Option<&StorageClass>) -> Option<String> {
+pub fn stored_class(class: Option<&StorageClass>) -> Option<String> {
     class
         .filter(|class| !class.is_standard())
         .map(|class| class.as_str().to_owned())
@@ -105,7 +105,7 @@ pub(super) fn stored_tags(tags: &TagSet) -> BTreeMap<String, String> {
 }
 
 /// An object's tags as they were kept.
-pub(super) fn tags(stored: &Attributes) -> Result<TagSet, S3Error> {
+pub fn tags(stored: &Attributes) -> Result<TagSet, S3Error> {
     TagSet::new(stored.tags.clone(), Tagged::Object).map_err(corrupt)
 }
 
@@ -288,7 +288,7 @@ pub(super) fn object_key(stored: Vec<u8>) -> Result<ObjectKey, S3Error> {
 
 /// A key or prefix as text: it was UTF-8 when it came in, and prefixes end where a delimiter, which
 /// is UTF-8 too, ends.
-pub(super) fn text(stored: Vec<u8>) -> Result<String, S3Error> {
+pub fn text(stored: Vec<u8>) -> Result<String, S3Error> {
     String::from_utf8(stored).map_err(corrupt)
 }
 

@@ -168,7 +168,7 @@ impl Handler {
 }
 
 /// Bytes that come from within, as a body.
-pub(super) fn digested(bytes: ByteStream, len: u64, claims: BodyClaims) -> ObjectBody {
+pub fn digested(bytes: ByteStream, len: u64, claims: BodyClaims) -> ObjectBody {
     let digests = DigestSlot::new();
     let hashing = Hashing {
         bytes,

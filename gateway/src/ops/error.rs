@@ -187,7 +187,7 @@ impl<'a> Target<'a> {
 }
 
 /// A failure of a query that is about no particular bucket or object.
-pub(crate) fn metadata_failure(error: MetadataError) -> S3Error {
+pub fn metadata_failure(error: MetadataError) -> S3Error {
     match error {
         MetadataError::Unavailable(_) | MetadataError::Abandoned | MetadataError::StaleContext => {
             unavailable("The metadata store is unavailable. Please retry.").because(error)
@@ -226,7 +226,7 @@ pub(super) fn over_quota(over: OverQuota) -> S3Error {
 }
 
 /// 503 with a reason. Clients retry it by themselves.
-pub(super) fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
+pub fn unavailable(reason: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     S3Error::message(ErrorCode::ServiceUnavailable, reason)
 }
 

@@ -160,7 +160,7 @@ pub(super) fn shown(stored: &KmsEncryption) -> AppliedEncryption {
 }
 
 /// Compact, with sorted names. Keys are derived from these bytes, so they must never change.
-pub(super) fn context_json(context: &BTreeMap<String, String>) -> Vec<u8> {
+pub fn context_json(context: &BTreeMap<String, String>) -> Vec<u8> {
     serde_json::to_vec(context).expect("a map of texts is JSON")
 }
 

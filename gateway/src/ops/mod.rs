@@ -26,9 +26,9 @@ mod get_objects;
 mod group;
 mod handler;
 mod import;
+mod import_moves;
 mod kms;
 mod lifecycle;
-mod link;
 mod list;
 mod list_uploads;
 mod list_versions;
@@ -43,8 +43,8 @@ mod public_access;
 mod put;
 mod quota;
 mod read;
+mod receive;
 mod regions;
-mod remote;
 mod rename;
 mod replication;
 mod restore;
@@ -52,6 +52,7 @@ mod service;
 mod snapshots;
 mod stream_in;
 mod tags;
+pub mod transfer;
 mod upload;
 mod version;
 mod website;
@@ -83,8 +84,6 @@ use crate::s3::time::Timestamp;
 pub(crate) use cors::stored_cors_rules;
 pub use debts::{DebtReporter, DebtWriter};
 pub(crate) use error::{metadata_failure, needs_upgrade};
-pub use import::{ImportOptions, ImportPreview};
-pub use remote::{Remote, TransferError};
 pub use stream_in::NewObject;
 pub(crate) use website::stored_website;
 
@@ -108,7 +107,7 @@ pub struct GatewayState {
     kms_failure: RecentFailure,
     has_kms_release: Arc<AtomicBool>,
     tasks: TaskTracker,
-    remotes: Arc<remote::Remotes>,
+    import_source: Option<Arc<dyn import::ImportSource>>,
     batch_memory: Arc<get_objects::BatchMemory>,
     read_counter: Arc<demand::ReadCounter>,
     new_bucket_ownership: ObjectOwnership,
@@ -155,7 +154,7 @@ impl Gateway {
             kms_failure: RecentFailure::default(),
             has_kms_release: Arc::default(),
             tasks: TaskTracker::new(),
-            remotes: Arc::default(),
+            import_source: None,
             batch_memory: Arc::default(),
             new_bucket_ownership: parts.new_bucket_ownership,
         };
@@ -170,6 +169,13 @@ impl Gateway {
     #[must_use]
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
         Arc::make_mut(&mut self.state).kms = kms;
+        self
+    }
+
+    /// Serves buckets that are being imported.
+    #[must_use]
+    pub fn with_import_source(mut self, source: Arc<dyn import::ImportSource>) -> Self {
+        Arc::make_mut(&mut self.state).import_source = Some(source);
         self
     }
 

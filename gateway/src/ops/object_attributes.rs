@@ -1,6 +1,5 @@
 //! GetObjectAttributes: a version's row, and a page of its parts if they are asked for.
 
-use futures::FutureExt;
 use holdfast_metadata::model::{ObjectPart, Version};
 
 use super::Handler;
@@ -69,8 +68,8 @@ impl Handler {
         let limit = input.max_parts as usize;
         let after = input.part_number_marker;
         let mut found = if is_at_source(version) {
-            self.parts_at_source(version, after, limit + 1)
-                .boxed()
+            self.source()?
+                .parts(self, version, after, limit + 1)
                 .await?
         } else {
             let found = self

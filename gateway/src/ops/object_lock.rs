@@ -230,7 +230,7 @@ impl Handler {
 }
 
 /// A lock as it is asked for.
-pub(super) fn stored_lock(lock: ObjectLock) -> LockState {
+pub fn stored_lock(lock: ObjectLock) -> LockState {
     LockState {
         retention: lock.retention.map(stored_retention),
         legal_hold: lock.legal_hold.map(|hold| hold == LegalHold::On),
@@ -238,7 +238,7 @@ pub(super) fn stored_lock(lock: ObjectLock) -> LockState {
 }
 
 /// A version's lock as a client sees it. One that can't be read locks all the same, and says nothing.
-pub(super) fn shown_lock(lock: &VersionLock) -> ObjectLock {
+pub fn shown_lock(lock: &VersionLock) -> ObjectLock {
     match lock {
         VersionLock::Known(state) => shown_state(state),
         VersionLock::Unreadable => ObjectLock::default(),

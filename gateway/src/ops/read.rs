@@ -26,7 +26,6 @@ use super::demand::CountedDownload;
 use super::encryption::Unopened;
 use super::error::{Target, corrupt, get_error};
 use super::import::is_at_source;
-use super::remote::TransferError;
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 use crate::s3::error::S3Error;
@@ -104,15 +103,13 @@ impl Handler {
         bucket: &BucketName,
         version: &Version,
         range: Range<u64>,
-    ) -> Result<ByteStream, TransferError> {
+    ) -> Result<Option<ByteStream>, S3Error> {
         let key = self.key_of_read(&version.attributes, None).await?;
         let opened = self
             .open(self.start_read(), version, range, key.as_ref())
             .boxed()
             .await;
-        opened
-            .map_err(|failure| failure.of(&Target::bucket(bucket)))?
-            .ok_or(TransferError::Changed)
+        opened.map_err(|failure| failure.of(&Target::bucket(bucket)))
     }
 
     /// The same, and the region that the first bytes came from.
@@ -136,7 +133,7 @@ impl Handler {
         if is_at_source(version) {
             let body = self.read_at_source(version, range).boxed().await;
             return Ok(body
-                .map_err(|error| Failure::Source(error.into()))?
+                .map_err(Failure::Source)?
                 .map(|body| (body, own.clone())));
         }
         let has_first =

@@ -279,8 +279,8 @@ impl Handler {
         let number = u32::from(number.get());
         if is_at_source(version) {
             return Ok(self
-                .parts_at_source(version, number - 1, 1)
-                .boxed()
+                .source()?
+                .parts(self, version, number - 1, 1)
                 .await?
                 .pop());
         }

@@ -57,7 +57,7 @@ impl Handler {
                     .map_err(failure);
             }
             Some(Base::Source) => {
-                if let Some(found) = self.find_at_source(bucket, key, version_id).boxed().await? {
+                if let Some(found) = self.source()?.find(self, bucket, key, version_id).await? {
                     return Ok(found);
                 }
             }
@@ -142,7 +142,7 @@ impl Handler {
                     .boxed()
                     .await
             }
-            Some(Base::Source) => Ok(self.list_with_source(query, false).boxed().await?),
+            Some(Base::Source) => Ok(self.source()?.list(self, query, false).await?),
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }
@@ -164,7 +164,7 @@ impl Handler {
                     .boxed()
                     .await
             }
-            Some(Base::Source) => Ok(self.list_with_source(&query, true).boxed().await?),
+            Some(Base::Source) => Ok(self.source()?.list(self, &query, true).await?),
         };
         page.map_err(|e| Target::bucket(name).error(e))
     }

@@ -202,7 +202,7 @@ pub fn post_object(
 }
 
 /// The metadata and the lock in another store's response to a GET or HEAD.
-pub(crate) fn described_object(
+pub fn described_object(
     headers: &Headers,
 ) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {
     Ok((

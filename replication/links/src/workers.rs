@@ -1,10 +1,10 @@
-//! The workers `import` and `links`. Their steps only start and cancel [`Jobs`].
+//! The workers `import` and `links`. Their steps only start and cancel jobs.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
-use holdfast_gateway::ops::Gateway;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Comparison, Link, Route, RoutePlan};
@@ -16,16 +16,19 @@ use holdfast_types::Region;
 use uuid::Uuid;
 
 use super::jobs::Jobs;
-use crate::units::count;
+use crate::Engine;
 
-pub(super) const IMPORT: &str = "import";
-pub(super) const LINKS: &str = "links";
+/// The name of [`ImportWorker`].
+pub const IMPORT: &str = "import";
+/// The name of [`LinkWorker`].
+pub const LINKS: &str = "links";
 /// Each holds a few pages of its source's listing in memory.
 const IMPORTS_AT_ONCE: usize = 8;
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The reason why transfers wait, if an operator has paused their worker.
-pub(super) async fn pause_notice(
+#[boxed]
+pub async fn pause_notice(
     metadata: &Metadata,
     worker: &str,
 ) -> Result<Option<String>, MetadataError> {
@@ -37,7 +40,7 @@ pub(super) async fn pause_notice(
 }
 
 /// The region of each running worker process.
-pub(super) fn regions_with_workers<'a>(
+pub fn regions_with_workers<'a>(
     processes: &'a [SeenProcess],
     first: &'a Region,
 ) -> impl Iterator<Item = &'a Region> {
@@ -45,6 +48,10 @@ pub(super) fn regions_with_workers<'a>(
         .iter()
         .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker)
         .map(move |it| it.process.region.as_ref().unwrap_or(first))
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 async fn pause(is_in_use: bool) {
@@ -63,7 +70,7 @@ async fn links_by_name(metadata: &Metadata) -> Result<HashMap<Option<String>, Li
 /// Copies and verifies the buckets that are imported into its region.
 pub struct ImportWorker {
     metadata: Metadata,
-    gateway: Gateway,
+    engine: Engine,
     jobs: Jobs<BucketId, (u64, Option<Link>)>,
     running: Vec<Import>,
 }
@@ -71,10 +78,10 @@ pub struct ImportWorker {
 impl ImportWorker {
     /// The worker `import`.
     #[must_use]
-    pub fn new(metadata: Metadata, gateway: Gateway) -> Self {
+    pub fn new(metadata: Metadata, engine: Engine) -> Self {
         Self {
             metadata,
-            gateway,
+            engine,
             jobs: Jobs::new(),
             running: Vec::new(),
         }
@@ -124,7 +131,7 @@ impl Worker for ImportWorker {
             // Buckets that are being finished do not wait for those that are being copied.
             if self.jobs.running() < IMPORTS_AT_ONCE * if is_long { 1 } else { 2 } {
                 self.jobs.start(import.bucket, settings(import), || {
-                    self.gateway.clone().run_import(import.clone())
+                    self.engine.clone().run_import(import.clone())
                 });
             }
         }
@@ -150,7 +157,7 @@ impl Worker for ImportWorker {
     }
 
     fn doing(&self) -> String {
-        format!("working on {}", count(self.running.len() as u64, "bucket"))
+        format!("working on {}", count(self.running.len(), "bucket"))
     }
 
     fn advance(&self) -> Option<Advance> {
@@ -168,7 +175,7 @@ impl Worker for ImportWorker {
 /// Replicates buckets to other buckets.
 pub struct LinkWorker {
     metadata: Metadata,
-    gateway: Gateway,
+    engine: Engine,
     jobs: Jobs<Uuid, (RoutePlan, Option<Link>)>,
     routes: usize,
     first_region: Region,
@@ -177,10 +184,10 @@ pub struct LinkWorker {
 impl LinkWorker {
     /// The worker `links`.
     #[must_use]
-    pub fn new(metadata: Metadata, gateway: Gateway, first_region: Region) -> Self {
+    pub fn new(metadata: Metadata, engine: Engine, first_region: Region) -> Self {
         Self {
             metadata,
-            gateway,
+            engine,
             jobs: Jobs::new(),
             routes: 0,
             first_region,
@@ -246,7 +253,7 @@ impl Worker for LinkWorker {
                 || route.due_ms.is_some_and(|ms| ms <= now_ms)
             {
                 self.jobs.start(route.id, settings(&route), || {
-                    self.gateway.clone().run_route(route, self.metadata.clone())
+                    self.engine.clone().run_route(route, self.metadata.clone())
                 });
             }
         }
@@ -280,7 +287,7 @@ impl Worker for LinkWorker {
         format!(
             "sending to {} of {}",
             self.jobs.running(),
-            count(self.routes as u64, "destination")
+            count(self.routes, "destination")
         )
     }
 }

@@ -21,8 +21,8 @@ use super::page::Page;
 use super::progress::{Forecast, KeysAhead, cost};
 use super::source::{PAGE_LEN, Source};
 use super::sync_key::{KeySync, Mode, Outcome};
-use crate::ops::Gateway;
-use crate::ops::remote::{Result, TransferError};
+use crate::Engine;
+use crate::remote::{Result, TransferError};
 
 /// How far the pass runs ahead of a key that takes long.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
@@ -48,7 +48,7 @@ enum Step {
 type Work = BoxFuture<'static, Result<Step>>;
 
 struct Walk {
-    gateway: Gateway,
+    engine: Engine,
     source: Source,
     /// `None` only counts.
     mode: Option<Mode>,
@@ -59,7 +59,7 @@ struct Walk {
     ahead: Mutex<KeysAhead>,
 }
 
-impl Gateway {
+impl Engine {
     /// Runs the import's phase to its end, and begins the next. Can be cancelled at any time.
     pub fn run_import(self, mut import: Import) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
@@ -133,7 +133,7 @@ impl Gateway {
             is_current_only: false,
         };
         let walk = &Arc::new(Walk {
-            gateway: self.clone(),
+            engine: self.clone(),
             turns: Semaphore::new(source.remote.parallel),
             has_stopped_waiting: AtomicBool::new(false),
             ahead: Mutex::default(),
@@ -295,7 +295,7 @@ impl Walk {
             ..self.source.clone()
         };
         let sync = KeySync {
-            gateway: &self.gateway,
+            engine: &self.engine,
             source: &source,
             key: &key,
             mode,

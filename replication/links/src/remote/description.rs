@@ -1,31 +1,31 @@
 //! An object of another store, as its response to a GET or HEAD describes it.
 
+use holdfast_gateway::ops::transfer;
+use holdfast_gateway::s3::head::Headers;
+use holdfast_gateway::s3::op::{
+    Checksum, ChecksumAlgorithm, ContentHeaders, ObjectAttributes, StorageClass, TagSet, Tagged,
+};
+use holdfast_gateway::s3::{header, parse};
 use holdfast_metadata::model::{Attributes, LockState};
 use holdfast_metadata::storage_class::AWS_CLASSES;
 use holdfast_s3_client::{Request, xml};
 use http::{HeaderMap, HeaderValue};
 
 use super::Result;
-use crate::ops::convert;
-use crate::s3::head::Headers;
-use crate::s3::op::{
-    Checksum, ChecksumAlgorithm, ContentHeaders, ObjectAttributes, StorageClass, TagSet, Tagged,
-};
-use crate::s3::{header, parse};
 
-pub(in crate::ops) struct Description {
-    pub(in crate::ops) attributes: ObjectAttributes,
+pub(crate) struct Description {
+    pub(crate) attributes: ObjectAttributes,
     /// Only one of AWS's: a tier or a policy of the other store means nothing here.
-    pub(in crate::ops) class: Option<StorageClass>,
-    pub(in crate::ops) lock: LockState,
-    pub(in crate::ops) is_encrypted: bool,
+    pub(crate) class: Option<StorageClass>,
+    pub(crate) lock: LockState,
+    pub(crate) is_encrypted: bool,
     /// Of all its bytes.
-    pub(in crate::ops) checksum: Option<Checksum>,
+    pub(crate) checksum: Option<Checksum>,
 }
 
 impl Description {
     /// `get` is a GET of the same version. It is sent for the tags, if there are any.
-    pub(in crate::ops) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
+    pub(crate) async fn read(headers: &HeaderMap, get: Request) -> Result<Self> {
         let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
         let (mut attributes, lock) =
             parse::described_object(&Headers::unchecked(in_utf8(headers)))?;
@@ -46,27 +46,27 @@ impl Description {
         Ok(Self {
             attributes,
             class: Self::known_class(text(header::STORAGE_CLASS.as_str())),
-            lock: convert::stored_lock(lock),
+            lock: transfer::stored_lock(lock),
             is_encrypted: headers.contains_key("x-amz-server-side-encryption"),
             checksum,
         })
     }
 
-    pub(in crate::ops) fn known_class(name: Option<&str>) -> Option<StorageClass> {
+    pub(crate) fn known_class(name: Option<&str>) -> Option<StorageClass> {
         StorageClass::parse(name.filter(|it| AWS_CLASSES.contains(it))?).ok()
     }
 
-    pub(in crate::ops) fn stored(&self) -> Attributes {
-        convert::stored_attributes(self.attributes.clone(), None, self.class.as_ref())
+    pub(crate) fn stored(&self) -> Attributes {
+        transfer::stored_attributes(self.attributes.clone(), None, self.class.as_ref())
     }
 
     /// Whether the object has these content headers and this user metadata.
-    pub(in crate::ops) fn has_metadata(&self, other: &Attributes) -> bool {
+    pub(crate) fn has_metadata(&self, other: &Attributes) -> bool {
         Self::metadata_headers(&self.stored()) == Self::metadata_headers(other)
     }
 
     /// The headers that give an object these content headers and this user metadata.
-    pub(in crate::ops) fn metadata_headers(attributes: &Attributes) -> Vec<(String, String)> {
+    pub(crate) fn metadata_headers(attributes: &Attributes) -> Vec<(String, String)> {
         let mut content = attributes.headers.clone();
         content
             .entry("content-type".to_owned())

@@ -1,10 +1,14 @@
 //! The settings of a source bucket. Each is read as a document, and stored by the operation that a client would use.
 
-use std::sync::Arc;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::FutureExt;
+use holdfast_gateway::s3::address::Target;
+use holdfast_gateway::s3::error::{ErrorCode, S3Error};
+use holdfast_gateway::s3::head::Headers;
+use holdfast_gateway::s3::op::{BucketInput, Operation, OperationKind};
+use holdfast_gateway::s3::parse;
+use holdfast_gateway::s3::query::Query;
+use holdfast_gateway::s3::route::Route;
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_policy};
 use holdfast_metadata::identity::BucketContext;
@@ -13,16 +17,8 @@ use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
 
 use super::source::Source;
-use crate::ops::Gateway;
-use crate::ops::remote::{ABSENT_KEY, Result, TransferError};
-use crate::s3::address::Target;
-use crate::s3::dispatch::{Asked, dispatch};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::head::Headers;
-use crate::s3::op::{BucketInput, Operation, OperationKind};
-use crate::s3::parse;
-use crate::s3::query::Query;
-use crate::s3::route::Route;
+use crate::Engine;
+use crate::remote::{ABSENT_KEY, Result, TransferError};
 
 /// The subresource, the operation that stores it, and a text without which its document is empty. In the order of use.
 const SETTINGS: [(&str, OperationKind, &str); 9] = [
@@ -264,7 +260,7 @@ impl Source {
     }
 }
 
-impl Gateway {
+impl Engine {
     /// Returns the notes.
     pub(super) async fn store_settings(
         &self,
@@ -297,18 +293,7 @@ impl Gateway {
         source: &Source,
         operation: Operation,
     ) -> std::result::Result<(), S3Error> {
-        let context = &Arc::clone(&self.as_owner(&source.name, source.bucket).await?.0.request);
-        dispatch(
-            Asked {
-                service: self,
-                context,
-                body: None,
-                location: "",
-            },
-            operation,
-        )
-        .boxed()
-        .await
-        .map(drop)
+        let (owner, _) = self.gateway.as_owner(&source.name, source.bucket).await?;
+        owner.run(operation).await.map(drop)
     }
 }

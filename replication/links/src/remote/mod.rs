@@ -1,4 +1,4 @@
-//! Shared by imports and links: connections to other stores, and requests in the name of a bucket's owner.
+//! Shared by imports and links: connections to other stores.
 
 mod description;
 mod error;
@@ -12,31 +12,25 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use holdfast_identity::{Identity, Principal};
-use holdfast_metadata::identity::BucketContext;
+use holdfast_gateway::s3::header::IMPORTER;
 use holdfast_metadata::links::{Link, LinkSettings};
-use holdfast_metadata::model::{BucketId, ChangeCause};
 use holdfast_net::Allowance;
 use holdfast_s3_client::{Client, Endpoint, HttpTransport};
 use http::Method;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
-pub(super) use self::description::Description;
+pub(crate) use self::description::Description;
 pub use self::error::TransferError;
-pub(super) use self::error::retrying;
-use super::{Gateway, Handler};
-use crate::request::Request;
-use crate::s3::error::S3Error;
-use crate::s3::header::IMPORTER;
-use crate::s3::name::BucketName;
+pub(crate) use self::error::retrying;
+use crate::Engine;
 
-pub(super) type Result<T> = std::result::Result<T, TransferError>;
+pub(crate) type Result<T> = std::result::Result<T, TransferError>;
 
 /// For requests of which only the error matters.
-pub(super) const ABSENT_KEY: &str = "holdfast-import-probe";
+pub(crate) const ABSENT_KEY: &str = "holdfast-import-probe";
 /// Parts of one object that are transferred at once.
-pub(super) const PARTS_AT_ONCE: usize = 4;
+pub(crate) const PARTS_AT_ONCE: usize = 4;
 /// Under a limit, transfers take turns in such small pieces that none looks stalled.
 const THROTTLED_PIECE_LEN: usize = 16 << 10;
 /// Unused bandwidth is saved up for this long.
@@ -44,21 +38,36 @@ const BURST: Duration = Duration::from_millis(250);
 
 /// Another store, with the limits that all background transfers to and from it share.
 pub struct Remote {
-    pub(super) client: Client,
+    pub(crate) client: Client,
     /// One for each key that is being transferred.
-    pub(super) slots: Semaphore,
-    pub(super) parallel: usize,
+    pub(crate) slots: Semaphore,
+    pub(crate) parallel: usize,
     bytes_per_second: Option<u64>,
     spent_until: Mutex<Instant>,
     /// Set once the store has been recognised as MinIO.
     seen_as_minio: OnceCell<()>,
 }
 
-#[derive(Default)]
-pub(super) struct Remotes {
-    /// The open links, each with the row that it was opened from.
-    open: tokio::sync::Mutex<HashMap<String, (Link, Arc<Remote>)>>,
-    own_id: OnceCell<String>,
+/// By name, each with the row that it was opened from.
+type OpenLinks = HashMap<String, (Link, Arc<Remote>)>;
+
+/// The connections of one process. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Remotes {
+    open: Arc<tokio::sync::Mutex<OpenLinks>>,
+    own_id: Arc<OnceCell<String>>,
+    /// Gets the requests of all links, instead of their addresses.
+    stand_in: Option<Client>,
+}
+
+impl Remotes {
+    pub(crate) fn new(stand_in: Option<Client>) -> Self {
+        Self {
+            open: Arc::default(),
+            own_id: Arc::default(),
+            stand_in,
+        }
+    }
 }
 
 impl Remote {
@@ -110,7 +119,7 @@ impl Remote {
 
     /// A proxy may replace `Server`, so MinIO's own header for errors counts too. Only `true` is remembered, because
     /// a proxy's own error page says nothing.
-    pub(super) async fn is_minio(&self, client: &Client, bucket: &str) -> Result<bool> {
+    pub(crate) async fn is_minio(&self, client: &Client, bucket: &str) -> Result<bool> {
         if self.seen_as_minio.initialized() {
             return Ok(true);
         }
@@ -137,7 +146,7 @@ impl Remote {
     }
 
     /// Slows `body` down to its share of the bandwidth limit.
-    pub(super) fn throttle<E: Send + 'static>(
+    pub(crate) fn throttle<E: Send + 'static>(
         self: &Arc<Self>,
         body: BoxStream<'static, std::result::Result<Bytes, E>>,
     ) -> BoxStream<'static, std::result::Result<Bytes, E>> {
@@ -170,7 +179,7 @@ impl Remote {
     }
 }
 
-impl Gateway {
+impl Engine {
     /// The link of this name, with its current settings.
     #[boxed]
     pub async fn remote(&self, name: &str) -> Result<Arc<Remote>> {
@@ -186,13 +195,19 @@ impl Gateway {
                 "this process lacks the master key for the secret of link {name}: restore it, or give the secret again with `holdfast admin link update`"
             ))
         })?;
-        let remote = Remote::open(link.settings.clone(), secret).await?;
+        let settings = &link.settings;
+        let remote = match &self.remotes.stand_in {
+            Some(client) => {
+                Remote::new(client.clone(), settings.parallel, settings.bytes_per_second)
+            }
+            None => Remote::open(settings.clone(), secret).await?,
+        };
         open.insert(name.to_owned(), (link, Arc::clone(&remote)));
         Ok(remote)
     }
 
     /// A client for the source of an import. This store refuses its requests.
-    pub(super) async fn import_client(&self, client: &Client) -> Result<Client> {
+    pub(crate) async fn import_client(&self, client: &Client) -> Result<Client> {
         let id = self
             .remotes
             .own_id
@@ -200,47 +215,10 @@ impl Gateway {
             .await?;
         Ok(client.clone().with_header(IMPORTER.as_str(), id))
     }
-
-    pub(super) async fn existing_bucket(
-        &self,
-        name: &BucketName,
-    ) -> std::result::Result<Arc<BucketContext>, S3Error> {
-        let found = self.load_context(None, Some(name)).await?.bucket;
-        found.ok_or_else(|| S3Error::no_such_bucket(name))
-    }
-
-    fn owners_request(&self, bucket: Arc<BucketContext>) -> Request {
-        const NAME: &str = "holdfast-link";
-        Request {
-            principal: Principal::Signed(Arc::new(Identity::root(
-                bucket.access.owner.clone(),
-                NAME,
-            ))),
-            bucket: Some(bucket),
-            ..Request::internal(NAME, NAME, self.now())
-        }
-    }
-
-    /// A handler with the rights of the bucket's owner, and the bucket's current settings.
-    pub(super) async fn as_owner(
-        &self,
-        name: &BucketName,
-        id: BucketId,
-    ) -> Result<(Handler, Arc<BucketContext>)> {
-        let bucket = self.existing_bucket(name).await?;
-        if bucket.bucket.id != id {
-            return Err(S3Error::no_such_bucket(name).into());
-        }
-        let request = Arc::new(self.owners_request(Arc::clone(&bucket)));
-        Ok((
-            Handler::for_write(self, &request, ChangeCause::Request),
-            bucket,
-        ))
-    }
 }
 
 /// Splits an object that has no usable parts of its own.
-pub(super) fn even_parts(size: u64) -> Vec<std::ops::Range<u64>> {
+pub(crate) fn even_parts(size: u64) -> Vec<std::ops::Range<u64>> {
     let len = size.div_ceil(10_000).max(64 << 20);
     (0..size.div_ceil(len))
         .map(|index| index * len..size.min((index + 1) * len))
@@ -248,7 +226,7 @@ pub(super) fn even_parts(size: u64) -> Vec<std::ops::Range<u64>> {
 }
 
 /// Whether a store that treats keys as paths may take this key for another one, as in `public/../secret`.
-pub(super) fn is_ambiguous(key: &str) -> bool {
+pub(crate) fn is_ambiguous(key: &str) -> bool {
     let mut segments = key.strip_suffix('/').unwrap_or(key).split('/');
     key.contains('\\') || segments.any(|it| matches!(it.trim(), "" | "." | ".."))
 }

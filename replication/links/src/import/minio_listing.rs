@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_s3_client::{ListRequest, Marker, Page};
 
 use super::source::Source;
-use crate::ops::remote::Result;
+use crate::remote::Result;
 
 /// MinIO appends the state of its cache to the key in a marker, and encodes both to get a continuation token.
 const CACHE_STATE: &str = "[minio_cache:";

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use holdfast_gateway::ops::transfer::{metadata_failure, unavailable};
+use holdfast_gateway::s3::error::{ErrorCode, S3Error};
 use holdfast_metadata::MetadataError;
-
-use crate::ops::error::{metadata_failure, unavailable};
-use crate::s3::error::{ErrorCode, S3Error};
 
 const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];
 
@@ -28,7 +27,7 @@ pub enum TransferError {
 
 impl TransferError {
     /// Whether the same transfer will certainly fail again.
-    pub(in crate::ops) fn is_permanent(&self) -> bool {
+    pub(crate) fn is_permanent(&self) -> bool {
         match self {
             Self::Remote(error) => error.status() == Some(501),
             Self::Local(error) => error.code() == ErrorCode::ObjectLost,
@@ -37,11 +36,11 @@ impl TransferError {
     }
 
     /// Whether a retry may help, and the failed attempt did not already take half a minute.
-    pub(in crate::ops) fn is_brief(&self) -> bool {
+    pub(crate) fn is_brief(&self) -> bool {
         self.is_transient() && !matches!(self, Self::Remote(holdfast_s3_client::Error::Stalled(_)))
     }
 
-    pub(in crate::ops) fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Remote(error) => error.is_transient(),
             Self::Local(error) => {
@@ -54,7 +53,7 @@ impl TransferError {
 }
 
 /// Repeats `attempt` a few times while it fails with an error that `is_retried`. Its argument counts from 0.
-pub(in crate::ops) async fn retrying<T, F>(
+pub(crate) async fn retrying<T, F>(
     is_retried: fn(&TransferError) -> bool,
     attempt: impl Fn(usize) -> F,
 ) -> Result<T, TransferError>

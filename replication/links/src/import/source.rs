@@ -5,6 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_gateway::ops::transfer;
+use holdfast_gateway::s3::error::{ErrorCode, S3Error};
+use holdfast_gateway::s3::name::BucketName;
+use holdfast_gateway::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
+use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::imports::Import;
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
 use holdfast_s3_client::{
@@ -13,18 +18,14 @@ use holdfast_s3_client::{
 use http::Method;
 use uuid::Uuid;
 
-use crate::ops::remote::{Description, PARTS_AT_ONCE, Remote, Result, TransferError, is_ambiguous};
-use crate::ops::{Gateway, convert};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
-use crate::s3::time::Timestamp;
+use crate::Engine;
+use crate::remote::{Description, PARTS_AT_ONCE, Remote, Result, TransferError, is_ambiguous};
 
 pub(super) const PAGE_LEN: usize = 1000;
 
 /// A version of the source is a [`Version`] with the nil uid.
 #[derive(Clone)]
-pub(in crate::ops) struct Source {
+pub(crate) struct Source {
     pub(super) remote: Arc<Remote>,
     pub(super) client: Client,
     /// On both sides.
@@ -43,9 +44,9 @@ pub(in crate::ops) struct Source {
     pub(super) received: Option<Arc<AtomicU64>>,
 }
 
-impl Gateway {
+impl Engine {
     /// `Changed` if the import has ended.
-    pub(in crate::ops) async fn source(&self, bucket: BucketId) -> Result<Source> {
+    pub(crate) async fn source(&self, bucket: BucketId) -> Result<Source> {
         let import = self.metadata.imports(Some(bucket)).await?.pop();
         self.source_of(&import.ok_or(TransferError::Changed)?).await
     }
@@ -136,7 +137,7 @@ impl Source {
             last_modified_ms: listed.last_modified_ms,
             parts: count.filter(|count| (1..=10_000).contains(count)),
             attributes: Attributes {
-                storage_class: convert::stored_class(class.as_ref()),
+                storage_class: transfer::stored_class(class.as_ref()),
                 ..Attributes::default()
             },
             lock: VersionLock::default(),
@@ -276,11 +277,7 @@ impl Source {
         ))
     }
 
-    pub(in crate::ops) async fn read(
-        &self,
-        version: &Version,
-        range: Range<u64>,
-    ) -> Result<ByteStream> {
+    pub(crate) async fn read(&self, version: &Version, range: Range<u64>) -> Result<ByteStream> {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
@@ -351,11 +348,7 @@ impl Source {
     }
 
     /// The bytes of one part.
-    pub(in crate::ops) async fn part(
-        &self,
-        version: &Version,
-        number: u32,
-    ) -> Result<Option<Range<u64>>> {
+    pub(crate) async fn part(&self, version: &Version, number: u32) -> Result<Option<Range<u64>>> {
         match self
             .head_part(version, number)
             .await?
@@ -371,7 +364,7 @@ impl Source {
     }
 
     /// The bytes of each part. Empty if the version has none, or the source does not report valid ones.
-    pub(in crate::ops) async fn parts(&self, version: &Version) -> Result<Vec<Range<u64>>> {
+    pub(crate) async fn parts(&self, version: &Version) -> Result<Vec<Range<u64>>> {
         let count = version.parts.unwrap_or(0);
         let heads = stream::iter(1..=count).map(|number| self.head_part(version, number));
         let mut heads = heads.buffered(PARTS_AT_ONCE).boxed();

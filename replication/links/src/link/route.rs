@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_gateway::ops::transfer;
+use holdfast_gateway::s3::header::REPLICA;
+use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::links::{QueuedKey, Route};
 use holdfast_s3_client::{Client, Request, Response};
@@ -16,10 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::leased::Leased;
 use super::visit::Visit;
-use crate::ops::remote::{Remote, Result, TransferError};
-use crate::ops::{Gateway, convert};
-use crate::s3::header::REPLICA;
-use crate::s3::name::BucketName;
+use crate::Engine;
+use crate::remote::{Remote, Result, TransferError};
 
 /// How often the queue is read while only long transfers run.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -28,7 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A route whose destination has responded.
 pub(super) struct OpenRoute {
-    gateway: Gateway,
+    pub(super) engine: Engine,
     pub(super) route: Route,
     pub(super) name: BucketName,
     pub(super) remote: Arc<Remote>,
@@ -42,7 +43,7 @@ pub(super) struct OpenRoute {
     stopping: CancellationToken,
 }
 
-impl Gateway {
+impl Engine {
     /// Returns when no key is due, or when the destination as a whole fails. Can be cancelled at any time.
     /// `lease` is a handle under the worker's lease.
     pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
@@ -66,11 +67,11 @@ impl Gateway {
 }
 
 impl OpenRoute {
-    async fn open(gateway: Gateway, route: Route, lease: Metadata) -> Result<Self> {
+    async fn open(engine: Engine, route: Route, lease: Metadata) -> Result<Self> {
         let name = BucketName::parse(&route.name)?;
         let remote = match &route.plan.destination.link {
-            Some(link) => gateway.remote(link).await?,
-            None => gateway.local_remote(gateway.existing_bucket(&name).await?.bucket.owner),
+            Some(link) => engine.remote(link).await?,
+            None => engine.local_remote(engine.gateway.existing_bucket(&name).await?.bucket.owner),
         };
         let stopping = CancellationToken::new();
         let mut client = Client::new(Leased {
@@ -79,11 +80,11 @@ impl OpenRoute {
             lease,
         });
         if route.plan.is_mirror() {
-            client = gateway.import_client(&client).await?;
+            client = engine.import_client(&client).await?;
         }
         let mut open = Self {
             client,
-            gateway,
+            engine,
             route,
             name,
             remote,
@@ -98,7 +99,7 @@ impl OpenRoute {
             response.headers.contains_key(REPLICA) || response.header("server") == Some("AmazonS3");
         if open.takes_replicas(&response) {
             let origin = open
-                .gateway
+                .engine
                 .metadata
                 .replica_origin(open.route.bucket)
                 .await?;
@@ -115,7 +116,7 @@ impl OpenRoute {
 
     /// Restored metadata would replace newer objects, except at a Holdfast, which puts each version into its place.
     async fn check_not_restored(&self) -> Result<()> {
-        if self.origin.is_some() || self.gateway.metadata.reconcile_pending().await?.is_none() {
+        if self.origin.is_some() || self.engine.metadata.reconcile_pending().await?.is_none() {
             return Ok(());
         }
         Err(TransferError::Refused(
@@ -192,7 +193,7 @@ impl OpenRoute {
     }
 
     async fn visit_due_keys(self: &Arc<Self>, visits: &mut JoinSet<Result<Vec<u8>>>) -> Result<()> {
-        let (metadata, parallel) = (&self.gateway.metadata, self.remote.parallel);
+        let (metadata, parallel) = (&self.engine.metadata, self.remote.parallel);
         let mut busy = HashSet::new();
         let mut is_comparing = self.route.is_comparing;
         loop {
@@ -225,12 +226,16 @@ impl OpenRoute {
         let Some(_slot) = self.stopping.run_until_cancelled(slot).await else {
             return Ok(queued.key);
         };
-        let metadata = &self.gateway.metadata;
-        let (key, began_ms) = (convert::text(queued.key.clone())?, metadata.now_ms());
-        let (handler, bucket) = self.gateway.as_owner(&self.name, self.route.bucket).await?;
+        let metadata = &self.engine.metadata;
+        let (key, began_ms) = (transfer::text(queued.key.clone())?, metadata.now_ms());
+        let (owner, bucket) = self
+            .engine
+            .gateway
+            .as_owner(&self.name, self.route.bucket)
+            .await?;
         let visit = Visit {
             to: &self,
-            handler,
+            owner,
             bucket,
             queued: &queued,
             key: &key,

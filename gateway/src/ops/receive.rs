@@ -22,14 +22,15 @@ use crate::s3::op::{OperationKind, ReplicationStatus};
 const MAX_FIELD_LEN: usize = 128;
 
 /// The id of a version's replica at a Holdfast. A null version and an imported one get an ordinary id.
-pub(super) fn replica_id(version: &Version) -> String {
+pub fn replica_id(version: &Version) -> String {
     match &version.version_id.0 {
         id if convert::is_own_version_id(id) => id.clone(),
         _ => version.uid.simple().to_string(),
     }
 }
 
-pub(super) fn replica_header(version: &Version, origin: &str) -> (String, String) {
+/// The header that makes a write a replica of `version`.
+pub fn replica_header(version: &Version, origin: &str) -> (String, String) {
     let value = format!(
         "{} {} {origin} {}",
         replica_id(version),
@@ -61,7 +62,7 @@ fn parse(text: &str, is_marker: bool) -> Option<Foreign> {
 
 impl Handler {
     /// Makes the write create a replica, if the request has the header.
-    pub(in crate::ops) fn with_replica(mut self) -> Result<Self, S3Error> {
+    pub(super) fn with_replica(mut self) -> Result<Self, S3Error> {
         use OperationKind::{CompleteMultipartUpload, DeleteObject, PutObject};
         let facts = &self.request.facts;
         let Some(text) = facts.header(REPLICA) else {
@@ -85,7 +86,7 @@ impl Handler {
     }
 
     /// `PreconditionFailed` if the version is already here, or if an import has to read the key again.
-    pub(in crate::ops) async fn insert_foreign(
+    pub(super) async fn insert_foreign(
         &self,
         foreign: &Foreign,
         write: ForeignWrite,
@@ -101,14 +102,14 @@ impl Handler {
     }
 
     /// Whether its writes are those of an import.
-    pub(in crate::ops) fn is_import(&self) -> bool {
+    pub(super) fn is_import(&self) -> bool {
         self.foreign
             .as_ref()
             .is_some_and(|it| matches!(it.arrival, Arrival::Import(_)))
     }
 
     /// The worst of the version's states in other regions and on the bucket's routes.
-    pub(in crate::ops) async fn replication_status(
+    pub(super) async fn replication_status(
         &self,
         bucket: &Bucket,
         version: &Version,

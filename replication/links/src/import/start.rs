@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use holdfast_gateway::request::Request;
+use holdfast_gateway::s3::name::BucketName;
+use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
 use holdfast_metadata::model::{BucketId, Version};
@@ -11,11 +14,8 @@ use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
 
 use super::source::Source;
-use crate::ops::Gateway;
-use crate::ops::remote::{Remote, Result, TransferError};
-use crate::request::Request;
-use crate::s3::name::BucketName;
-use crate::s3::time::Timestamp;
+use crate::Engine;
+use crate::remote::{Remote, Result, TransferError};
 
 /// Versions that one call of the dry run checks.
 const PREVIEW_LEN: usize = 250;
@@ -55,12 +55,12 @@ pub struct ImportPreview {
 
 impl Source {
     async fn connect(
-        gateway: &Gateway,
+        engine: &Engine,
         remote: Arc<Remote>,
         options: &ImportOptions,
     ) -> Result<Self> {
         let mut source = Self {
-            client: gateway.import_client(&remote.client).await?,
+            client: engine.import_client(&remote.client).await?,
             remote,
             name: options.bucket.clone(),
             bucket: BucketId(0),
@@ -109,7 +109,7 @@ impl Source {
 }
 
 // These futures are boxed, so that they are compiled here and not by their callers.
-impl Gateway {
+impl Engine {
     /// Checks one page of the source, and changes nothing.
     pub fn preview_import(
         &self,
@@ -182,13 +182,14 @@ impl Gateway {
             source.bucket = match &existing {
                 Some(found) => found.bucket.id,
                 None => {
-                    self.own_bucket(
-                        &Request::internal("import", "import", self.now()),
-                        &source.name,
-                    )
-                    .await?
-                    .bucket
-                    .id
+                    self.gateway
+                        .own_bucket(
+                            &Request::internal("import", "import", self.now()),
+                            &source.name,
+                        )
+                        .await?
+                        .bucket
+                        .id
                 }
             };
             let job = ImportJob {
@@ -233,10 +234,16 @@ impl Gateway {
     /// `None` if the bucket does not exist yet.
     async fn empty_bucket(&self, options: &ImportOptions) -> Result<Option<Arc<BucketContext>>> {
         let name = &options.bucket;
-        let Some(found) = self.load_context(None, Some(name)).await?.bucket else {
+        let Some(found) = self
+            .metadata
+            .request_context(None, Some(name.as_str()))
+            .await?
+            .bucket
+        else {
             return Ok(None);
         };
-        self.as_owner(name, found.bucket.id)
+        self.gateway
+            .as_owner(name, found.bucket.id)
             .await?
             .0
             .check_region(&found.bucket)?;

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_gateway::ops::TransferError;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::TransferError;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);

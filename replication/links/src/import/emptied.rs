@@ -10,7 +10,7 @@ use holdfast_metadata::model::Version;
 use super::page::{AFTER_ALL_KEYS, Page};
 use super::source::Source;
 use super::sync_key::listed_fields;
-use crate::ops::remote::{Result, TransferError};
+use crate::remote::{Result, TransferError};
 
 pub(super) struct EmptiedCheck<'a> {
     source: &'a Source,

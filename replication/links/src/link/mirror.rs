@@ -4,6 +4,7 @@
 //! change here, is left alone and reported.
 
 use futures::FutureExt;
+use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::links::{MirroredKey, Receipt};
 use holdfast_metadata::model::{Version, Versioning};
@@ -11,8 +12,7 @@ use holdfast_s3_client::Response;
 use uuid::Uuid;
 
 use super::visit::{Receipts, Visit};
-use crate::ops::remote::{Result, TransferError};
-use crate::s3::time::Timestamp;
+use crate::remote::{Result, TransferError};
 
 /// A receipt of this uid exists while a write may have reached the source without a receipt of its own.
 const IN_FLIGHT: Uuid = Uuid::max();
@@ -50,7 +50,7 @@ impl Visit<'_> {
             self.check_hides_no_folder().await?;
         }
         if bucket.history.is_importing {
-            self.handler.detach_key(bucket, self.key).boxed().await?;
+            self.to.engine.detach_key(bucket, self.key).boxed().await?;
             (*versions, *receipts) = self.read_state().await?;
         }
         let there = match self.may_hit_another_key() {
@@ -111,7 +111,7 @@ impl Visit<'_> {
         {
             return Ok(false);
         }
-        let (bucket, metadata) = (&self.bucket.bucket, &self.handler.metadata);
+        let (bucket, metadata) = (&self.bucket.bucket, &self.to.engine.metadata);
         let changed_ms = match versions.last() {
             // The source had this object, and only its tags or its lock were changed here.
             Some(current)
@@ -143,7 +143,7 @@ impl Visit<'_> {
                 .and_then(Timestamp::from_http_date)
                 .map_or(0, Timestamp::as_ms)
         };
-        let ahead_ms = ms_of("date").saturating_sub(self.handler.metadata.now_ms());
+        let ahead_ms = ms_of("date").saturating_sub(self.to.engine.metadata.now_ms());
         SourceObject {
             receipt: Self::receipt_of(response),
             written_ms: ms_of("last-modified").saturating_sub(ahead_ms),

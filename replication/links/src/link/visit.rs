@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use holdfast_gateway::ops::transfer::{Owner, replica_id};
+use holdfast_gateway::s3::header::REPLICATION_STATUS;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{LinkRule, QueuedKey, Receipt};
 use holdfast_metadata::model::{Encryption, Version, Versioning};
@@ -14,11 +16,8 @@ use holdfast_s3_client::{ListRequest, Marker, Request, Response};
 use http::Method;
 use uuid::Uuid;
 
-use super::receive::replica_id;
 use super::route::OpenRoute;
-use crate::ops::Handler;
-use crate::ops::remote::{Description, Result, TransferError, is_ambiguous};
-use crate::s3::header::REPLICATION_STATUS;
+use crate::remote::{Description, Result, TransferError, is_ambiguous};
 
 /// Sending a smaller replica twice costs less than a HEAD before each.
 const LOOK_FIRST_FROM: u64 = 1 << 20;
@@ -27,7 +26,7 @@ pub(super) type Receipts = HashMap<Uuid, Receipt>;
 
 pub(super) struct Visit<'a> {
     pub(super) to: &'a OpenRoute,
-    pub(super) handler: Handler,
+    pub(super) owner: Owner,
     pub(super) bucket: Arc<BucketContext>,
     pub(super) queued: &'a QueuedKey,
     pub(super) key: &'a str,
@@ -55,7 +54,7 @@ impl Visit<'_> {
     }
 
     pub(super) async fn read_state(&self) -> Result<(Vec<Version>, Receipts)> {
-        let metadata = &self.handler.metadata;
+        let metadata = &self.to.engine.metadata;
         Ok(metadata
             .queued_key_state(self.bucket.bucket.id, self.queued)
             .await?)
@@ -188,7 +187,8 @@ impl Visit<'_> {
 
     pub(super) async fn store(&self, uid: Uuid, receipt: Option<Receipt>) -> Result<()> {
         Ok(self
-            .handler
+            .to
+            .engine
             .metadata
             .set_receipt(self.queued, uid, receipt)
             .await?)

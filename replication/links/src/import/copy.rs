@@ -1,35 +1,34 @@
 //! Copies one version from the source, by the gateway's ordinary operations.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_gateway::ops::transfer::{self, Owner, digested};
+use holdfast_gateway::s3::error::{ErrorCode, S3Error};
+use holdfast_gateway::s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
+use holdfast_gateway::s3::op::{
+    AbortMultipartUploadInput, BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim,
+    CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, DeleteObjectInput,
+    GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
+    WriteCondition, WriteEncryption,
+};
 use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
 use holdfast_metadata::model::{BucketId, Upload, Version};
 use holdfast_metadata::{MetadataError, UploadEntry};
 use http::Method;
 
 use super::source::{PAGE_LEN, Source};
-use crate::ops::copy_bytes::digested;
-use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
-use crate::ops::{Gateway, Handler, convert};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
-use crate::s3::op::{
-    AbortMultipartUploadInput, BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim,
-    CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, DeleteObjectInput,
-    GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
-    WriteCondition, WriteEncryption,
-};
+use crate::Engine;
+use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
 struct VersionCopy<'a> {
-    handler: Handler,
+    owner: Owner,
     source: &'a Source,
     version: &'a Version,
     key: ObjectKey,
 }
 
-impl Gateway {
+impl Engine {
     /// Frees the parts of copies that were killed. A copy that a gateway is making starts again.
     pub(super) async fn abort_import_uploads(&self, bucket: BucketId) -> Result<()> {
         let mut last: Option<Upload> = None;
@@ -68,10 +67,10 @@ impl Gateway {
         mut place: ImportPlace,
     ) -> Result<()> {
         VersionId::parse(&version.version_id.0)?;
-        let key = ObjectKey::parse(&convert::text(version.key.clone())?)?;
-        let (mut handler, context) = self.as_owner(&source.name, source.bucket).await?;
+        let key = ObjectKey::parse(&transfer::text(version.key.clone())?)?;
+        let (owner, context) = self.gateway.as_owner(&source.name, source.bucket).await?;
         if !version.is_delete_marker {
-            handler.check_region(&context.bucket)?;
+            owner.check_region(&context.bucket)?;
         }
         let mut parts = source.parts(version).await?;
         if parts.is_empty() && version.size > MAX_SINGLE_BODY_LEN {
@@ -87,14 +86,14 @@ impl Gateway {
             false => Some(source.open(method, version).await?),
         };
         place.lock = object.as_ref().map(|it| it.0.lock).unwrap_or_default();
-        handler.foreign = Some(Arc::new(Foreign {
+        let owner = owner.with_foreign(Foreign {
             version_id: version.version_id.clone(),
             last_modified_ms: version.last_modified_ms,
             etag: version.etag.clone(),
             arrival: Arrival::Import(place),
-        }));
+        });
         let copy = VersionCopy {
-            handler,
+            owner,
             source,
             version,
             key,
@@ -118,7 +117,7 @@ impl VersionCopy<'_> {
             condition: WriteCondition::Always,
             bypass: GovernanceBypass::NotAsked,
         };
-        Ok(self.handler.delete_object(input).await.map(drop)?)
+        Ok(self.owner.delete_object(input).await.map(drop)?)
     }
 
     async fn whole(self, description: Description, bytes: ByteStream) -> Result<()> {
@@ -143,7 +142,7 @@ impl VersionCopy<'_> {
             lock: ObjectLock::default(),
             acl: None,
         };
-        Ok(self.handler.put_object(input, body).await.map(drop)?)
+        Ok(self.owner.put_object(input, body).await.map(drop)?)
     }
 
     async fn in_parts(self, description: Description, parts: Vec<Range<u64>>) -> Result<()> {
@@ -158,13 +157,13 @@ impl VersionCopy<'_> {
             checksum: None,
             lock: ObjectLock::default(),
         };
-        let upload_id = self.handler.create_multipart_upload(input).await?.upload_id;
+        let upload_id = self.owner.create_multipart_upload(input).await?.upload_id;
         let abort = AbortMultipartUploadInput {
             bucket: bucket.clone(),
             key: key.clone(),
             upload_id: upload_id.clone(),
         };
-        let mut unfinished = Unfinished(Some((self.handler.clone(), abort)));
+        let mut unfinished = Unfinished(Some((self.owner.clone(), abort)));
         // After `Changed` the whole copy starts again.
         let is_retried = |error: &TransferError| {
             error.is_transient() && !matches!(error, TransferError::Changed)
@@ -184,7 +183,7 @@ impl VersionCopy<'_> {
             object_len: Some(self.version.size),
             customer_key: None,
         };
-        self.handler.complete_multipart_upload(input).await?;
+        self.owner.complete_multipart_upload(input).await?;
         unfinished.0 = None;
         Ok(())
     }
@@ -210,7 +209,7 @@ impl VersionCopy<'_> {
             len,
             no_claims(),
         );
-        let part = self.handler.upload_part(input, body).await?;
+        let part = self.owner.upload_part(input, body).await?;
         Ok(CompletedPart {
             part_number,
             etag: part.etag,
@@ -220,15 +219,12 @@ impl VersionCopy<'_> {
 }
 
 /// Aborts an upload whose copy fails or is cancelled.
-struct Unfinished(Option<(Handler, AbortMultipartUploadInput)>);
+struct Unfinished(Option<(Owner, AbortMultipartUploadInput)>);
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        if let Some((handler, input)) = self.0.take() {
-            handler
-                .tasks
-                .clone()
-                .spawn(async move { handler.abort_multipart_upload(input).await });
+        if let Some((owner, input)) = self.0.take() {
+            owner.abandon_upload(input);
         }
     }
 }

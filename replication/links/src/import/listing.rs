@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_gateway::ops::transfer::{self, unavailable};
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::model::{ListEntry, ListPage, ListQuery, Version};
 use holdfast_s3_client::{ListRequest, Marker, Page};
 
 use super::read_through::unless_ended;
 use super::source::{PAGE_LEN, Source};
-use crate::ops::error::unavailable;
-use crate::ops::remote::Result;
-use crate::ops::{Gateway, convert};
+use crate::Engine;
+use crate::remote::Result;
 
 const MAX_UNSORTED_PAGES: usize = 10;
 
@@ -23,21 +23,21 @@ const MAX_UNSORTED_PAGES: usize = 10;
 type Entries = BTreeMap<Vec<u8>, Vec<ListEntry>>;
 
 struct Merge<'a> {
-    gateway: &'a Gateway,
+    engine: &'a Engine,
     source: Source,
     has_versions: bool,
 }
 
-impl Gateway {
+impl Engine {
     /// A page of objects, or of versions.
-    pub(in crate::ops) async fn list_with_source(
+    pub(crate) async fn list_with_source(
         &self,
         query: &ListQuery,
         has_versions: bool,
     ) -> Result<ListPage> {
         let merged = async {
             Merge {
-                gateway: self,
+                engine: self,
                 source: self.source(query.bucket).await?,
                 has_versions,
             }
@@ -64,12 +64,12 @@ impl Merge<'_> {
     }
 
     async fn read_page(&self, mut query: ListQuery) -> Result<ListPage> {
-        let prefix = convert::text(query.prefix.clone())?;
-        let delimiter = query.delimiter.clone().map(convert::text).transpose()?;
+        let prefix = transfer::text(query.prefix.clone())?;
+        let delimiter = query.delimiter.clone().map(transfer::text).transpose()?;
         let after =
             String::from_utf8_lossy(query.after.as_deref().unwrap_or_default()).into_owned();
         if after > prefix && !after.starts_with(&prefix) {
-            return self.gateway.list_own(&query, self.has_versions).await;
+            return self.engine.list_own(&query, self.has_versions).await;
         }
         let mut list = ListRequest {
             versions: self.has_versions && self.source.is_versioned,
@@ -156,7 +156,7 @@ impl Merge<'_> {
         let keys: Vec<&str> = page.keys.keys().map(String::as_str).collect();
         let prefixes: Vec<&str> = page.prefixes.iter().map(String::as_str).collect();
         let touched = self
-            .gateway
+            .engine
             .metadata
             .import_touched(query.bucket, &keys, &prefixes)
             .await?;
@@ -177,7 +177,7 @@ impl Merge<'_> {
                 .collect()
         };
 
-        let own = self.gateway.list_own(query, self.has_versions).await?;
+        let own = self.engine.list_own(query, self.has_versions).await?;
         let own_end = own.entries.last().filter(|_| own.truncated).map(|it| End {
             name: name_of(it).to_vec(),
             is_of_source: false,
@@ -229,7 +229,7 @@ impl Merge<'_> {
         }
         let keys: Vec<_> = listed.iter().map(|it| it.0).collect();
         let mut states = self
-            .gateway
+            .engine
             .metadata
             .import_states(self.source.bucket, &keys)
             .await?;
@@ -250,7 +250,7 @@ impl Merge<'_> {
     async fn older_versions(&self, key: &str, id: &str) -> Result<Vec<ListEntry>> {
         let listed = self.source.versions_of(key).await?;
         let mut versions = both_sides(
-            self.gateway.key_state(self.source.bucket, key).await?,
+            self.engine.key_state(self.source.bucket, key).await?,
             listed,
         );
         let first = versions

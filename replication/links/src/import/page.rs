@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_gateway::ops::transfer;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{KeyState, PassCursor};
 use holdfast_metadata::model::Version;
 use holdfast_s3_client::Marker;
 
 use super::source::{PAGE_LEN, Source};
-use crate::ops::convert;
-use crate::ops::remote::{Result, TransferError, retrying};
+use crate::remote::{Result, TransferError, retrying};
 
 /// Sorts after every key: no UTF-8 text has this byte.
 pub(super) const AFTER_ALL_KEYS: &[u8] = &[0xFF];
@@ -68,7 +68,7 @@ impl Page {
             .await?;
         page.is_listed_again = imported.len() == limit;
         for key in imported {
-            page.keys.entry(convert::text(key)?).or_default();
+            page.keys.entry(transfer::text(key)?).or_default();
         }
         if page.is_listed_again {
             let last_deleted = page.keys.iter().rfind(|(_, (listed, _))| listed.is_empty());

@@ -5,21 +5,18 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use holdfast_gateway::ops::transfer::{self, context_json, replica_header, shown_lock};
+use holdfast_gateway::s3::header;
+use holdfast_gateway::s3::op::ObjectLock;
+use holdfast_gateway::s3::xml::{self, XmlWriter};
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Encryption, LockState, RetentionMode, Version, VersionLock};
 use holdfast_s3_client::{Error, Request, Response, encode, xml::texts};
 use http::Method;
 use md5::{Digest, Md5};
 
-use super::receive::replica_header;
 use super::visit::Visit;
-use crate::ops::convert;
-use crate::ops::kms::context_json;
-use crate::ops::object_lock::shown_lock;
-use crate::ops::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
-use crate::s3::header;
-use crate::s3::op::ObjectLock;
-use crate::s3::xml::{self, XmlWriter};
+use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
 /// A larger object is sent in parts even if it was written whole, so that a broken connection repeats only one.
 const MAX_WHOLE_LEN: u64 = 256 << 20;
@@ -70,7 +67,8 @@ impl Visit<'_> {
         let parts = match version.parts {
             Some(count) => {
                 let parts = self
-                    .handler
+                    .to
+                    .engine
                     .metadata
                     .object_parts(version.uid, 0, count as usize)
                     .await?;
@@ -166,9 +164,9 @@ impl Visit<'_> {
         version: &Version,
         range: Range<u64>,
     ) -> Result<Receipt> {
-        let read = || {
-            self.handler
-                .read_for_transfer(&self.to.name, version, range.clone())
+        let read = || async {
+            let opened = self.owner.read(&self.to.name, version, range.clone());
+            opened.await?.ok_or(TransferError::Changed)
         };
         let md5 = match known_md5(version).filter(|_| range == (0..version.size)) {
             Some(md5) => md5,
@@ -195,7 +193,8 @@ impl Visit<'_> {
     /// Without a retention that has expired, which a destination would refuse.
     fn lock_of(&self, version: &Version) -> ObjectLock {
         let mut lock = shown_lock(&version.lock);
-        lock.retention.take_if(|it| it.until <= self.handler.now());
+        lock.retention
+            .take_if(|it| it.until <= self.to.engine.now());
         lock
     }
 
@@ -257,7 +256,7 @@ impl Visit<'_> {
     /// Unlike versions, tags and legal holds carry no time by which the destination could keep the newer ones.
     async fn check_update_after_restore(&self, version: &Version, receipt: &Receipt) -> Result<()> {
         let is_same_store = self.to.route.plan.destination.link.is_none();
-        if is_same_store || self.handler.metadata.reconcile_pending().await?.is_none() {
+        if is_same_store || self.to.engine.metadata.reconcile_pending().await?.is_none() {
             return Ok(());
         }
         let there = self.adopt(version, receipt.id.as_deref()).await?;
@@ -306,7 +305,7 @@ impl Visit<'_> {
         if sends_tags {
             send_document(
                 put("tagging"),
-                xml::tags::tagging_document(&convert::tags(&version.attributes)?),
+                xml::tags::tagging_document(&transfer::tags(&version.attributes)?),
             )
             .await?;
         }

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 
 use futures::{FutureExt, TryStreamExt};
+use holdfast_gateway::s3::checksum::ChecksumHasher;
+use holdfast_gateway::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::KeyState;
 use holdfast_metadata::links::MirroredKey;
@@ -10,10 +12,8 @@ use holdfast_metadata::model::{RetentionMode, Version, VersionLock};
 use http::Method;
 
 use super::source::Source;
-use crate::ops::Gateway;
-use crate::ops::remote::{Description, Result, TransferError, retrying};
-use crate::s3::checksum::ChecksumHasher;
-use crate::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
+use crate::Engine;
+use crate::remote::{Description, Result, TransferError, retrying};
 
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
@@ -51,7 +51,7 @@ pub(super) struct Outcome {
 }
 
 pub(super) struct KeySync<'a> {
-    pub(super) gateway: &'a Gateway,
+    pub(super) engine: &'a Engine,
     pub(super) source: &'a Source,
     pub(super) key: &'a str,
     pub(super) mode: Mode,
@@ -72,7 +72,7 @@ impl KeySync<'_> {
             if let (0, Some((versions, state))) = (attempt, listed) {
                 return self.attempt(versions, state).await;
             }
-            let state = self.gateway.key_state(self.source.bucket, self.key).await?;
+            let state = self.engine.key_state(self.source.bucket, self.key).await?;
             let outcome = self
                 .attempt(&self.source.versions_of(self.key).await?, &state)
                 .await?;
@@ -80,7 +80,7 @@ impl KeySync<'_> {
             if outcome.problem.is_some()
                 && !state.is_detached()
                 && self
-                    .gateway
+                    .engine
                     .key_state(self.source.bucket, self.key)
                     .await?
                     .is_detached()
@@ -144,7 +144,7 @@ impl KeySync<'_> {
                     replaces: own.map(|it| it.uid),
                     ..ImportPlace::default()
                 };
-                self.gateway
+                self.engine
                     .copy_version(self.source, version, place)
                     .boxed()
                     .await?;
@@ -164,7 +164,7 @@ impl KeySync<'_> {
                     .await?
                     .is_some() => {}
                 true if !self.is_undeletable(deleted).await? => {
-                    self.gateway.metadata.retract_imported(deleted).await?;
+                    self.engine.metadata.retract_imported(deleted).await?;
                     outcome.removed += 1;
                 }
                 _ => outcome.deleted_at_source += 1,
@@ -175,7 +175,7 @@ impl KeySync<'_> {
 
     /// A source that lacks a version under COMPLIANCE retention has lost it, and not deleted it.
     async fn is_undeletable(&self, own: &Version) -> Result<bool> {
-        let metadata = &self.gateway.metadata;
+        let metadata = &self.engine.metadata;
         let is_retained = matches!(own.lock, VersionLock::Known(lock) if lock.retention.is_some_and(|it| it.until_ms > metadata.now_ms()));
         Ok(is_retained && metadata.has_deferred_lock(own).await?)
     }
@@ -183,7 +183,7 @@ impl KeySync<'_> {
     /// Reports an object at the source that the mirror did not put there.
     async fn compare_mirrored(&self) -> Result<Outcome> {
         let read = || {
-            self.gateway
+            self.engine
                 .metadata
                 .mirrored_key(self.source.bucket, self.key.as_bytes())
         };
@@ -241,7 +241,7 @@ impl KeySync<'_> {
             .retention
             .as_mut()
             .filter(|it| it.mode == RetentionMode::Compliance)
-            && self.gateway.metadata.has_deferred_lock(own).await?
+            && self.engine.metadata.has_deferred_lock(own).await?
         {
             retention.mode = RetentionMode::Governance;
         }
@@ -255,13 +255,17 @@ impl KeySync<'_> {
         at_source: &Version,
         own: &Version,
     ) -> Result<Option<&'static str>> {
-        let (handler, context) = self.gateway.as_owner(&self.source.name, own.bucket).await?;
-        handler.check_region(&context.bucket)?;
+        let (owner, context) = self
+            .engine
+            .gateway
+            .as_owner(&self.source.name, own.bucket)
+            .await?;
+        owner.check_region(&context.bucket)?;
         let (description, theirs) = self.source.open(Method::GET, at_source).await?;
         if !self.is_described_by(own, description).await? {
             // A client may have changed them here, and the mirror there.
             if self
-                .gateway
+                .engine
                 .key_state(own.bucket, self.key)
                 .await?
                 .is_overridden(&own.version_id.0)
@@ -272,9 +276,10 @@ impl KeySync<'_> {
         }
         let ours = async {
             checksum(
-                handler
-                    .read_for_transfer(&self.source.name, own, 0..own.size)
-                    .await?,
+                owner
+                    .read(&self.source.name, own, 0..own.size)
+                    .await?
+                    .ok_or(TransferError::Changed)?,
             )
             .await
         };

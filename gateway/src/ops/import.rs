@@ -1,0 +1,178 @@
+//! The gateway's side of an import: which requests need the source, and the trait through which they reach it.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_metadata::model::{
+    Bucket, BucketId, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
+};
+
+use super::error::{Target, unavailable};
+use super::overlay::KeyWrite;
+use super::{Gateway, Handler, convert};
+use crate::s3::error::S3Error;
+use crate::s3::name::{BucketName, ObjectKey, VersionId};
+use crate::s3::op::{ByteStream, OperationKind, WriteCondition};
+
+/// Keys of one DeleteObjects that are imported at once.
+const KEYS_AT_ONCE: usize = 8;
+
+/// Whether a version was found at the source of an import, and has no rows here.
+pub(super) const fn is_at_source(version: &Version) -> bool {
+    version.uid.is_nil()
+}
+
+/// What has to be here before a client's write to a key.
+#[derive(Clone, Copy)]
+pub enum CopyUp<'a> {
+    /// Its current version.
+    Current,
+    /// All its versions.
+    All,
+    /// Its current version, if that is an imported one which the source has replaced.
+    Replaced,
+    /// The same, and the source's latest tags and lock of this imported version.
+    Description(&'a Version),
+}
+
+/// The sources of imports. `gateway` is that of the client's request.
+#[async_trait]
+pub trait ImportSource: Send + Sync {
+    /// The source's version. `None` if the rows here decide, which the caller must read after this call.
+    async fn find(
+        &self,
+        gateway: &Gateway,
+        bucket: &Bucket,
+        key: &ObjectKey,
+        id: Option<&VersionId>,
+    ) -> Result<Option<Found>, S3Error>;
+
+    /// A page of the objects, or of the versions, of both sides.
+    async fn list(
+        &self,
+        gateway: &Gateway,
+        query: &ListQuery,
+        has_versions: bool,
+    ) -> Result<ListPage, S3Error>;
+
+    /// The bytes of a version at the source; `None` if it has to be looked up again.
+    async fn read(
+        &self,
+        gateway: &Gateway,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<ByteStream>, S3Error>;
+
+    /// Up to `limit` parts of a version at the source, after a part number.
+    async fn parts(
+        &self,
+        gateway: &Gateway,
+        version: &Version,
+        after: u32,
+        limit: usize,
+    ) -> Result<Vec<ObjectPart>, S3Error>;
+
+    /// Imports versions of a key now.
+    async fn copy_up(
+        &self,
+        gateway: &Gateway,
+        bucket: BucketId,
+        key: &str,
+        what: CopyUp<'_>,
+    ) -> Result<(), S3Error>;
+
+    /// Whether the source has overwritten an imported version that no client has changed here.
+    async fn is_outdated(&self, gateway: &Gateway, version: &Version) -> Result<bool, S3Error>;
+}
+
+impl Gateway {
+    pub(super) fn source(&self) -> Result<&dyn ImportSource, S3Error> {
+        match &self.import_source {
+            Some(source) => Ok(source.as_ref()),
+            None => Err(unavailable(
+                "The bucket is being imported, and this process can't reach its source.",
+            )),
+        }
+    }
+
+    pub(super) async fn read_at_source(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<ByteStream>, S3Error> {
+        let sent = self.metrics.bytes_out.clone();
+        let body = self.source()?.read(self, version, range).await?;
+        Ok(body.map(|it| {
+            it.inspect_ok(move |piece| sent.inc_by(piece.len() as u64))
+                .boxed()
+        }))
+    }
+}
+
+impl Handler {
+    /// Imports the versions that the commands of these writes have to see.
+    pub(super) async fn import_before(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        writes: &[KeyWrite<'_>],
+    ) -> Result<(), S3Error> {
+        // The versions of one key are imported once, however many of them are deleted.
+        let mut seen = std::collections::HashSet::new();
+        let mut writes = writes.to_vec();
+        writes.retain(|it| {
+            !matches!(it, KeyWrite::Replace(_, Some(_), _)) || seen.insert(it.key().as_str())
+        });
+        let each = stream::iter(0..writes.len())
+            .map(|index| self.import_before_one(name, bucket, writes[index]));
+        each.buffer_unordered(KEYS_AT_ONCE)
+            .boxed()
+            .try_collect()
+            .await
+    }
+
+    async fn import_before_one(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        write: KeyWrite<'_>,
+    ) -> Result<(), S3Error> {
+        let (key, target) = (write.key(), Target::object(name, write.key(), None));
+        let source = self.source()?;
+        let copy_up = |what| source.copy_up(self, bucket.id, key.as_str(), what);
+        match write {
+            KeyWrite::Replace(_, Some(_), _) if bucket.versioning != Versioning::Unversioned => {
+                copy_up(CopyUp::All).await?;
+            }
+            KeyWrite::Replace(_, _, WriteCondition::Always) if self.group.is_none() => {}
+            KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
+                let found = source.find(self, bucket, key, None).await?;
+                let Some(found) = found.filter(|it| !it.version.is_delete_marker) else {
+                    return copy_up(CopyUp::Replaced).await;
+                };
+                // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
+                if let KeyWrite::Replace(_, _, condition) = write
+                    && self.request.facts.operation() != OperationKind::DeleteObjects
+                {
+                    let checked =
+                        convert::stored_condition(condition).check_early(Some(&found.version));
+                    checked.map_err(|error| target.error(error))?;
+                }
+                copy_up(CopyUp::Current).await?;
+            }
+            KeyWrite::Update(_, id) => {
+                let found = self.find(name, key, id).await?.version;
+                if is_at_source(&found) {
+                    let what = id.map_or(CopyUp::Current, |_| CopyUp::All);
+                    copy_up(what).await?;
+                } else if found.is_imported() {
+                    source
+                        .copy_up(self, bucket.id, key.as_str(), CopyUp::Description(&found))
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,226 @@
+//! What imports and links need of the gateway: requests in the name of a bucket's owner, and conversions between
+//! stored values and S3's.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use futures::TryStreamExt;
+use holdfast_identity::{AccountId, Identity, Principal};
+use holdfast_metadata::Metadata;
+use holdfast_metadata::foreign::Foreign;
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::model::{Bucket, BucketId, ChangeCause, Version};
+use http::Response;
+use http::header::CONTENT_LENGTH;
+use http::request::Parts;
+
+pub use super::convert::{stored_attributes, stored_class, tags, text};
+pub use super::copy_bytes::digested;
+pub use super::error::{metadata_failure, unavailable};
+pub use super::import::{CopyUp, ImportSource};
+pub use super::kms::context_json;
+pub use super::object_lock::{shown_lock, stored_lock};
+pub use super::receive::{replica_header, replica_id};
+use super::{Gateway, Handler};
+use crate::access::{self, Facts};
+use crate::request::Request;
+use crate::s3::address::Addressing;
+use crate::s3::dispatch::{Asked, dispatch};
+use crate::s3::error::{ErrorCode, S3Error};
+use crate::s3::head::Headers;
+use crate::s3::name::BucketName;
+use crate::s3::op::{self, ByteStream, ObjectBody, Operation};
+use crate::s3::parse::{self, BodyUse};
+use crate::s3::response::ResponseBody;
+use crate::s3::route::Route;
+
+/// Makes requests to one bucket in its owner's name, without authorization. Cheap to clone.
+#[derive(Clone)]
+pub struct Owner {
+    handler: Handler,
+}
+
+impl Gateway {
+    /// Its handle of the metadata.
+    #[must_use]
+    pub const fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    /// A bucket with its current settings, or `NoSuchBucket`.
+    #[boxed]
+    pub async fn existing_bucket(&self, name: &BucketName) -> Result<Arc<BucketContext>, S3Error> {
+        let found = self.load_context(None, Some(name)).await?.bucket;
+        found.ok_or_else(|| S3Error::no_such_bucket(name))
+    }
+
+    fn owners_request(&self, bucket: Arc<BucketContext>) -> Request {
+        const NAME: &str = "holdfast-link";
+        Request {
+            principal: Principal::Signed(Arc::new(Identity::root(
+                bucket.access.owner.clone(),
+                NAME,
+            ))),
+            bucket: Some(bucket),
+            ..Request::internal(NAME, NAME, self.now())
+        }
+    }
+
+    /// The bucket's owner, and its current settings. `NoSuchBucket` also if the name is now another bucket's.
+    #[boxed]
+    pub async fn as_owner(
+        &self,
+        name: &BucketName,
+        id: BucketId,
+    ) -> Result<(Owner, Arc<BucketContext>), S3Error> {
+        let bucket = self.existing_bucket(name).await?;
+        if bucket.bucket.id != id {
+            return Err(S3Error::no_such_bucket(name));
+        }
+        let request = Arc::new(self.owners_request(Arc::clone(&bucket)));
+        let handler = Handler::for_write(self, &request, ChangeCause::Request);
+        Ok((Owner { handler }, bucket))
+    }
+
+    /// Runs a path-style request without a signature, on a bucket of `account`.
+    #[boxed]
+    pub async fn run_for_account(
+        &self,
+        account: &AccountId,
+        head: &Parts,
+        bytes: ByteStream,
+    ) -> Result<Response<ResponseBody>, S3Error> {
+        let route = Route::of(head, &Addressing::new(Vec::<String>::new()))?;
+        let headers = Headers::of(head, &route.query)?;
+        let name = route
+            .target
+            .bucket()
+            .ok_or(S3Error::new(ErrorCode::AccessDenied))?;
+        let bucket = self.existing_bucket(name).await?;
+        if bucket.bucket.owner != *account {
+            return Err(S3Error::message(
+                ErrorCode::AccessDenied,
+                "The bucket belongs to another account.",
+            ));
+        }
+        let (document, body) = if parse::body_use(route.kind) == BodyUse::Object {
+            let len = headers
+                .get(&CONTENT_LENGTH)?
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(0);
+            (
+                Vec::new(),
+                Some(digested(bytes, len, parse::body_claims(&headers)?)),
+            )
+        } else {
+            (bytes.try_collect::<Vec<_>>().await?.concat(), None)
+        };
+        let operation = parse::operation(&route, &headers, &document)?;
+        let mut request = self.owners_request(bucket);
+        request.facts = Facts::of(route.kind, head, headers, route.query);
+        // The bucket's policy and default encryption apply as they do to its owner.
+        request.is_internal = false;
+        access::authorize(&request, &route.target)?;
+        dispatch(
+            Asked {
+                service: self,
+                context: &Arc::new(request),
+                body,
+                location: "",
+            },
+            operation,
+        )
+        .await
+    }
+}
+
+impl Owner {
+    /// Gives the version that it writes the identity of one in another store.
+    #[must_use]
+    pub fn with_foreign(mut self, foreign: Foreign) -> Self {
+        self.handler.foreign = Some(Arc::new(foreign));
+        self
+    }
+
+    /// Refuses bytes of a bucket that may not be in this region.
+    pub fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
+        self.handler.check_region(bucket)
+    }
+
+    /// `None` if the version is gone.
+    #[boxed]
+    pub async fn read(
+        &self,
+        bucket: &BucketName,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<ByteStream>, S3Error> {
+        self.handler.read_for_transfer(bucket, version, range).await
+    }
+
+    /// Runs an operation that has no object as its body, as a client's would run.
+    #[boxed]
+    pub async fn run(&self, operation: Operation) -> Result<Response<ResponseBody>, S3Error> {
+        let asked = Asked {
+            service: &*self.handler,
+            context: &self.handler.request,
+            body: None,
+            location: "",
+        };
+        dispatch(asked, operation).await
+    }
+
+    /// PutObject.
+    #[boxed]
+    pub async fn put_object(
+        &self,
+        input: op::PutObjectInput,
+        body: ObjectBody,
+    ) -> Result<op::PutObjectOutput, S3Error> {
+        self.handler.put_object(input, body).await
+    }
+
+    /// DeleteObject.
+    #[boxed]
+    pub async fn delete_object(
+        &self,
+        input: op::DeleteObjectInput,
+    ) -> Result<op::DeleteObjectOutput, S3Error> {
+        self.handler.delete_object(input).await
+    }
+
+    /// CreateMultipartUpload.
+    #[boxed]
+    pub async fn create_multipart_upload(
+        &self,
+        input: op::CreateMultipartUploadInput,
+    ) -> Result<op::CreateMultipartUploadOutput, S3Error> {
+        self.handler.create_multipart_upload(input).await
+    }
+
+    /// UploadPart.
+    #[boxed]
+    pub async fn upload_part(
+        &self,
+        input: op::UploadPartInput,
+        body: ObjectBody,
+    ) -> Result<op::UploadPartOutput, S3Error> {
+        self.handler.upload_part(input, body).await
+    }
+
+    /// CompleteMultipartUpload.
+    #[boxed]
+    pub async fn complete_multipart_upload(
+        &self,
+        input: op::CompleteMultipartUploadInput,
+    ) -> Result<op::CompleteMultipartUploadOutput, S3Error> {
+        self.handler.complete_multipart_upload(input).await
+    }
+
+    /// Aborts an upload in the background.
+    pub fn abandon_upload(self, input: op::AbortMultipartUploadInput) {
+        let tasks = self.handler.tasks.clone();
+        tasks.spawn(async move { self.handler.abort_multipart_upload(input).await });
+    }
+}

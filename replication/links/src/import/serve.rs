@@ -1,0 +1,86 @@
+//! Answers the gateway's questions about the source of an import.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+use holdfast_gateway::ops::Gateway;
+use holdfast_gateway::ops::transfer::{CopyUp, ImportSource};
+use holdfast_gateway::s3::error::S3Error;
+use holdfast_gateway::s3::name::{ObjectKey, VersionId};
+use holdfast_gateway::s3::op::ByteStream;
+use holdfast_metadata::model::{Bucket, BucketId, Found, ListPage, ListQuery, ObjectPart, Version};
+
+use super::read_through::unless_ended;
+use super::sync_key::Mode;
+use crate::remote::Remotes;
+
+#[async_trait]
+impl ImportSource for Remotes {
+    async fn find(
+        &self,
+        gateway: &Gateway,
+        bucket: &Bucket,
+        key: &ObjectKey,
+        id: Option<&VersionId>,
+    ) -> Result<Option<Found>, S3Error> {
+        Ok(self.engine(gateway).find_at_source(bucket, key, id).await?)
+    }
+
+    async fn list(
+        &self,
+        gateway: &Gateway,
+        query: &ListQuery,
+        has_versions: bool,
+    ) -> Result<ListPage, S3Error> {
+        Ok(self
+            .engine(gateway)
+            .list_with_source(query, has_versions)
+            .await?)
+    }
+
+    async fn read(
+        &self,
+        gateway: &Gateway,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<Option<ByteStream>, S3Error> {
+        Ok(self.engine(gateway).read_at_source(version, range).await?)
+    }
+
+    async fn parts(
+        &self,
+        gateway: &Gateway,
+        version: &Version,
+        after: u32,
+        limit: usize,
+    ) -> Result<Vec<ObjectPart>, S3Error> {
+        Ok(self
+            .engine(gateway)
+            .parts_at_source(version, after, limit)
+            .await?)
+    }
+
+    async fn copy_up(
+        &self,
+        gateway: &Gateway,
+        bucket: BucketId,
+        key: &str,
+        what: CopyUp<'_>,
+    ) -> Result<(), S3Error> {
+        let engine = self.engine(gateway);
+        match what {
+            CopyUp::Current => engine.fetch_key(bucket, key, Mode::FETCH_CURRENT).await?,
+            CopyUp::All => engine.fetch_key(bucket, key, Mode::FETCH_ALL).await?,
+            CopyUp::Replaced => engine.refresh_key(bucket, key).await?,
+            CopyUp::Description(own) => {
+                engine.refresh_key(bucket, key).await?;
+                engine.refresh_description(own, key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_outdated(&self, gateway: &Gateway, version: &Version) -> Result<bool, S3Error> {
+        Ok(unless_ended(self.engine(gateway).is_outdated(version).await)? == Some(true))
+    }
+}

@@ -1,0 +1,67 @@
+//! Imports from other stores, and replication to other buckets.
+//!
+//! [`Engine::run_import`] and [`Engine::run_route`] each do one piece of work and return; the [`workers`] decide when.
+//! Objects here are read and written through the gateway, in the name of their bucket's owner.
+
+mod import;
+mod jobs;
+mod link;
+mod remote;
+pub mod workers;
+
+use std::sync::Arc;
+
+use holdfast_gateway::ops::Gateway;
+use holdfast_gateway::s3::time::Timestamp;
+use holdfast_metadata::Metadata;
+use holdfast_s3_client::{Client, Transport};
+
+pub use self::import::{ImportOptions, ImportPreview};
+use self::remote::Remotes;
+pub use self::remote::{Remote, TransferError};
+
+/// The imports and links of one process. Cheap to clone.
+#[derive(Clone)]
+pub struct Engine {
+    gateway: Gateway,
+    metadata: Metadata,
+    remotes: Remotes,
+}
+
+impl Engine {
+    /// Reaches other stores at the addresses of their links.
+    #[must_use]
+    pub fn new(gateway: Gateway) -> Self {
+        Self::attach(gateway, &Remotes::new(None))
+    }
+
+    /// Gives the requests of all links to `transport`, so that the other store can be in this process.
+    #[must_use]
+    pub fn with_transport(gateway: Gateway, transport: impl Transport + 'static) -> Self {
+        Self::attach(gateway, &Remotes::new(Some(Client::new(transport))))
+    }
+
+    fn attach(gateway: Gateway, remotes: &Remotes) -> Self {
+        remotes.engine(&gateway.with_import_source(Arc::new(remotes.clone())))
+    }
+
+    /// The gateway that it was made with, which now also serves buckets that are being imported.
+    #[must_use]
+    pub const fn gateway(&self) -> &Gateway {
+        &self.gateway
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_ms(self.metadata.now_ms())
+    }
+}
+
+impl Remotes {
+    fn engine(&self, gateway: &Gateway) -> Engine {
+        Engine {
+            gateway: gateway.clone(),
+            metadata: gateway.metadata().clone(),
+            remotes: self.clone(),
+        }
+    }
+}
