@@ -4,6 +4,7 @@
 //! rules for each topic. A failure is reported once, at its widest extent: an offline region includes its zones,
 //! nodes, drives, processes and database servers. The status, its exit code and `holdfast_finding` all use this list.
 
+mod access_policies;
 mod cut_off;
 mod database;
 mod facts;
@@ -11,6 +12,7 @@ mod history;
 mod links;
 mod maintenance;
 mod old_copies;
+mod passed_denies;
 mod processes;
 mod recovery;
 mod redundancy;
@@ -115,8 +117,11 @@ pub enum Code {
     ClockUntrusted,
     MasterKeyMissing,
     Secrets,
+    AccessPolicyIneffective,
     AuditLogFailing,
     KeyServiceFailing,
+    IdentityProviderFailing,
+    DenyBypassed,
     LinkFailing,
     ImportFailing,
     WorkerFailing,
@@ -245,7 +250,14 @@ pub(crate) fn evaluate(facts: &Facts) -> Vec<Finding> {
         findings.extend(cut_off::findings(facts));
         findings.extend(recovery::findings(facts));
         findings.extend(history::findings(facts));
+        findings.extend(passed_denies::findings(facts));
         findings.extend(links::findings(facts));
+        findings.extend(
+            facts
+                .background
+                .iter()
+                .flat_map(|it| it.access_policies.clone()),
+        );
         findings.extend(maintenance::failing_workers(facts));
     }
     findings.extend(maintenance::findings(facts));

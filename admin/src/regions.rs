@@ -743,6 +743,14 @@ async fn alone(admin: &Admin, call: &Call<api::ListVersionsOnlyInRegion>) -> Rep
     let after = place(call.params.after.as_deref(), |key, sequence| {
         Some((hex::decode(key).ok()?, sequence.parse().ok()?))
     })?;
+    call.caller()?
+        .authorize_listing(
+            &admin.metadata,
+            &name,
+            &[],
+            &["s3:ListBucket", "s3:ListBucketVersions"],
+        )
+        .await?;
     let found = admin.metadata.only_in(&region, bucket.id, after).await?;
     let versions = found.versions.into_iter();
     let drives = admin.nodes.iter().flat_map(|nodes| nodes.store.drives());

@@ -1,5 +1,6 @@
 //! The access settings of a bucket and of an object.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,19 @@ pub struct BucketAccess {
     pub ownership: ObjectOwnership,
     /// The public access block.
     pub block: PublicAccessBlock,
+    /// For a fork: the buckets whose Denies on reading also hold here, nearest first.
+    pub bases: Vec<BaseBucket>,
+}
+
+/// A bucket that a fork got its objects from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BaseBucket {
+    /// The name that policies use for it.
+    pub name: String,
+    /// Its tags, which conditions can test.
+    pub tags: BTreeMap<String, String>,
+    /// Its bucket policy. Only the Denies count.
+    pub policy: Option<Arc<AccessPolicy>>,
 }
 
 impl BucketAccess {
@@ -78,6 +92,7 @@ impl BucketAccess {
             policy: None,
             ownership: ObjectOwnership::BucketOwnerEnforced,
             block: PublicAccessBlock::ALL,
+            bases: Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use crate::arn::IAM_PREFIX;
 use crate::{AccountId, Identity, UserKind};
 
 /// Looks up condition keys. It is called only for keys that a relevant statement uses.
@@ -24,10 +25,63 @@ pub enum Lookup<'a> {
     One(Cow<'a, str>),
     /// A set of values. An empty set is the same as `Absent`.
     Many(Vec<Cow<'a, str>>),
+    /// A value with several readings. A Deny applies if it does for one of them.
+    Ambiguous {
+        /// The only reading that an Allow sees.
+        exact: Option<Cow<'a, str>>,
+        /// For example, the values of tags whose names differ in letter case.
+        others: Vec<Cow<'a, str>>,
+    },
+    /// A KMS key, which a policy can spell in another way than the request.
+    KmsKey {
+        /// As the request has it.
+        id: Cow<'a, str>,
+        /// The ARN that it resolves to.
+        arn: String,
+    },
     /// The value is an attribute of the object, which has not been read yet.
     NeedsObject,
     /// The value can't be determined. A Deny that uses it applies, and an Allow does not.
     Unknown,
+}
+
+impl<'a> Lookup<'a> {
+    /// `None` if `key` is not about a tag of a bucket.
+    #[must_use]
+    pub fn bucket_tag(tags: &'a BTreeMap<String, String>, key: &str) -> Option<Self> {
+        let (kind, name) = key.split_once('/')?;
+        matches!(kind, "aws:resourcetag" | "s3:buckettag").then(|| Self::tag(tags, name))
+    }
+
+    /// The value of the tag `name`. A Deny also sees tags whose names differ in letter case.
+    pub fn tag(tags: impl IntoIterator<Item = (&'a String, &'a String)>, name: &str) -> Self {
+        let (mut exact, mut others) = (None, Vec::new());
+        let folded = name.chars().flat_map(char::to_lowercase);
+        for (own, value) in tags {
+            if own == name {
+                exact = Some(value.into());
+            } else if own.chars().flat_map(char::to_lowercase).eq(folded.clone()) {
+                others.push(value.into());
+            }
+        }
+        match others.is_empty() {
+            true => exact.map_or(Self::Absent, Self::One),
+            false => Self::Ambiguous { exact, others },
+        }
+    }
+
+    /// The same value, which can make a Deny apply and otherwise counts as absent.
+    fn only_for_denies(self) -> Self {
+        let others = match self {
+            Self::One(value) => vec![value],
+            Self::Ambiguous { exact, others } => exact.into_iter().chain(others).collect(),
+            other => return other,
+        };
+        Self::Ambiguous {
+            exact: None,
+            others,
+        }
+    }
 }
 
 impl<'a> From<Option<&'a str>> for Lookup<'a> {
@@ -49,6 +103,16 @@ pub struct NoConditions;
 impl Conditions for NoConditions {
     fn get(&self, _key: &str) -> Lookup<'_> {
         Lookup::Absent
+    }
+}
+
+/// A request of which nothing is known.
+#[derive(Debug, Clone, Copy)]
+pub struct UnknownConditions;
+
+impl Conditions for UnknownConditions {
+    fn get(&self, _key: &str) -> Lookup<'_> {
+        Lookup::Unknown
     }
 }
 
@@ -74,6 +138,14 @@ impl FromIterator<(String, String)> for ConditionValues {
 
 impl Conditions for ConditionValues {
     fn get(&self, key: &str) -> Lookup<'_> {
+        if key.contains("tag/") {
+            return Lookup::tag(
+                self.0
+                    .iter()
+                    .filter_map(|(key, all)| Some((key, all.first()?))),
+                key,
+            );
+        }
         match self.0.get(key).map(Vec::as_slice) {
             None => Lookup::Absent,
             Some([value]) => Lookup::One(value.into()),
@@ -98,6 +170,11 @@ impl Conditions for Context<'_> {
             "aws:resourceaccount" | "s3:resourceaccount" => {
                 self.resource_account.map(String::from).into()
             }
+            "aws:viaawsservice" | "aws:viaawsmcpservice" => match self.request.get(key) {
+                Lookup::Absent => Some("false").into(),
+                value => value,
+            },
+            _ if is_resource_tag(key) => self.request.get(key).only_for_denies(),
             _ => self.request.get(key),
         }
     }
@@ -120,6 +197,13 @@ pub(crate) fn principal_value<'a>(identity: Option<&'a Identity>, key: &str) -> 
         "aws:tokenissuetime" => (identity.and_then(|it| it.session.as_ref()))
             .map(|it| (it.issued_ms / 1000).to_string())
             .into(),
+        "aws:multifactorauthpresent" => identity
+            .and_then(|it| it.session.as_ref())
+            .map(|_| "false")
+            .into(),
+        "aws:federatedprovider" => (identity.and_then(Identity::claims))
+            .map(|it| format!("{IAM_PREFIX}{}:oidc-provider/{}", it.account, it.provider))
+            .into(),
         "aws:principalisawsservice" => identity.map(|_| "false").into(),
         "aws:principaltype" => {
             Lookup::One(Cow::Borrowed(match (identity, user.map(|it| &it.kind)) {
@@ -139,8 +223,20 @@ pub(crate) fn principal_value<'a>(identity: Option<&'a Identity>, key: &str) -> 
     })
 }
 
+/// Whether two principals that send the same request can have different values for the key.
+pub(crate) fn depends_on_principal(key: &str) -> bool {
+    is_principal_key(key) || crate::claims::may_be_claim(key)
+}
+
 pub(crate) fn is_principal_key(key: &str) -> bool {
     principal_value(None, key).is_some()
+}
+
+/// Tags of buckets and roles give no rights, because setting them needs none of those rights.
+pub(crate) fn is_resource_tag(key: &str) -> bool {
+    ["aws:resourcetag/", "s3:buckettag/", "iam:resourcetag/"]
+        .iter()
+        .any(|it| key.starts_with(it))
 }
 
 /// Key names ignore case. The name of a tag, after the `/`, keeps it.

@@ -54,6 +54,10 @@ pub(crate) enum Reason<'a> {
 
     Deny(Cited<'a>),
     UnevaluableDeny(Cited<'a>),
+    /// It may apply to some of the resources with a prefix.
+    PartialDeny(Cited<'a>),
+    /// It applies to the named base of a fork.
+    BaseDeny(Cited<'a>, &'a str),
     NoIdentityAllow(NearMiss<'a>),
     NoResourceAllow(NearMiss<'a>),
     NotTrusted(NearMiss<'a>),
@@ -90,7 +94,13 @@ impl Decision<'_> {
     /// Whether a Deny statement decided.
     #[must_use]
     pub const fn is_explicit_deny(&self) -> bool {
-        matches!(self.reason, Reason::Deny(_) | Reason::UnevaluableDeny(_))
+        matches!(
+            self.reason,
+            Reason::Deny(_)
+                | Reason::UnevaluableDeny(_)
+                | Reason::PartialDeny(_)
+                | Reason::BaseDeny(..)
+        )
     }
 
     /// The deciding statement or the missing right, without the action and the outcome.
@@ -168,6 +178,13 @@ impl fmt::Display for Reason<'_> {
                 );
             }
             Self::Deny(cited) => return write!(f, "{cited} denies it"),
+            Self::PartialDeny(cited) => return write!(f, "{cited} denies a part of it"),
+            Self::BaseDeny(cited, base) => {
+                return write!(
+                    f,
+                    "this bucket was forked from {base}, where {cited} denies it"
+                );
+            }
             Self::UnevaluableDeny(cited) => {
                 return write!(
                     f,

@@ -9,6 +9,7 @@
 //! 5. Only the caller's own rights in the owner's account allow deleting a snapshot.
 
 mod acl;
+mod bases;
 mod search;
 mod trust;
 
@@ -17,7 +18,7 @@ use self::search::{Search, Sourced};
 pub use self::trust::{TrustedRole, evaluate_assume_role, evaluate_web_identity};
 use crate::conditions::Context;
 use crate::decision::Reason;
-use crate::policy::Named;
+use crate::policy::{Extent, Named};
 use crate::{
     BucketAccess, Conditions, Decision, Identity, KeyLimit, ObjectAccess, Outcome, Principal, arn,
 };
@@ -44,6 +45,14 @@ pub struct Query<'a> {
 /// Decides a query. It allocates only for conditions and variables of relevant statements.
 pub fn evaluate<'a>(query: &Query<'a>) -> Decision<'a> {
     Evaluation::of(query, AclRight::for_action(query.action)).decide()
+}
+
+/// Decides an action on all resources whose ARNs begin with `query.resource`. One Allow must include them all, and
+/// no Deny may apply to any of them.
+pub fn evaluate_prefix<'a>(query: &Query<'a>) -> Decision<'a> {
+    let mut evaluation = Evaluation::of(query, AclRight::for_action(query.action));
+    evaluation.search.extent = Extent::Prefix;
+    evaluation.decide()
 }
 
 /// Decides an action on an object that the same request creates, such as `s3:PutObjectAcl` for an
@@ -100,6 +109,7 @@ impl<'a> Evaluation<'a> {
             search: Search {
                 action: query.action,
                 resource: query.resource,
+                extent: Extent::Exact,
                 context: Context {
                     identity,
                     resource_account: owner.map(|owner| owner.id),
@@ -118,6 +128,7 @@ impl<'a> Evaluation<'a> {
             search: Search {
                 action,
                 resource,
+                extent: Extent::Exact,
                 context,
                 provider: None,
             },
@@ -189,7 +200,7 @@ impl<'a> Evaluation<'a> {
         let all = (self.user_policies())
             .chain(self.key_limit())
             .chain(self.bucket_policy());
-        match self.search.deny(all) {
+        match self.with_base_denies(self.search.deny(all)) {
             None => self.within_limit(self.allow()),
             Some(deny) => both(deny, || self.within_limit(self.allow())),
         }

@@ -12,6 +12,7 @@ mod acl;
 pub mod arn;
 mod bucket;
 pub mod builtin;
+mod claims;
 mod conditions;
 mod covers;
 mod decision;
@@ -26,14 +27,18 @@ mod tests;
 
 pub use account::{Account, AccountId, FIRST_CANONICAL_ID, FIRST_NAME, User, UserKind};
 pub use acl::{Acl, CannedAcl, Grant, Grantee, Permission};
-pub use bucket::{BucketAccess, ObjectAccess, ObjectOwnership, PublicAccessBlock};
-pub use conditions::{ConditionValues, Conditions, Lookup, NoConditions};
+pub use bucket::{BaseBucket, BucketAccess, ObjectAccess, ObjectOwnership, PublicAccessBlock};
+pub use claims::TokenClaims;
+pub use conditions::{ConditionValues, Conditions, Lookup, NoConditions, UnknownConditions};
 pub use covers::{NotCovered, covers, covers_change, covers_identity, covers_removal};
 pub use decision::{Decision, Outcome};
 pub use evaluate::{
     Query, TrustedRole, evaluate, evaluate_assume_role, evaluate_identity, evaluate_new_object,
-    evaluate_web_identity,
+    evaluate_prefix, evaluate_web_identity,
 };
 pub use key_limit::{KeyLimit, KeyPolicy};
-pub use policy::{AccessPolicy, PolicyError, PolicyErrorKind, PolicyKind, action_matches};
+pub use policy::{
+    AccessPolicy, Impact, PolicyError, PolicyErrorKind, PolicyKind, PolicyWarning, StoreFacts,
+    action_matches,
+};
 pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};

@@ -1,5 +1,6 @@
 //! A parsed document of AWS's policy language.
 
+mod check;
 mod condition;
 mod exposure;
 mod json;
@@ -7,14 +8,16 @@ mod operator;
 mod parse;
 mod pattern;
 mod principals;
+mod spellings;
 mod statement;
 mod trust;
 mod truth;
 
+pub use check::{Impact, PolicyWarning, StoreFacts};
 pub(crate) use pattern::Pattern;
 pub use pattern::action_matches;
 pub(crate) use principals::Named;
-pub(crate) use statement::{Effect, PatternSet, Statement};
+pub(crate) use statement::{Effect, Extent, PatternSet, Statement};
 pub(crate) use truth::Truth;
 
 use crate::arn;
@@ -125,6 +128,24 @@ impl AccessPolicy {
     #[must_use]
     pub fn has_deny(&self) -> bool {
         self.with_effect(Effect::Deny).next().is_some()
+    }
+
+    /// The indexes of the Denies that can apply, for some caller, to the action on `resource`. A final `*` in
+    /// `resource` stands for any text.
+    #[must_use]
+    pub fn possible_denies(
+        &self,
+        action: &str,
+        resource: &str,
+        values: &dyn crate::Conditions,
+    ) -> Vec<usize> {
+        let prefix = resource.strip_suffix('*').map(|it| (it, Extent::Prefix));
+        let (resource, extent) = prefix.unwrap_or((resource, Extent::Exact));
+        let possible = self.with_effect(Effect::Deny).filter(|(_, it)| {
+            it.is_about(action, resource, extent, values) != Truth::No
+                && it.conditions_hold(values) != Truth::No
+        });
+        possible.map(|(index, _)| index).collect()
     }
 
     /// Whether it names an action that begins with `holdfast:`. Releases before 0.9.0 can't read such a bucket policy.

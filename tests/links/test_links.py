@@ -266,7 +266,8 @@ def test_a_comparison_sends_what_the_destination_has_lost(store, other, bucket):
 def test_replication_needs_rights_of_its_own_and_the_secret_is_encrypted(store, other, bucket):
     connect(store, other, bucket)
     for number, (allowed, expected) in enumerate([("other/*", "AccessDenied"), (f"{bucket}/*", None)]):
-        key = store.new_user(f"{bucket}{number}", ("s3:Put*", "*"), ("holdfast:ReplicateTo", f"arn:aws:s3:::{allowed}"))
+        key = store.new_user(f"{bucket}{number}", (["s3:Put*", "s3:GetObject", "kms:Decrypt"], "*"),
+                             ("holdfast:ReplicateTo", f"arn:aws:s3:::{allowed}"))
         s3 = store.client("s3", key)
         assert code(s3.put_bucket_replication, Bucket=bucket, ReplicationConfiguration=rules(f"{bucket}/{bucket}")) == expected
     s3.meta.events.register("before-sign", lambda request, **_: request.headers.add_header("x-amz-holdfast-replica", f"{'a' * 32} 1 o e"))

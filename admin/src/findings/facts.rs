@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_gateway::access::{PassedDenies, passed_denies};
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
+use holdfast_gateway::oidc::Issuers;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
-use holdfast_metadata::cluster::{AuditFailure, SeenProcess, SlowDatabase};
+use holdfast_metadata::cluster::{AuditFailure, ProviderFailure, SeenProcess, SlowDatabase};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::journal::JournalStatus;
 use holdfast_metadata::regions::Lags;
@@ -20,6 +22,7 @@ use holdfast_replication::verify::Inconsistencies;
 use holdfast_replication::{Risk, WorkerConfig};
 use holdfast_types::{Drive, DriveId, FragmentStore, Region};
 
+use super::access_policies::PolicySource;
 use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
 use super::repair_timer::RepairTimer;
@@ -55,6 +58,8 @@ pub(crate) struct Facts {
     pub(crate) audit_failure: Option<AuditFailure>,
     /// Likewise.
     pub(crate) kms_failure: Option<String>,
+    /// Likewise.
+    pub(crate) provider_failures: Vec<ProviderFailure>,
     /// Likewise.
     pub(crate) slow_database: Option<SlowDatabase>,
     /// Why the metadata refuses reads.
@@ -112,6 +117,8 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
+    pub(crate) access_policies: Vec<super::Finding>,
+    pub(crate) passed_denies: PassedDenies,
     /// Of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
     pub(crate) secret_warnings: Vec<String>,
@@ -125,7 +132,9 @@ pub struct Sources {
     zone_gone_seconds: u64,
     secret_warnings: Sampled<Vec<String>>,
     history: HistorySource,
+    access_policies: PolicySource,
     links: Sampled<LinkFacts>,
+    passed_denies: Sampled<PassedDenies>,
     old_copies: Sampled<HashMap<DriveId, OldCopies>>,
 }
 
@@ -139,7 +148,9 @@ impl Sources {
             zone_gone_seconds: config.zone_gone_seconds,
             secret_warnings: Sampled::default(),
             history: HistorySource::default(),
+            access_policies: PolicySource::default(),
             links: Sampled::default(),
+            passed_denies: Sampled::default(),
             old_copies: Sampled::default(),
         }
     }
@@ -156,6 +167,7 @@ pub(crate) struct Observer<'a> {
     pub(crate) policies: &'a PolicyCache,
     pub(crate) master_keys: &'a MasterKeys,
     pub(crate) audit: &'a AuditLog,
+    pub(crate) issuers: &'a Issuers,
     pub(crate) kms_failure: &'a RecentFailure,
 }
 
@@ -190,6 +202,7 @@ impl Observer<'_> {
             missing_keys: self.master_keys.missing(),
             audit_failure: self.audit.failure(),
             kms_failure: self.kms_failure.cause(),
+            provider_failures: self.issuers.failures(),
             slow_database: metadata.slow_database(),
             read_error: metadata.healthy().err(),
             write_error: metadata.writable().err(),
@@ -271,6 +284,7 @@ impl Admin {
             policies: &self.policies,
             master_keys: &self.master_keys,
             audit: &self.audit,
+            issuers: &self.issuers,
             kms_failure: &self.kms_failure,
         }
     }
@@ -290,6 +304,12 @@ impl Admin {
             let report = metadata.secrets_report().await;
             report.map(|report| secrets::warnings(&report))
         });
+        let passed_denies = sources
+            .passed_denies
+            .get(QUERY_LIMIT, passed_denies(self.metadata.clone()));
+        let access_policies = sources
+            .access_policies
+            .read(&self.metadata, &self.facts.first_region);
         let history = sources.history.read(&self.metadata);
         let links = sources
             .links
@@ -297,8 +317,15 @@ impl Admin {
         let metadata = self.metadata.clone();
         let old_copies = async move { metadata.old_copies().await };
         let old_copies = sources.old_copies.get(QUERY_LIMIT, old_copies);
-        let (secret_warnings, lags, history, links, old_copies) =
-            tokio::join!(secret_warnings, self.lags(), history, links, old_copies);
+        let (access_policies, secret_warnings, passed_denies, lags, history, links, old_copies) = tokio::join!(
+            access_policies,
+            secret_warnings,
+            passed_denies,
+            self.lags(),
+            history,
+            links,
+            old_copies
+        );
         let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
         let drives = self.drives.drives();
         Background {
@@ -313,8 +340,10 @@ impl Admin {
             slow_drives_ms: self.metrics.blobs.slow_drives(),
             damaged_writes: self.metrics.samples.borrow().failed,
             lags,
+            access_policies,
             history,
             links,
+            passed_denies,
             old_copies,
             secret_warnings,
             workers: self.upkeep.workers(),

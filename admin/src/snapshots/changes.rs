@@ -1,5 +1,7 @@
-//! The changes of a bucket: the diff between two points, and the change feed. Both reveal keys, sizes and ETags only.
+//! The changes of a bucket: the diff between two points, and the change feed. Both reveal keys, sizes and ETags, so
+//! the caller must be allowed to list the whole bucket.
 
+use holdfast_gateway::access::lost_protection;
 use holdfast_metadata::model::{Change, ChangeEvent, ChangeKind, Version};
 use holdfast_metadata::snapshots::{DiffCursor, DiffEntry, FeedCursor, Point};
 use serde::{Deserialize, Serialize};
@@ -45,6 +47,9 @@ pub struct DiffEntryView {
     pub from: Option<DiffObjectView>,
     /// Its object at `to`; `null` if it was removed.
     pub to: Option<DiffObjectView>,
+    /// What can restrict access at `to`, and would be undone by going back to `from`: `tags`, `encryption` or `ACL`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub protections: Vec<String>,
 }
 
 /// How a key differs between two points.
@@ -115,7 +120,10 @@ impl From<DiffEntry> for DiffEntryView {
             etag: version.etag,
             last_modified_ms: version.last_modified_ms,
         };
+        let both = entry.from.iter().zip(&entry.to);
+        let lost = both.flat_map(|(from, to)| lost_protection(&from.attributes, &to.attributes));
         Self {
+            protections: lost.map(str::to_owned).collect(),
             key: String::from_utf8_lossy(&entry.key).into_owned(),
             change: match (&entry.from, &entry.to) {
                 (None, _) => Difference::Added,
@@ -157,6 +165,14 @@ async fn diff(catalog: &Catalog, call: &Call<api::ListDifferences>) -> Reply<Dif
     let prefix = params.prefix.as_deref().unwrap_or_default().as_bytes();
     let bucket = find_bucket(catalog, &params.bucket).await?;
     let (metadata, points) = (&catalog.metadata, (&from, to.as_ref()));
+    call.caller()?
+        .authorize_listing(
+            metadata,
+            &bucket.name,
+            &["s3:ListBucket"],
+            &["holdfast:ReadHistory"],
+        )
+        .await?;
     let page = metadata.diff(&bucket, points, prefix, after.as_ref(), limit);
     let page = page.await?;
     Ok(DiffView {
@@ -170,6 +186,14 @@ async fn feed(catalog: &Catalog, call: &Call<api::ListChanges>) -> Reply<FeedVie
     let limit = page_limit(params.limit.as_deref(), MAX_CHANGES, MAX_CHANGES)?;
     let after = params.after.as_deref().map(FeedCursor::parse).transpose()?;
     let bucket = find_bucket(catalog, &params.bucket).await?;
+    call.caller()?
+        .authorize_listing(
+            &catalog.metadata,
+            &bucket.name,
+            &["s3:ListBucket"],
+            &["holdfast:ReadChanges"],
+        )
+        .await?;
     let page = catalog.metadata.feed(&bucket, after, limit).await?;
     Ok(FeedView {
         changes: page.changes.into_iter().map(Into::into).collect(),

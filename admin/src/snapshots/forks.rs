@@ -1,10 +1,9 @@
 //! Forks: writable buckets that start as a past state of another.
 //!
-//! Creating one needs all rights: the base's bucket policy does not apply to the fork, so a fork could be used to read
-//! any object.
+//! Creating one needs all rights: a user's Allows on the fork's name could otherwise be used to read any object.
 
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::snapshots::{Fork, ForkState, Point};
+use holdfast_metadata::snapshots::{BaseDenies, Fork, ForkState, Point};
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_PAGE, after_name, end_page, find_bucket};
@@ -27,6 +26,9 @@ endpoints! {
     /// Starts to make a fork an ordinary bucket, which no longer needs its base.
     DetachFork(name): POST "/admin/v1/forks/{name}/detach",
         () => DoneView, detach, accepted();
+    /// Chooses whether the base's Denies on reading hold in a fork. A detached fork can only drop them.
+    SetForkDenies(name): PUT "/admin/v1/forks/{name}/denies",
+        ForkDenies => DoneView, set_denies, all_rights();
     /// Starts to delete a fork with all its objects.
     DeleteFork(name): DELETE "/admin/v1/forks/{name}",
         () => DoneView, delete, accepted();
@@ -43,6 +45,18 @@ pub struct NewFork {
     pub base: String,
     /// The name of a snapshot of the base, or a time in its history window.
     pub point: String,
+    /// Whether the base's Denies on reading don't hold in the fork.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drop_denies: bool,
+}
+
+/// What a fork does with its base's Denies on reading.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ForkDenies {
+    /// Whether they don't hold in the fork.
+    pub drop_denies: bool,
 }
 
 /// A page of forks.
@@ -70,6 +84,9 @@ pub struct ForkView {
     pub state: ForkState,
     /// The objects that detaching has copied, or deleting has removed.
     pub objects_done: u64,
+    /// Whether the base's Denies on reading hold in it.
+    #[serde(default)]
+    pub keeps_denies: bool,
 }
 
 impl From<Fork> for ForkView {
@@ -80,6 +97,7 @@ impl From<Fork> for ForkView {
             point: fork.point,
             state: fork.state,
             objects_done: fork.objects_done,
+            keeps_denies: fork.denies == Some(BaseDenies::Keep),
         }
     }
 }
@@ -95,12 +113,19 @@ async fn read(catalog: &Catalog, name: &str) -> Reply<ForkView> {
 }
 
 async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkView> {
-    let NewFork { name, base, point } = call.body()?;
+    let NewFork {
+        name,
+        base,
+        point,
+        drop_denies,
+    } = call.body()?;
     call.note_body();
     buckets::parse_name(&name)?;
     let point = Point::parse(&point)?;
     find_bucket(catalog, &base).await?;
-    let created = catalog.metadata.create_fork(&name, &base, point.clone());
+    let created = catalog
+        .metadata
+        .create_fork(&name, &base, point.clone(), choice(drop_denies));
     match created.await {
         Err(MetadataError::BucketExists) => {
             return Err(AdminError::exists(format!(
@@ -111,6 +136,28 @@ async fn create(catalog: &Catalog, call: &Call<api::CreateFork>) -> Reply<ForkVi
     }
     tracing::info!(fork = name, base, %point, "created a fork");
     read(catalog, &name).await
+}
+
+const fn choice(drop_denies: bool) -> BaseDenies {
+    if drop_denies {
+        BaseDenies::Drop
+    } else {
+        BaseDenies::Keep
+    }
+}
+
+async fn set_denies(catalog: &Catalog, call: &Call<api::SetForkDenies>) -> Reply<DoneView> {
+    let ForkDenies { drop_denies } = call.body()?;
+    call.note_body();
+    let name = find_bucket(catalog, &call.params.name).await?.name;
+    catalog
+        .metadata
+        .set_base_denies(&name, choice(drop_denies))
+        .await?;
+    let hold = if drop_denies { "don't hold" } else { "hold" };
+    done(format!(
+        "the base's Denies on reading {hold} in bucket {name}"
+    ))
 }
 
 async fn list(catalog: &Catalog, call: &Call<api::ListForks>) -> Reply<ForksView> {

@@ -27,10 +27,12 @@ export async function fork(base, point) {
         required: true,
         hint: "3 to 63 lower-case letters, digits, dots and hyphens.",
       },
+      { name: "drop_denies", type: "checkbox", label: "Don't apply the base's Denies on reading" },
     ],
     submit: "Fork",
-    command: (values) => holdfast("fork", "create", base, values.point, values.name.trim()),
-    run: (values) => admin("POST", "forks", { body: { base, point: values.point, name: values.name.trim() } }),
+    command: (it) => holdfast("fork", "create", base, it.point, it.name.trim(), { "drop-denies": it.drop_denies }),
+    run: ({ point, name, drop_denies }) =>
+      admin("POST", "forks", { body: { base, point, name: name.trim(), drop_denies } }),
     then: (created) => go("browse", { bucket: created.name }),
   });
 }
@@ -105,6 +107,7 @@ export function forksCard(bucket) {
           ["Base", h("a", { href: href("history", { bucket: own.base }) }, name(own.base))],
           ["Started as", describePoint(own.point)],
           ["State", state(own)],
+          ["Denies", own.keeps_denies ? "Those of the base hold" : "Only its own"],
         ),
       ),
       (children.length > 0 || next) && card(

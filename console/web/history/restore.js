@@ -43,23 +43,24 @@ export async function restore(bucket, point, prefix = "") {
 /** Sums up the differences between the point and the present, by their kind. */
 async function dryRun(bucket, request) {
   const tally = () => ({ objects: 0, size: 0, keys: [] });
-  const totals = { changed: tally(), added: tally(), removed: tally() };
+  const totals = { changed: tally(), added: tally(), removed: tally(), opened: tally() };
   let after;
   for (let pages = 0; pages < DRY_RUN_PAGES && after !== null; pages++) {
     const query = { from: request.point, prefix: request.prefix, after };
     const page = await admin("GET", bucketPath(bucket, "diff"), { query });
-    for (const { key, change, from, to } of page.entries) {
-      const total = totals[change];
-      total.objects += 1;
-      total.size += (to ?? from).size;
-      if (total.keys.length < EXAMPLES) total.keys.push(key);
+    for (const { key, change, from, to, protections } of page.entries) {
+      for (const total of protections ? [totals[change], totals.opened] : [totals[change]]) {
+        total.objects += 1;
+        total.size += (to ?? from).size;
+        if (total.keys.length < EXAMPLES) total.keys.push(key);
+      }
     }
     after = page.next;
   }
   return { request, ...totals, isComplete: after === null };
 }
 
-function confirmRestore(bucket, { request, changed, added, removed, isComplete }) {
+function confirmRestore(bucket, { request, changed, added, removed, opened, isComplete }) {
   const scope = h("strong", name(request.prefix ? `${bucket}/${request.prefix}*` : bucket));
   if (isComplete && changed.objects + removed.objects + (request.keep_new ? 0 : added.objects) === 0) {
     const text = ["Restoring ", scope, ` to ${describePoint(request.point)} would change nothing.`];
@@ -83,6 +84,11 @@ function confirmRestore(bucket, { request, changed, added, removed, isComplete }
         ["Overwrites", amount(changed)],
         [request.keep_new ? "Keeps" : "Deletes", amount(added)],
         ["Brings back", amount(removed)],
+      ),
+      opened.objects > 0 && notice(
+        "warning",
+        "Users who are denied access now may get it",
+        ["The restore undoes later changes to the tags, encryption or ACL of ", amount(opened)],
       ),
       !isComplete && notice(
         "warning",

@@ -13,6 +13,7 @@ use http::header::{AUTHORIZATION, IF_NONE_MATCH, REFERER, USER_AGENT};
 use super::check::{Check, Stored};
 use super::facts::{Document, Facts, UNREADABLE};
 use super::needs::Scope;
+use crate::kms::KmsKeyName;
 use crate::s3::encode::decode_path;
 use crate::s3::header;
 use crate::s3::name::BucketName;
@@ -24,6 +25,23 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Conditions for Check<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
+        match self.as_written(key) {
+            Lookup::One(id) if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" => {
+                match KmsKeyName::of_id(&id).zip(self.facts().region.as_ref()) {
+                    Some((name, region)) => Lookup::KmsKey {
+                        id,
+                        arn: name.arn(region),
+                    },
+                    None => Lookup::One(id),
+                }
+            }
+            value => value,
+        }
+    }
+}
+
+impl Check<'_> {
+    fn as_written(&self, key: &str) -> Lookup<'_> {
         if let (Some(prefix), "s3:prefix") = (self.prefix, key) {
             return Some(prefix).into();
         }
@@ -34,6 +52,9 @@ impl Conditions for Check<'_> {
         if let Some(tag) = key.strip_prefix("s3:existingobjecttag/") {
             return self.existing_tag(tag);
         }
+        if let Some(tag) = self.bucket.and_then(|it| Lookup::bucket_tag(&it.tags, key)) {
+            return tag;
+        }
         if let Some(value) = self.of_staged_write(key) {
             return value;
         }
@@ -42,9 +63,7 @@ impl Conditions for Check<'_> {
         }
         self.of_request(key)
     }
-}
 
-impl Check<'_> {
     const fn facts(&self) -> &Facts {
         &self.request.facts
     }
@@ -75,6 +94,14 @@ impl Check<'_> {
                 Lookup::One(self.source_ip.get_or_init(text).into())
             }
             "aws:securetransport" => flag(facts.is_secure),
+            "s3:tlsversion" => facts.tls_version.map(|it| it.0).into(),
+            "aws:requestedregion" => facts
+                .region
+                .as_deref()
+                .map_or(Lookup::Unknown, |it| Some(it).into()),
+            _ if creates_bucket && (key == "aws:tagkeys" || key.starts_with("aws:requesttag/")) => {
+                self.of_document(|_| request_tags(&facts.tags, key))
+            }
             "aws:currenttime" => Some(request.received.iso8601()).into(),
             "aws:epochtime" => Some(request.received.as_seconds().to_string()).into(),
             "aws:referer" => self.header(REFERER),
@@ -82,6 +109,9 @@ impl Check<'_> {
             "s3:prefix" | "s3:delimiter" | "s3:max-keys" if lists => {
                 readable(facts.parameter(&key["s3:".len()..]))
             }
+            // A change feed has all keys, so it needs the right to list with any parameters.
+            "s3:prefix" | "s3:delimiter" if operation == Op::ListChanges => Lookup::Unknown,
+            "holdfast:servercopy" | "aws:viaawsservice" => flag(facts.is_server_copy),
             "s3:versionid" => readable(self.version_id),
             // For a write, `If-Match: *` and `If-None-Match: "x"` don't prevent a blind overwrite.
             "s3:if-match" => {
@@ -220,7 +250,7 @@ impl Check<'_> {
         match (self.scope.get(), self.stored) {
             (Scope::Version, Stored::Unread) => Lookup::NeedsObject,
             (Scope::Version, Stored::Version(version)) => {
-                version.attributes.tags.get(tag).map(String::as_str).into()
+                Lookup::tag(&version.attributes.tags, tag)
             }
             _ => Lookup::Absent,
         }
@@ -237,7 +267,12 @@ impl Check<'_> {
                     .rsplit_once("?versionId=")
                     .map_or(path, |(path, _)| path);
                 let decoded = decode_path(&path.replace('+', " "));
-                decoded.map_or(Lookup::Unknown, |path| {
+                decoded.map_or(Lookup::Unknown, |mut path| {
+                    if self.facts().drops_leading_slashes
+                        && let Some((bucket, key)) = path.split_once('/')
+                    {
+                        path = format!("{bucket}/{}", key.trim_start_matches('/'));
+                    }
                     Lookup::One(without_alias(path).into())
                 })
             }
@@ -310,12 +345,12 @@ fn is_about_new_object(key: &str) -> bool {
 }
 
 fn request_tags<'t>(tags: &'t BTreeMap<String, String>, key: &str) -> Lookup<'t> {
-    match key.strip_prefix("s3:requestobjecttag/") {
-        Some(tag) => tags.get(tag).map(String::as_str).into(),
-        None if key == "s3:requestobjecttagkeys" => {
+    match key.split_once('/') {
+        Some(("s3:requestobjecttag" | "aws:requesttag", tag)) => Lookup::tag(tags, tag),
+        None if matches!(key, "s3:requestobjecttagkeys" | "aws:tagkeys") => {
             Lookup::Many(tags.keys().map(Cow::from).collect())
         }
-        None => Lookup::Absent,
+        _ => Lookup::Absent,
     }
 }
 

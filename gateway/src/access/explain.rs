@@ -27,6 +27,8 @@ use crate::s3::time::Timestamp;
 pub struct Question<'a> {
     /// Who would send it.
     pub principal: Principal,
+    /// The region that clients sign for.
+    pub region: &'a str,
     /// An S3 action such as `s3:ListBucket` or an operation such as `HeadObject`, in any letter case.
     pub action: &'a str,
     /// The bucket, or the alias of a past state.
@@ -46,6 +48,8 @@ pub struct Explanation {
     pub allowed: bool,
     /// One for each action that the request needs.
     pub steps: Vec<Step>,
+    /// Set if a past state of the object lacks a protection of the current one.
+    pub history_warning: Option<String>,
 }
 
 /// The decision on one action.
@@ -127,7 +131,15 @@ pub async fn explain<'a>(
             },
         ));
     }
+    let history_warning = match request.bucket.as_ref().zip(key) {
+        Some((found, key)) if scope == Scope::Version => {
+            let warning = super::past::warning(metadata, (&found.bucket, point), key);
+            warning.await.map_err(metadata_failure)?
+        }
+        _ => None,
+    };
     Ok(Explanation {
+        history_warning,
         allowed: steps.iter().all(|step| step.allowed),
         steps,
     })
@@ -195,6 +207,7 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
             facts.tags.insert(tag.to_owned(), value.clone());
         }
     }
+    facts.region = Some(question.region.into());
     facts.document = Some(Default::default());
     facts.assumed = question.conditions.iter().cloned().collect();
     let is_given = |(key, _): &(String, String)| key.eq_ignore_ascii_case("s3:prefix");

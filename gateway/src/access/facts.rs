@@ -4,9 +4,10 @@
 //! way, because such a request never runs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_identity::{CannedAcl, ConditionValues, Grantee};
-use holdfast_net::server::Scheme;
+use holdfast_net::server::{Scheme, TlsVersion};
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
@@ -39,7 +40,14 @@ pub(crate) struct Facts {
     headers: Headers,
     pub(super) query: Query,
     pub(super) is_secure: bool,
-    /// The tags that the request gives to an object.
+    pub(super) tls_version: Option<TlsVersion>,
+    /// The region that clients know the store by; `None` if it is unknown.
+    pub(crate) region: Option<Arc<str>>,
+    /// Whether the key `/a` means `a`.
+    pub(crate) drops_leading_slashes: bool,
+    /// The server sends it for an import or a replication rule.
+    pub(crate) is_server_copy: bool,
+    /// The tags that the request gives to an object or a new bucket.
     pub(super) tags: BTreeMap<String, String>,
     /// Set if `tags` and the ACL are those of a stored object or upload.
     pub(super) inherited: Option<Inherited>,
@@ -70,6 +78,7 @@ impl Facts {
     ) -> Self {
         let mut facts = Self::new(operation, headers, query);
         facts.is_secure = head.extensions.get() == Some(&Scheme::Https);
+        facts.tls_version = head.extensions.get().copied();
         facts
     }
 
@@ -79,6 +88,10 @@ impl Facts {
             headers,
             query,
             is_secure: false,
+            tls_version: None,
+            region: None,
+            drops_leading_slashes: false,
+            is_server_copy: false,
             tags: BTreeMap::new(),
             inherited: None,
             if_match: None,
@@ -151,6 +164,7 @@ impl Facts {
             Operation::PutObjectRetention(input) => document.retention = input.retention,
             Operation::PutObjectLegalHold(input) => document.legal_hold = Some(input.hold),
             Operation::CreateBucket(input) => {
+                self.set_tags(&input.tags);
                 document.location.clone_from(&input.location_constraint);
             }
             _ => {}

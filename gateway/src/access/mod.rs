@@ -12,12 +12,16 @@
 //! statement, goes to the log only.
 
 mod check;
+mod checker;
 mod conditions;
 mod explain;
 mod facts;
 mod kms;
 mod needs;
+mod passed_denies;
+mod past;
 mod released_keys;
+mod rules;
 mod stored;
 
 use holdfast_identity::{Identity, ObjectOwnership};
@@ -34,9 +38,14 @@ use crate::s3::header;
 use crate::s3::name::{BucketName, ObjectKey, VersionId};
 use crate::s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, WriteCondition};
 
+pub use self::checker::PolicyChecker;
+pub(crate) use self::checker::add_warning_headers;
 pub use self::explain::{Explanation, Question, Step, explain};
 pub(crate) use self::facts::Facts;
-pub(crate) use self::kms::{KeyUse, authorize_key_use};
+pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
+pub use self::passed_denies::{PassedDenies, passed_denies};
+pub use self::past::lost_protection;
+pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, authorize_destination};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};
 
 /// How far the head of a request decides its rights.
@@ -146,33 +155,6 @@ pub(crate) fn authorize_parsed(
         let mut deleting = request.clone();
         deleting.facts.if_match = if_match.map(str::to_owned);
         Check::of(&deleting, source).require(delete)?;
-    }
-    Ok(())
-}
-
-/// Requires the right to send a bucket's objects to `destination`, an ARN. Replication reads and writes with the
-/// owner's rights, so only a policy of the caller in the bucket's own account can allow it.
-pub(crate) fn authorize_destination(
-    request: &Request,
-    bucket: &BucketContext,
-    destination: &str,
-) -> Result<(), S3Error> {
-    let conditions = Check::new(request, None, None, None);
-    let decision = holdfast_identity::evaluate(&holdfast_identity::Query {
-        principal: &request.principal,
-        action: "holdfast:ReplicateTo",
-        resource: destination,
-        bucket: None,
-        object: None,
-        conditions: &conditions,
-    });
-    request.trail.decision(&decision);
-    if !decision.is_allowed() {
-        return Err(refusal(decision.client_message(), decision.to_string()));
-    }
-    if !is_own(request, bucket) {
-        let message = "Only the bucket's own account can replicate it to another bucket.";
-        return Err(S3Error::message(ErrorCode::AccessDenied, message));
     }
     Ok(())
 }

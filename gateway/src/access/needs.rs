@@ -196,6 +196,7 @@ pub(super) fn all(
                 locks.then_some("s3:PutBucketVersioning"),
             ];
         }
+        Op::ListChanges => added[0] = Some(LIST_BUCKET),
         Op::GetObjectAttributes => added[0] = Some(self::main(Op::GetObject, version_id).action),
         Op::DeleteObject | Op::PutObjectRetention => {
             added[0] = is_true(header::BYPASS_GOVERNANCE).then_some(BYPASS);

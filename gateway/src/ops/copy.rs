@@ -53,8 +53,10 @@ impl Handler {
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
-        let chosen = self.encryption_of_write(&bucket, &input.encryption).await?;
         let target = Target::object(&input.bucket, &input.key, None);
+        let chosen = self
+            .encryption_of_write(&bucket, &input.encryption, &target)
+            .await?;
         self.check_algorithm(input.checksum_algorithm, target)
             .await?;
         // At AWS a bucket's default encryption counts as a change, even for an encrypted object.
@@ -68,7 +70,9 @@ impl Handler {
             // By a copy onto itself an object is encrypted as its bucket was told since; what is
             // encrypted is not written in the clear because nobody said anything.
             let chosen = if chosen == Chosen::Plain && is_itself {
-                &self.kept_encryption(&found.version.attributes).await?
+                &self
+                    .kept_encryption(&found.version.attributes, &target)
+                    .await?
             } else {
                 &chosen
             };
@@ -143,10 +147,7 @@ impl Handler {
 
     async fn copy_source(&self, input: &CopyObjectInput) -> Result<Found, S3Error> {
         let source = &input.source;
-        let mut found = self.find_copied(source).await?;
-        if self.refresh_copied(source, &found.bucket).await? {
-            found = self.find_copied(source).await?;
-        }
+        let found = self.find_copied(source).await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
             .await?;
         if input.tagging == TaggingDirective::Copy && !found.version.attributes.tags.is_empty() {
@@ -301,7 +302,7 @@ impl Handler {
     ) -> Result<Option<ByteStream>, S3Error> {
         let target = Target::object(&source.bucket, &source.key, source.version_id.as_ref());
         let is_all = range == (0..found.version.size);
-        let key = self.key_of_read(&found.version.attributes, key).await?;
+        let key = self.key_of_read(&found.version, key, &target).await?;
         let opened = self
             .open(self.start_read(), &found.version, range, key.as_ref())
             .await;

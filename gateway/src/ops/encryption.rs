@@ -7,7 +7,7 @@
 
 use futures::FutureExt;
 use holdfast_metadata::model::{
-    Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload,
+    Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload, Version,
 };
 use holdfast_sealing::{CustomerKey, DataKey, KeyVerifier, NoKey, NoWrappingKey, UnknownMasterKey};
 use holdfast_types::BlobId;
@@ -15,6 +15,7 @@ use holdfast_types::BlobId;
 use super::error::{Target, corrupt, unavailable};
 use super::{Handler, kms};
 use crate::access::KeyUse;
+use crate::kms::KmsKeyName;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::op::{
     AppliedEncryption, BucketEncryption, BucketInput, ETag, KmsRequest, PutBucketEncryptionInput,
@@ -92,15 +93,24 @@ impl Handler {
         &self,
         bucket: &Bucket,
         asked: &WriteEncryption,
+        object: &Target<'_>,
     ) -> Result<Chosen, S3Error> {
         let says = bucket_encryption(bucket)?;
         let of_bucket = says.as_ref().and_then(|it| it.kms.as_ref());
         let by_kms = |mut asked: KmsRequest| {
             asked.key_id = asked.key_id.or_else(|| of_bucket?.key_id.clone());
-            Box::pin(self.new_kms_encryption(asked))
+            Box::pin(self.new_kms_encryption(asked, object))
         };
         match asked {
             WriteEncryption::Kms(asked) => by_kms(asked.clone()).await,
+            // An import: whatever the source used, the bucket's key decides who can read the object.
+            WriteEncryption::BucketDefault | WriteEncryption::ServerKey
+                if of_bucket.is_some()
+                    && self.request.is_internal
+                    && self.request.facts.is_server_copy =>
+            {
+                by_kms(KmsRequest::default()).await
+            }
             // Backups and the audit log use a master key: recovery and requests must not depend on the key service.
             WriteEncryption::BucketDefault if of_bucket.is_some() && !self.request.is_internal => {
                 by_kms(KmsRequest::default()).await
@@ -125,6 +135,14 @@ impl Handler {
         }
     }
 
+    /// The KMS key that a bucket's new objects get by default.
+    pub(super) fn default_kms_key(&self, bucket: &Bucket) -> Result<Option<KmsKeyName>, S3Error> {
+        let default = bucket_encryption(bucket)?.and_then(|it| it.kms);
+        default
+            .map(|it| Ok(self.kms_key(it.key_id.as_deref())?.2))
+            .transpose()
+    }
+
     /// What a part of an upload follows: as the upload was begun, with the same key.
     ///
     /// # Errors
@@ -134,11 +152,15 @@ impl Handler {
         &self,
         upload: &Upload,
         key: Option<&CustomerKey>,
+        object: &Target<'_>,
     ) -> Result<Chosen, S3Error> {
         self.check_repeated_kms(kms_of(&upload.attributes))?;
         match (&upload.attributes.encryption, key) {
             (Some(StoredEncryption::Kms(stored)), None) => {
-                let key = self.stored_kms_key(stored, KeyUse::Encrypt).boxed().await?;
+                let key = self
+                    .stored_kms_key(stored, KeyUse::Encrypt, object)
+                    .boxed()
+                    .await?;
                 Ok(Chosen::Kms(stored.clone(), key))
             }
             (None, None) => Ok(Chosen::Plain),
@@ -167,12 +189,16 @@ impl Handler {
     }
 
     /// The encryption that keeps an object encrypted as it is, when it is copied onto itself.
-    pub(super) async fn kept_encryption(&self, source: &Attributes) -> Result<Chosen, S3Error> {
+    pub(super) async fn kept_encryption(
+        &self,
+        source: &Attributes,
+        object: &Target<'_>,
+    ) -> Result<Chosen, S3Error> {
         match &source.encryption {
             Some(StoredEncryption::ServerKey) => Ok(Chosen::Server),
             Some(StoredEncryption::Kms(stored)) => {
                 let (key_id, context) = (Some(stored.key_id.clone()), stored.context.clone());
-                self.new_kms_encryption(KmsRequest { key_id, context })
+                self.new_kms_encryption(KmsRequest { key_id, context }, object)
                     .boxed()
                     .await
             }
@@ -183,12 +209,16 @@ impl Handler {
     /// The key that a read of a version's content needs, other than a master key. `given` has been checked.
     pub(super) async fn key_of_read(
         &self,
-        version: &Attributes,
+        version: &Version,
         given: Option<&CustomerKey>,
+        object: &Target<'_>,
     ) -> Result<Option<CustomerKey>, S3Error> {
-        match kms_of(version) {
+        if super::import::is_at_source(version) {
+            self.authorize_default_key(version, object)?;
+        }
+        match kms_of(&version.attributes) {
             Some(stored) => self
-                .stored_kms_key(stored, KeyUse::Decrypt)
+                .stored_kms_key(stored, KeyUse::Decrypt, object)
                 .boxed()
                 .await
                 .map(Some),

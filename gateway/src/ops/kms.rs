@@ -8,13 +8,13 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::model::KmsEncryption;
+use holdfast_metadata::model::{KmsEncryption, Version};
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;
 use super::encryption::Chosen;
-use super::error::{metadata_failure, needs_upgrade, unavailable};
-use crate::access::{KeyUse, authorize_key_use};
+use super::error::{Target, metadata_failure, needs_upgrade, unavailable};
+use crate::access::{KeyUse, authorize_key_use, has_key_rights_by_object};
 use crate::kms::{Kms, KmsError, KmsKeyName};
 use crate::s3::error::S3Error;
 use crate::s3::header;
@@ -60,9 +60,13 @@ impl Handler {
     }
 
     /// The encryption of a new object or upload.
-    pub(super) async fn new_kms_encryption(&self, asked: KmsRequest) -> Result<Chosen, S3Error> {
+    pub(super) async fn new_kms_encryption(
+        &self,
+        asked: KmsRequest,
+        object: &Target<'_>,
+    ) -> Result<Chosen, S3Error> {
         let (kms, key_id, name) = self.kms_key(asked.key_id.as_deref())?;
-        self.authorize_key(KeyUse::Encrypt, &name, &asked.context)?;
+        self.authorize_key(KeyUse::Encrypt, &name, &asked.context, object)?;
         let key = kms
             .object_key(&name, None)
             .await
@@ -70,6 +74,11 @@ impl Handler {
                 KmsError::NoSuchKey(_) => {
                     let message = format!("The key service has no key named {name}.");
                     S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id)
+                }
+                // The operator chose the server's default key, so a refusal of that one is a finding.
+                KmsError::Denied(_) if kms.default_key().and_then(KmsKeyName::of_id).as_ref() != Some(&name) => {
+                    let message = format!("The key service has no key named {name} that this server may use. Check the name.");
+                    S3Error::invalid_argument(message, header::KMS_KEY_ID.as_str(), &key_id).because(error)
                 }
                 KmsError::Rejected(_) => {
                     let message = format!("The key service can't make data keys with key {name}. Use a symmetric key without derivation.");
@@ -93,9 +102,10 @@ impl Handler {
         &self,
         stored: &KmsEncryption,
         usage: KeyUse,
+        object: &Target<'_>,
     ) -> Result<CustomerKey, S3Error> {
         let name = key_name(&stored.key_name)?;
-        self.authorize_key(usage, &name, &stored.context)?;
+        self.authorize_key(usage, &name, &stored.context, object)?;
         let Some(kms) = &self.kms else {
             self.metrics
                 .kms_requests
@@ -109,6 +119,44 @@ impl Handler {
         let key = kms.object_key(&name, Some(&stored.wrapped)).await;
         let key = key.map_err(|error| self.key_failed(&name, error))?;
         Ok(key.plain.for_context(&context_json(&stored.context)))
+    }
+
+    /// A rename uses no key, but it must not move an object past a condition on its ARN.
+    pub(super) fn authorize_renamed_key(
+        &self,
+        stored: &KmsEncryption,
+        from: &Target<'_>,
+        to: &Target<'_>,
+    ) -> Result<(), S3Error> {
+        if self
+            .request
+            .identity()
+            .is_some_and(has_key_rights_by_object)
+        {
+            let name = key_name(&stored.key_name)?;
+            self.authorize_key(KeyUse::Decrypt, &name, &stored.context, from)?;
+            self.authorize_key(KeyUse::Encrypt, &name, &stored.context, to)?;
+        }
+        Ok(())
+    }
+
+    /// An object that is still at an import's source needs the right to the key that it will get.
+    pub(super) fn authorize_default_key(
+        &self,
+        version: &Version,
+        object: &Target<'_>,
+    ) -> Result<(), S3Error> {
+        let loaded = self
+            .request
+            .bucket
+            .iter()
+            .chain(&self.request.source_bucket);
+        for context in loaded.filter(|it| it.bucket.id == version.bucket) {
+            if let Some(name) = self.default_kms_key(&context.bucket)? {
+                self.authorize_key(KeyUse::Decrypt, &name, &BTreeMap::new(), object)?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a part whose headers ask for SSE-KMS, unless its upload has that with the same key.
@@ -140,12 +188,14 @@ impl Handler {
         usage: KeyUse,
         name: &KmsKeyName,
         context: &BTreeMap<String, String>,
+        object: &Target<'_>,
     ) -> Result<(), S3Error> {
         authorize_key_use(
             &self.request,
             usage,
             &name.arn(self.region.as_str()),
             context,
+            object.object_arn().as_deref(),
         )
     }
 }
@@ -177,7 +227,7 @@ fn key_name(key_id: &str) -> Result<KmsKeyName, S3Error> {
 /// A missing key is a 503 too: an operator can bring it back, and another gateway may have it.
 fn failure(name: &KmsKeyName, error: KmsError) -> S3Error {
     let message = match error {
-        KmsError::Unavailable(_) => {
+        KmsError::Unavailable(_) | KmsError::Denied(_) => {
             format!("The key service is unavailable for key {name}. Please retry later.")
         }
         KmsError::NoSuchKey(_) | KmsError::Rejected(_) => format!(

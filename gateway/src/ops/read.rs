@@ -53,7 +53,7 @@ impl Handler {
             start.counted = bucket.and_then(|it| self.read_counter.for_bucket(it));
             let target = Target::object(&input.bucket, &input.key, input.version_id.as_ref());
             let key = input.customer_key.as_ref();
-            let key = self.key_of_read(&found.version.attributes, key).await?;
+            let key = self.key_of_read(&found.version, key, &target).await?;
             let opened = self
                 .open_located(start, &found.version, view.bytes(), key.as_ref())
                 .await;
@@ -104,7 +104,9 @@ impl Handler {
         version: &Version,
         range: Range<u64>,
     ) -> Result<Option<ByteStream>, S3Error> {
-        let key = self.key_of_read(&version.attributes, None).await?;
+        let key = self
+            .key_of_read(version, None, &Target::bucket(bucket))
+            .await?;
         let opened = self
             .open(self.start_read(), version, range, key.as_ref())
             .boxed()

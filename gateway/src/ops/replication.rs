@@ -1,7 +1,10 @@
 //! Put, Get and DeleteBucketReplication: rules that send a bucket's bytes to more regions, or its objects to other buckets.
 
+use std::sync::Arc;
+
 use holdfast_metadata::destinations::{self, ObjectFilter};
-use holdfast_metadata::links::Destination;
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::links::{Destination, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::Versioning;
 use holdfast_types::Region;
 
@@ -15,13 +18,12 @@ use crate::s3::op::{BucketInput, PutBucketReplicationInput, ReplicationDocument,
 impl Handler {
     pub(super) async fn put_bucket_replication(
         &self,
-        input: PutBucketReplicationInput,
+        mut input: PutBucketReplicationInput,
     ) -> Result<(), S3Error> {
         let target = Target::bucket(&input.bucket);
         let bucket = self.bucket(&input.bucket).await?;
-        for route in input.routes.iter().filter(|it| !it.is_disabled()) {
-            self.check_route_to(&input.bucket, &route.destination)
-                .await?;
+        for route in input.routes.iter_mut().filter(|it| !it.is_disabled()) {
+            route.author = Some(self.authorize_route(&input.bucket, route).await?);
         }
         let added = self.metadata.regions().await.map_err(|e| target.error(e))?;
         let mut regions = vec![self.region.clone()];
@@ -69,20 +71,41 @@ impl Handler {
             .map_err(|e| Target::bucket(&input.bucket).error(e))
     }
 
-    async fn check_route_to(
+    async fn authorize_route(
         &self,
         name: &BucketName,
-        destination: &Destination,
-    ) -> Result<(), S3Error> {
+        plan: &RoutePlan,
+    ) -> Result<RuleAuthor, S3Error> {
         let source = self.bucket_context(name).await?;
+        let destination = self.check_route_to(&source, &plan.destination).await?;
+        let key = destination
+            .as_ref()
+            .map(|it| self.default_kms_key(&it.bucket));
+        let region = self.region.as_str();
+        let rights = access::RouteRights {
+            plan,
+            source: &source,
+            destination: destination.as_deref(),
+            kms_region: self.kms.as_ref().map(|_| region),
+            destination_key: key.transpose()?.flatten().map(|it| it.arn(region)),
+        };
+        rights.authorize(&self.request)
+    }
+
+    /// Returns the destination if it is in this store.
+    async fn check_route_to(
+        &self,
+        source: &BucketContext,
+        destination: &Destination,
+    ) -> Result<Option<Arc<BucketContext>>, S3Error> {
         access::authorize_destination(
             &self.request,
-            &source,
+            source,
             &format!("arn:aws:s3:::{destination}"),
         )?;
         if destination.link.is_some() {
             return match source.bucket.owner.is_first() {
-                true => Ok(()),
+                true => Ok(None),
                 false => Err(S3Error::message(
                     ErrorCode::AccessDenied,
                     "Only buckets of the first account can use links.",
@@ -100,7 +123,7 @@ impl Handler {
             Some(found) if !found.bucket.regions.is_empty() => Err(S3Error::invalid_request(
                 "Destination bucket must not be confined to regions.",
             )),
-            Some(found) if found.bucket.versioning == Versioning::Enabled => Ok(()),
+            Some(found) if found.bucket.versioning == Versioning::Enabled => Ok(Some(found)),
             Some(_) => Err(S3Error::invalid_request(
                 "Destination bucket must have versioning enabled.",
             )),

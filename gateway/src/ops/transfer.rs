@@ -57,14 +57,17 @@ impl Gateway {
 
     fn owners_request(&self, bucket: Arc<BucketContext>) -> Request {
         const NAME: &str = "holdfast-link";
-        Request {
+        let mut request = Request {
             principal: Principal::Signed(Arc::new(Identity::root(
                 bucket.access.owner.clone(),
                 NAME,
             ))),
             bucket: Some(bucket),
             ..Request::internal(NAME, NAME, self.now())
-        }
+        };
+        request.facts.is_server_copy = true;
+        request.facts.region = Some(self.region.as_str().into());
+        request
     }
 
     /// The bucket's owner, and its current settings. `NoSuchBucket` also if the name is now another bucket's.
@@ -119,9 +122,11 @@ impl Gateway {
         let operation = parse::operation(&route, &headers, &document)?;
         let mut request = self.owners_request(bucket);
         request.facts = Facts::of(route.kind, head, headers, route.query);
+        request.facts.is_server_copy = true;
+        request.facts.region = Some(self.region.as_str().into());
         // The bucket's policy and default encryption apply as they do to its owner.
         request.is_internal = false;
-        access::authorize(&request, &route.target)?;
+        access::authorize(&request, &route.target).map_err(with_statement)?;
         dispatch(
             Asked {
                 service: self,
@@ -132,6 +137,21 @@ impl Gateway {
             operation,
         )
         .await
+        .map_err(with_statement)
+    }
+}
+
+/// Puts the deciding statement into the message of a refusal, which only operators read.
+fn with_statement(error: S3Error) -> S3Error {
+    match error
+        .cause()
+        .filter(|_| error.code() == ErrorCode::AccessDenied)
+    {
+        Some(cause) => S3Error::message(
+            ErrorCode::AccessDenied,
+            format!("{cause}. {}", access::EXEMPT_COPIES),
+        ),
+        None => error,
     }
 }
 
@@ -146,6 +166,12 @@ impl Owner {
     /// Refuses bytes of a bucket that may not be in this region.
     pub fn check_region(&self, bucket: &Bucket) -> Result<(), S3Error> {
         self.handler.check_region(bucket)
+    }
+
+    /// Whether the bucket has a default KMS key, and the version has no KMS key at all.
+    pub fn lacks_kms_key(&self, bucket: &Bucket, version: &Version) -> Result<bool, S3Error> {
+        let has_key = super::encryption::kms_of(&version.attributes).is_some();
+        Ok(!has_key && self.handler.default_kms_key(bucket)?.is_some())
     }
 
     /// `None` if the version is gone.

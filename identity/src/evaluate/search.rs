@@ -2,8 +2,8 @@
 
 use crate::conditions::Context;
 use crate::decision::{Cited, NearMiss, Reason};
-use crate::policy::{Effect, Named, Truth};
-use crate::{AccessPolicy, AccountId};
+use crate::policy::{Effect, Extent, Named, Statement, Truth};
+use crate::{AccessPolicy, AccountId, Conditions, Lookup};
 
 /// A policy with its name for explanations.
 pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
@@ -11,18 +11,47 @@ pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
 pub(super) struct Search<'a> {
     pub(super) action: &'a str,
     pub(super) resource: &'a str,
+    pub(super) extent: Extent,
     pub(super) context: Context<'a>,
     /// The account and the name of the provider whose token the sender has, in place of an identity.
     pub(super) provider: Option<(AccountId, &'a str)>,
 }
 
+/// The condition keys as one statement sees them. Claims depend on the account whose policy has the statement.
+struct StatementValues<'s, 'a>(&'s Search<'a>, &'s Statement);
+
+impl Conditions for StatementValues<'_, '_> {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        let (context, statement) = (&self.0.context, self.1);
+        // The bearer of a token has no identity yet. Its tags are those that it brings.
+        if let (Some(_), Some(name)) = (self.0.provider, key.strip_prefix("aws:principaltag/")) {
+            return context.request.get(&format!("aws:requesttag/{name}"));
+        }
+        let claim = context.identity.and_then(|identity| {
+            let of_resource = context
+                .resource_account
+                .filter(|_| statement.principals.is_some());
+            identity
+                .claims()?
+                .condition(key, of_resource.unwrap_or(identity.account.id))
+        });
+        claim.unwrap_or_else(|| context.get(key))
+    }
+}
+
 impl<'a> Search<'a> {
     /// Returns a refusal, `NeedsObject` if a Deny may apply, or `None` if no Deny applies.
-    pub(super) fn deny(&self, all: impl IntoIterator<Item = Sourced<'a>>) -> Option<Reason<'a>> {
+    pub(super) fn deny<'p>(
+        &self,
+        all: impl IntoIterator<Item = Sourced<'p>>,
+    ) -> Option<Reason<'p>> {
         let mut undecided = None;
         for (cited, truth) in self.relevant(all, Effect::Deny, Named::ByAccount) {
             match truth {
                 Truth::Yes => return Some(Reason::Deny(cited)),
+                Truth::Unknown if self.extent == Extent::Prefix => {
+                    return Some(Reason::PartialDeny(cited));
+                }
                 Truth::Unknown => return Some(Reason::UnevaluableDeny(cited)),
                 Truth::NeedsObject => undecided = Some(Reason::NeedsObject),
                 Truth::No => {}
@@ -47,17 +76,24 @@ impl<'a> Search<'a> {
             }
         }
         undecided.ok_or_else(|| {
-            missed.and_then(|cited| Some((cited, cited.statement.unmet_condition(&self.context)?)))
+            missed.and_then(|cited| {
+                Some((
+                    cited,
+                    cited
+                        .statement
+                        .unmet_condition(&StatementValues(self, cited.statement))?,
+                ))
+            })
         })
     }
 
     /// The statements about this sender, action and resource, each with whether it applies.
-    fn relevant(
+    fn relevant<'p>(
         &self,
-        all: impl IntoIterator<Item = Sourced<'a>>,
+        all: impl IntoIterator<Item = Sourced<'p>>,
         effect: Effect,
         named: Named,
-    ) -> impl Iterator<Item = (Cited<'a>, Truth)> {
+    ) -> impl Iterator<Item = (Cited<'p>, Truth)> {
         let statements = all.into_iter().flat_map(move |(source, policy)| {
             policy
                 .with_effect(effect)
@@ -73,10 +109,11 @@ impl<'a> Search<'a> {
                 Some((account, name)) => cited.statement.names_provider(account, name) >= named,
                 None => cited.statement.names(self.context.identity) >= named,
             })
-            .filter_map(|cited| {
+            .filter_map(move |cited| {
                 let statement = cited.statement;
-                let is_about = statement.is_about(self.action, self.resource, &self.context);
-                let applies = || Truth::all([is_about, statement.conditions_hold(&self.context)]);
+                let values = StatementValues(self, statement);
+                let is_about = statement.is_about(self.action, self.resource, self.extent, &values);
+                let applies = || Truth::all([is_about, statement.conditions_hold(&values)]);
                 (is_about != Truth::No).then(|| (cited, applies()))
             })
     }

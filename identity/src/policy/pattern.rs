@@ -166,6 +166,11 @@ impl Pattern {
         self.tokens.iter().all(|it| matches!(it, Token::Char(_)))
     }
 
+    /// Whether every text that it matches has this character.
+    pub(super) fn has_char(&self, c: char) -> bool {
+        self.tokens.contains(&Token::Char(c))
+    }
+
     /// For patterns without variables.
     pub(crate) fn matches_text(&self, text: &str) -> bool {
         self.matches_as(&self.tokens, text)
@@ -175,6 +180,27 @@ impl Pattern {
     pub(super) fn matches_as(&self, resolved: &[Token], text: &str) -> bool {
         text.strip_prefix(&self.head)
             .is_some_and(|rest| matches(&resolved[self.head.len()..], rest.chars()))
+    }
+
+    /// Whether all texts that begin with `prefix` match, or none. It is unknown if only some may.
+    pub(super) fn matches_all(resolved: &[Token], prefix: &str) -> Truth {
+        let of = |tokens| Self {
+            tokens,
+            ..Self::glob("")
+        };
+        let own = of(resolved.to_vec());
+        let all = of(prefix
+            .chars()
+            .map(Token::Char)
+            .chain([Token::Any])
+            .collect());
+        if own.includes(&all, &crate::NoConditions) {
+            Truth::Yes
+        } else if own.may_overlap(&all) {
+            Truth::Unknown
+        } else {
+            Truth::No
+        }
     }
 
     pub(super) fn matches_action(&self, action: &str) -> bool {
@@ -199,7 +225,11 @@ impl Pattern {
             };
             let variable = &self.variables[usize::from(index)];
             let value = match values.get(&variable.key) {
-                Lookup::One(value) if value.len() <= VARIABLE_VALUE_BYTES => value,
+                Lookup::One(value) | Lookup::KmsKey { id: value, .. }
+                    if value.len() <= VARIABLE_VALUE_BYTES =>
+                {
+                    value
+                }
                 Lookup::Absent => variable.default.as_ref().ok_or(Unresolved::Absent)?.into(),
                 Lookup::NeedsObject => return Err(Unresolved::NeedsObject),
                 _ => return Err(Unresolved::Unknown),
@@ -248,6 +278,17 @@ impl Pattern {
         }
         row[other.tokens.len()]
     }
+}
+
+pub(super) fn lower_case(tokens: &[Token]) -> Vec<Token> {
+    let mut lowered = Vec::new();
+    for token in tokens {
+        match token {
+            Token::Char(c) => lowered.extend(c.to_lowercase().map(Token::Char)),
+            other => lowered.push(*other),
+        }
+    }
+    lowered
 }
 
 fn head_of(tokens: &[Token]) -> String {

@@ -12,6 +12,22 @@ pub(crate) enum Effect {
     Deny,
 }
 
+/// What the ARN in a query stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// One resource.
+    Exact,
+    /// All resources whose ARNs begin with it.
+    Prefix,
+}
+
+impl Effect {
+    /// Whether a match takes rights away: in a Deny, or in an exception from an Allow.
+    pub(super) fn restricts(self, is_negated: bool) -> bool {
+        (self == Self::Deny) != is_negated
+    }
+}
+
 /// `Action` or `Resource`, or their `Not…` forms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PatternSet {
@@ -49,7 +65,7 @@ impl Statement {
 
     pub(crate) fn names(&self, identity: Option<&Identity>) -> Named {
         let principals = self.principals.as_ref();
-        principals.map_or(Named::Directly, |it| it.name(identity))
+        principals.map_or(Named::Directly, |it| it.name(identity, self.effect))
     }
 
     pub(crate) fn names_provider(&self, account: AccountId, name: &str) -> Named {
@@ -73,13 +89,20 @@ impl Statement {
     }
 
     /// Tests the action and the resource.
-    pub(crate) fn is_about(&self, action: &str, resource: &str, values: &dyn Conditions) -> Truth {
+    pub(crate) fn is_about(
+        &self,
+        action: &str,
+        resource: &str,
+        extent: Extent,
+        values: &dyn Conditions,
+    ) -> Truth {
         if !self.has_action(action) {
             return Truth::No;
         }
         let is_negated = self.resources.is_negated;
         let resources = self.resources.patterns.iter();
         let listed = Truth::any(resources.map(|pattern| match pattern.resolve(values) {
+            Ok(tokens) if extent == Extent::Prefix => Pattern::matches_all(&tokens, resource),
             Ok(tokens) => pattern.matches_as(&tokens, resource).into(),
             Err(unresolved) => unresolved.truth(is_negated),
         }));
@@ -87,13 +110,17 @@ impl Statement {
     }
 
     pub(crate) fn conditions_hold(&self, values: &dyn Conditions) -> Truth {
-        Truth::all(self.conditions.iter().map(|it| it.holds(values)))
+        Truth::all(
+            self.conditions
+                .iter()
+                .map(|it| it.holds(values, self.effect)),
+        )
     }
 
     /// The key of the first condition that is not met.
     pub(crate) fn unmet_condition(&self, values: &dyn Conditions) -> Option<&str> {
         let mut conditions = self.conditions.iter();
-        let unmet = conditions.find(|it| it.holds(values) != Truth::Yes);
+        let unmet = conditions.find(|it| it.holds(values, self.effect) != Truth::Yes);
         unmet.map(Condition::label)
     }
 

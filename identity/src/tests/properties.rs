@@ -70,6 +70,7 @@ pub(super) fn open_bucket(statements: Vec<Value>) -> BucketAccess {
         .map(|it| with(it, "Principal", json!("*")));
     let owner = Account::first();
     BucketAccess {
+        bases: Vec::new(),
         policy: Some(policy(&for_all.collect(), PolicyKind::Bucket)),
         acl: CannedAcl::PublicReadWrite.acl(&owner, &owner),
         ownership: ObjectOwnership::ObjectWriter,

@@ -5,6 +5,7 @@ use async_recursion::async_recursion as boxed;
 use super::{MAX_ROWS, Metadata, Result};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
+use crate::snapshots::base_denies::{BaseDenies, SetBaseDenies};
 use crate::snapshots::forks::{self, CreateFork, EndFork, Inherit, OBJECTS_AT_ONCE};
 use crate::snapshots::kept::CheckKept;
 use crate::snapshots::prune::{self, Prune};
@@ -46,9 +47,31 @@ impl Metadata {
     /// # Errors
     /// `NoSuchBucket`, `BucketExists`, `History`, `Refused`.
     #[boxed]
-    pub async fn create_fork(&self, name: &str, base: &str, point: Point) -> Result<()> {
+    pub async fn create_fork(
+        &self,
+        name: &str,
+        base: &str,
+        point: Point,
+        denies: BaseDenies,
+    ) -> Result<()> {
         let (name, base) = (name.to_owned(), base.to_owned());
-        self.run(CreateFork { name, base, point }).await
+        self.run(CreateFork {
+            name,
+            base,
+            point,
+            denies,
+        })
+        .await
+    }
+
+    /// Chooses whether the Denies of a fork's base hold in it.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `History`, `OlderProcess`.
+    #[boxed]
+    pub async fn set_base_denies(&self, name: &str, denies: BaseDenies) -> Result<()> {
+        let name = name.to_owned();
+        self.run(SetBaseDenies { name, denies }).await
     }
 
     /// Has the worker make a fork an ordinary bucket, which no longer needs its base.

@@ -25,6 +25,20 @@ impl Metadata {
         query!(self.reader(Lookup), View::at(bucket, Some(point))).map(drop)
     }
 
+    /// Up to `limit` earlier objects of a key that history holds, newest first.
+    ///
+    /// # Errors
+    /// See the module.
+    #[boxed]
+    pub async fn past_objects(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Version>> {
+        query!(self.reader, diff::past_objects(bucket, key, limit))
+    }
+
     /// [`Self::find_with`] of the visible object at a point, or with `None` of the present one, which a fork may inherit.
     ///
     /// A past or inherited object has the version id `null`, no lock and no replication status, and is found in a

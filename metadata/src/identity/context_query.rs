@@ -1,4 +1,4 @@
-//! Reads a request's context in one statement, and so from one state.
+//! Reads a request's context in one statement, and so from one state. A fork needs a second one for its bases.
 //!
 //! The statement is a union of rows `(part, a, b, c, d, n)`, where `part` says what the other columns hold. The row of
 //! the part `bucket` also has the bucket's own columns.
@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_identity::{
-    AccessPolicy, Account, BucketAccess, GrantedPolicy, Identity, KeyLimit, PolicyKind,
-    SessionFacts, User, UserKind, builtin,
+    AccessPolicy, Account, BaseBucket, BucketAccess, GrantedPolicy, Identity, KeyLimit, PolicyKind,
+    User, UserKind, builtin,
 };
 use holdfast_sealing::SessionSalt;
 
@@ -25,6 +25,7 @@ use super::{
 };
 use crate::commands::buckets::{self, bucket_columns};
 use crate::error::MetadataError;
+use crate::snapshots::base_denies;
 use crate::sql::{Row, Tx, values};
 
 type Result<T> = std::result::Result<T, MetadataError>;
@@ -62,7 +63,7 @@ macro_rules! context {
              LEFT JOIN accounts ON account_id = COALESCE(own.owner_id, '100000000001') WHERE own.name = $2 \
              UNION ALL SELECT 'setting', own.name, own.value, NULL, NULL, NULL FROM bucket_settings AS own \
              WHERE own.bucket_id = (SELECT bucket_id FROM buckets WHERE name = $2) \
-             AND (own.name IN ('cors', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
+             AND (own.name IN ('cors', 'tags', 'base_denies', ", access_setting_names!(), ") OR substr(own.name, 1, 7) = 'backup:') \
              UNION ALL SELECT 'backup', substr(place, length($3) + 1), NULL, NULL, NULL, NULL FROM backups \
              WHERE substr(place, 1, length($3)) = $3",
             $($more,)?
@@ -121,7 +122,7 @@ pub(crate) async fn context(
         caller: parts
             .caller(access_key.unwrap_or_default(), parsed, secrets)?
             .map(Arc::new),
-        bucket: parts.bucket(parsed)?.map(Arc::new),
+        bucket: parts.bucket(tx, parsed).await?.map(Arc::new),
     })
 }
 
@@ -239,10 +240,7 @@ impl Parts {
         };
         let account = read_account(self.account.as_ref().ok_or_else(|| orphan("account"))?)?;
         let mut identity = Identity::root(account, access_key);
-        identity.session = self.session.as_ref().map(|it| SessionFacts {
-            origin: it.source.origin(),
-            issued_ms: it.created_ms,
-        });
+        identity.session = self.session.as_ref().map(SessionRecord::facts);
         match &self.session {
             Some(session) if session.rights != SessionRights::Key => {
                 self.add_assumed(&mut identity, session, key, parsed)?;
@@ -285,7 +283,7 @@ impl Parts {
         key: &Row,
         parsed: &ParsedPolicies,
     ) -> Result<()> {
-        let user = match (&session.rights, &session.source) {
+        let mut user = match (&session.rights, &session.source) {
             (
                 SessionRights::Role {
                     session_name,
@@ -324,6 +322,10 @@ impl Parts {
                 )));
             }
         };
+        for (name, value) in &session.attributes.tags {
+            user.tags.retain(|(own, _)| !own.eq_ignore_ascii_case(name));
+            user.tags.push((name.clone(), value.clone()));
+        }
         identity.user = Some(user);
         Ok(())
     }
@@ -358,7 +360,11 @@ impl Parts {
         Ok(policies)
     }
 
-    fn bucket(self, parsed: &ParsedPolicies) -> Result<Option<BucketContext>> {
+    async fn bucket(
+        self,
+        tx: &mut Tx<'_>,
+        parsed: &ParsedPolicies,
+    ) -> Result<Option<BucketContext>> {
         let (Some(row), mut settings) = (self.bucket, self.settings) else {
             return Ok(None);
         };
@@ -372,7 +378,17 @@ impl Parts {
         let bucket = buckets::read(&row.without(PART_COLUMNS - 1))?;
         let (ownership, block) = (settings.ownership()?, settings.block()?);
         let policy_text = settings.0.remove(bucket_access::POLICY);
+        let mut bases = Vec::new();
+        if settings.0.contains_key(base_denies::SETTING) {
+            for base_denies::Base { name, policy, tags } in
+                base_denies::bases(tx, bucket.id).await?
+            {
+                let policy = policy.map(|text| parsed.get(&text, PolicyKind::Bucket, &name));
+                bases.push(BaseBucket { name, tags, policy });
+            }
+        }
         let access = BucketAccess {
+            bases,
             policy: policy_text
                 .as_ref()
                 .map(|text| parsed.get(text, PolicyKind::Bucket, &bucket.name)),
@@ -389,6 +405,7 @@ impl Parts {
             policy_text,
             ownership_controls: ownership.reported,
             public_access_block: block.reported,
+            tags: settings.tags()?,
             cors: settings.0.remove("cors"),
             website: settings.0.remove(bucket_access::WEBSITE),
             holds_backups: !self.backup_keys.is_empty(),

@@ -3,11 +3,13 @@
 use async_trait::async_trait;
 
 use super::place::RESERVED_SEQUENCES;
-use super::{Import, ImportJob, ImportPhase};
-use crate::commands::{Apply, buckets, json, write};
+use super::{Import, ImportJob, ImportPhase, SeenSettings, seen};
+use crate::commands::{Apply, buckets, json, oldest_binary, write};
 use crate::error::MetadataError;
 use crate::links::{Destination, RoutePlan, registry, routes};
+use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
+use crate::schema::OLDEST_WITH_DIFFERENCES;
 use crate::snapshots::HistoryFlags;
 use crate::snapshots::histories::set_flags;
 use crate::sql::{Row, Tx, values};
@@ -50,15 +52,32 @@ pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result
         return Ok(());
     };
     Err(MetadataError::conflict(format!(
-        "bucket {} {reason}: an import needs a new or empty bucket",
+        "bucket {} {reason}: an import needs a new or empty bucket. `import start --as NAME` gives it another name here",
         bucket.name
     )))
+}
+
+/// A key that a mirror still has to compare, and its error. Keys without an error come first.
+pub(crate) async fn uncompared_key(
+    tx: &mut Tx<'_>,
+    route: &uuid::Uuid,
+) -> Result<Option<(Vec<u8>, Option<String>)>> {
+    for sql in [
+        "SELECT key, error FROM link_queue WHERE route_id = $1 AND comparison <> 0 AND error IS NULL LIMIT 1",
+        "SELECT key, error FROM link_queue WHERE route_id = $1 AND comparison <> 0 LIMIT 1",
+    ] {
+        if let Some(row) = tx.fetch_one(sql, values![route]).await? {
+            return Ok(Some((row.bytes(0)?, row.optional_text(1)?)));
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) struct StartImport {
     pub(crate) bucket: String,
     pub(crate) link: String,
     pub(crate) job: ImportJob,
+    pub(crate) settings: SeenSettings,
     pub(crate) mirrors_back: bool,
 }
 
@@ -68,6 +87,7 @@ impl Apply for StartImport {
     const SHAPES_NEW_BYTES: bool = true;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
         let mut bucket = buckets::lock_alone(tx, &self.bucket).await?;
         check_importable(tx, &bucket).await?;
         registry::hold(tx, &self.link).await?;
@@ -84,10 +104,23 @@ impl Apply for StartImport {
         };
         set_flags(tx, &bucket, flags).await?;
         bucket.history = flags;
+        seen::SaveSettings {
+            bucket: bucket.id,
+            settings: self.settings.clone(),
+        }
+        .apply(tx)
+        .await?;
         let mirror = self.mirrors_back.then(|| RoutePlan {
+            author: None,
             destination: Destination {
                 link: Some(self.link.clone()),
-                bucket: bucket.name.clone(),
+                bucket: self
+                    .job
+                    .source
+                    .bucket
+                    .as_ref()
+                    .unwrap_or(&bucket.name)
+                    .clone(),
             },
             rules: Vec::new(),
             after_sequence,
@@ -217,7 +250,11 @@ impl Apply for CleanUp {
         }
         let sql = "DELETE FROM import_overrides WHERE bucket_id = $1 AND (key, version_id) IN \
                    (SELECT key, version_id FROM import_overrides WHERE bucket_id = $1 ORDER BY key, version_id LIMIT 500)";
-        if tx.execute(sql, values![id.0]).await? > 0 || !locks.is_empty() {
+        if tx.execute(sql, values![id.0]).await? > 0
+            || !locks.is_empty()
+            || seen::prune(tx, id).await?
+            || !finishes && differences::prune(tx, Pair::import(id)).await?
+        {
             return Ok(true);
         }
         if finishes {

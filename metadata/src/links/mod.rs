@@ -4,6 +4,9 @@
 //! keys to visit. What to send follows from a key's versions and the route's *receipts* for them, so a repeated visit
 //! sends nothing twice.
 
+pub(crate) mod differences;
+pub(crate) mod extra_keys;
+pub(crate) mod mirror;
 mod model;
 pub(crate) mod place;
 pub(crate) mod queue;
@@ -12,7 +15,8 @@ pub(crate) mod routes;
 mod starts;
 pub(crate) mod status;
 
+pub use differences::{Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject};
 pub use model::{
-    Comparison, Conflict, Destination, Link, LinkRule, LinkSettings, MirroredKey, QueuedKey,
-    Receipt, Route, RoutePlan, RouteStatus,
+    Comparison, Conflict, Destination, Link, LinkRule, LinkSettings, QueuedKey, Receipt, Route,
+    RoutePlan, RouteStatus, RuleAuthor,
 };

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Pair;
 use crate::model::{BucketId, Encryption, LockState, Retention, Version, VersionLock};
 
 /// Another S3 service.
@@ -16,6 +17,19 @@ pub struct Link {
     /// The service's address, key and limits.
     pub settings: LinkSettings,
     pub(crate) sealed_secret: String,
+}
+
+impl Link {
+    /// For comparisons that ignore the renewal of a temporary key.
+    #[must_use]
+    pub fn without_temporary_key(&self) -> Self {
+        let mut link = self.clone();
+        if link.settings.is_temporary {
+            link.settings.access_key.clear();
+            link.sealed_secret.clear();
+        }
+        link
+    }
 }
 
 /// How a service is reached.
@@ -37,6 +51,23 @@ pub struct LinkSettings {
     pub bytes_per_second: Option<u64>,
     /// Keys that are transferred at once.
     pub parallel: usize,
+    /// Whether requests go to `BUCKET.HOST`.
+    #[serde(default)]
+    pub is_virtual_hosted: bool,
+    /// Whether the link's secret has a session token as its last line.
+    #[serde(default)]
+    pub is_temporary: bool,
+}
+
+impl LinkSettings {
+    /// The secret key and the session token in the link's secret.
+    #[must_use]
+    pub fn split_secret<'s>(&self, secret: &'s str) -> (&'s str, Option<&'s str>) {
+        match secret.rsplit_once('\n').filter(|_| self.is_temporary) {
+            Some((key, token)) => (key, Some(token)),
+            None => (secret, None),
+        }
+    }
 }
 
 /// A bucket that receives replicas.
@@ -88,6 +119,18 @@ impl LinkRule {
     }
 }
 
+/// The caller whose rights a replication rule was checked against.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleAuthor {
+    /// A root key, or a federated user, whose rights end with the session.
+    Account,
+    /// The user with this id.
+    User(String),
+    /// A session of the role with this id.
+    Role(String),
+}
+
 /// A bucket's rules for one destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutePlan {
@@ -98,6 +141,9 @@ pub struct RoutePlan {
     /// For a mirror: changes up to this sequence are older than the import, and are not sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after_sequence: Option<u64>,
+    /// Who saved the rules. `None` for a mirror, and for rules that an older release saved without checking them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<RuleAuthor>,
 }
 
 impl RoutePlan {
@@ -138,7 +184,9 @@ impl RoutePlan {
         })
     }
 
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+    /// Whether the prefix of an enabled rule matches the key.
+    #[must_use]
+    pub fn covers(&self, key: &[u8]) -> bool {
         self.is_mirror()
             || self
                 .enabled_rules()
@@ -151,27 +199,8 @@ impl RoutePlan {
 pub enum Comparison {
     /// Versions that were written here.
     Own = 1,
-    /// Replicas too, for a Holdfast that has lost its own writes. The numbers are stored, and combined with `|`.
+    /// Replicas too, as for a site that has lost its own writes. The numbers are stored, and combined with `|`.
     WithReplicas = 3,
-}
-
-/// A key for which the mirror of an import has nothing to send.
-#[derive(Debug, PartialEq, Eq)]
-pub struct MirroredKey {
-    /// The ETag that the source should have; `None` if the key is deleted.
-    pub etag: Option<String>,
-    /// The problem to report if the source has another object.
-    pub problem: &'static str,
-    /// Changes with every write to the key.
-    pub(crate) sequence: Option<u64>,
-}
-
-impl MirroredKey {
-    /// The error of a key that needs an operator's decision. It is stored in `link_queue`.
-    pub const CONFLICT: &str = "it was changed both here and directly at the source: write or delete the key here again to decide";
-    /// The error of a key that `replication restore` has set back.
-    pub const RESTORED: &str = "an older version was restored here after the loss of a region, and the source may have the \
-                                only copy of a newer one: compare them, then upload the right one to this key here";
 }
 
 /// A row of `link_routes`.
@@ -189,10 +218,23 @@ pub struct Route {
     pub is_comparing: bool,
     /// When the last comparison began.
     pub compared_ms: u64,
+    /// When the first comparison that records differences began.
+    pub first_compared_ms: Option<u64>,
     /// When its next key is due.
     pub due_ms: Option<u64>,
     /// Why the destination takes nothing.
     pub error: Option<String>,
+}
+
+impl Route {
+    /// Its bucket and destination in the record of differences.
+    #[must_use]
+    pub const fn pair(&self) -> Pair {
+        Pair {
+            bucket: self.bucket,
+            route: Some(self.id),
+        }
+    }
 }
 
 /// A route's backlog. Counts stop at [`crate::model::MOST_COUNTED`].
@@ -204,6 +246,8 @@ pub struct RouteStatus {
     pub pending: u64,
     /// Keys that are set aside.
     pub failed: u64,
+    /// Keys with a difference that is not accepted. They are set aside between visits.
+    pub differences: u64,
     /// The age of the oldest change that has not been sent.
     pub lag_ms: u64,
 }
@@ -245,15 +289,64 @@ pub struct Receipt {
     /// It is not there and can't be sent, because it would hide a newer version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_skipped: bool,
-    /// Other tags or another legal hold may have arrived without a response.
+    /// It was skipped because an operator chose the destination's object.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_waived: bool,
+    /// Its tags and lock there may be those of `attempted`. Without `attempted` they are unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_uncertain: bool,
+    /// Tags and a lock that were sent without a response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempted: Option<(BTreeMap<String, String>, LockState)>,
+    /// Its `Last-Modified` there. Without a version id, this tells two writes of the same bytes apart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub modified_seconds: Option<u64>,
+    /// A digest of its metadata as the destination returns it, for the same purpose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata_digest: Option<String>,
 }
 
 impl Receipt {
-    /// The uid of a mirror's receipt that records an expiry or a transition, with the ETag of the affected version.
-    /// The change log can't serve for that, because it is trimmed before a failed key is retried.
-    pub const LIFECYCLE: Uuid = Uuid::from_u128(u128::MAX - 1);
+    /// The uid of the receipt for a write that may have arrived without a response.
+    pub const IN_FLIGHT: Uuid = Uuid::max();
+    /// The uid of the receipt for the destination's current object, as this store last saw or wrote it.
+    /// It outlives the versions here.
+    pub const SEEN: Uuid = Uuid::from_u128(u128::MAX - 2);
+    /// The uid of a mirror's receipt with the ETag of an object that a client has read from the source.
+    pub const READ: Uuid = Uuid::from_u128(u128::MAX - 3);
+
+    /// The receipt for a version that must not be sent.
+    #[must_use]
+    pub fn skipped() -> Self {
+        Self {
+            is_skipped: true,
+            ..Self::default()
+        }
+    }
+
+    /// Makes the next update read the tags and the lock at the destination.
+    #[must_use]
+    pub fn unconfirmed(mut self) -> Self {
+        if !self.is_uncertain {
+            (self.is_uncertain, self.attempted) = (true, Some((self.tags.clone(), self.lock)));
+        }
+        self
+    }
+
+    /// Whether any other tags or lock at the destination may be newer than those here.
+    #[must_use]
+    pub const fn is_unknown(&self) -> bool {
+        self.is_uncertain && self.attempted.is_none()
+    }
+
+    /// The lock that the destination should have.
+    #[must_use]
+    pub fn lock_there(&self) -> LockState {
+        LockState {
+            retention: self.kept_retention.or(self.lock.retention),
+            ..self.lock
+        }
+    }
 
     /// Whether the version's tags and lock are as they were sent.
     #[must_use]

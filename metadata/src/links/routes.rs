@@ -22,7 +22,7 @@ const CONFLICT_AGE_MS: u64 = 90 * 24 * 3_600_000;
 /// All routes, or those of one bucket.
 pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<Route>> {
     let sql = "SELECT route_id, routes.bucket_id, name, plan, compare_after, compared_ms, error, \
-               (SELECT MIN(due_ms) FROM link_queue WHERE link_queue.route_id = routes.route_id) \
+               (SELECT MIN(due_ms) FROM link_queue WHERE link_queue.route_id = routes.route_id), first_compared_ms \
                FROM link_routes AS routes JOIN buckets ON buckets.bucket_id = routes.bucket_id \
                WHERE routes.bucket_id BETWEEN $1 AND $2 ORDER BY routes.bucket_id, route_id";
     let (first, last) = only.map_or((0, i64::MAX), |it| (it.0, it.0));
@@ -34,6 +34,7 @@ pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<
             plan: row.json(3)?,
             is_comparing: row.optional_bytes(4)?.is_some(),
             compared_ms: row.number(5)?,
+            first_compared_ms: row.optional_number(8)?,
             error: row.optional_text(6)?,
             due_ms: row.optional_number(7)?,
         })
@@ -159,7 +160,7 @@ async fn store(
     .await?;
     notifications::register(tx, CONSUMER).await?;
     // Finds the versions that the rules cover and that are older than the route.
-    if !plan.is_mirror() {
+    if !plan.is_mirror() && before.is_none_or(|it| it.plan.rules != plan.rules) {
         RouteChange::Compare(id, Comparison::Own).apply(tx).await?;
     }
     Ok(())
@@ -204,12 +205,13 @@ impl Apply for RouteChange {
         let now_ms = tx.now_ms();
         match self {
             Self::Compare(id, kind) => {
-                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4 WHERE route_id = $1";
+                let sql = "UPDATE link_routes SET compare_after = $2, compared_ms = $3, comparison = comparison | $4, \
+                           first_compared_ms = COALESCE(first_compared_ms, $3) WHERE route_id = $1";
                 tx.execute(sql, values![id, &b""[..], now_ms, *kind as u64])
                     .await?
             }
             Self::Retry(id) => {
-                let sql = "UPDATE link_queue SET due_ms = $2 WHERE route_id = $1 AND key IN \
+                let sql = "UPDATE link_queue SET due_ms = $2, error = CASE WHEN attempts > 0 THEN error END WHERE route_id = $1 AND key IN \
                            (SELECT key FROM link_queue WHERE route_id = $1 AND due_ms > $2 LIMIT 10000)";
                 tx.execute(sql, values![id, now_ms]).await?
             }
@@ -254,6 +256,8 @@ impl Apply for Prune {
              (SELECT key FROM link_queue WHERE route_id = $1 ORDER BY key LIMIT 500)",
             "DELETE FROM link_receipts WHERE route_id = $1 AND (key, uid) IN \
              (SELECT key, uid FROM link_receipts WHERE route_id = $1 ORDER BY key, uid LIMIT 500)",
+            "DELETE FROM link_differences WHERE route_id = $1 AND (bucket_id, subject) IN \
+             (SELECT bucket_id, subject FROM link_differences WHERE route_id = $1 ORDER BY bucket_id, subject LIMIT 500)",
             "DELETE FROM link_routes WHERE route_id = $1",
         ] {
             if tx.execute(sql, values![&id]).await? > 0 {

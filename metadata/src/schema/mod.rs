@@ -150,17 +150,26 @@ const STEPS: &[Step] = &[
             include_str!("0019_journal.sql")
         ),
     },
+    Step {
+        version: 20,
+        oldest_binary: "0.2.0",
+        only_adds: true,
+        sql: concat!(
+            include_str!("0020_differences.sql"),
+            include_str!("0020_imports.sql")
+        ),
+    },
     // What a later step may do, so that backups and journals from before it are tested.
     #[cfg(test)]
     Step {
-        version: 20,
+        version: 21,
         oldest_binary: "0.1.0",
         only_adds: false,
         sql: "ALTER TABLE settings ADD COLUMN stepped TEXT; UPDATE settings SET stepped = name",
     },
     #[cfg(test)]
     Step {
-        version: 21,
+        version: 22,
         oldest_binary: "0.1.0",
         only_adds: true,
         sql: "CREATE TABLE added (name TEXT NOT NULL PRIMARY KEY)",
@@ -192,8 +201,17 @@ pub(crate) const OLDEST_WITH_HISTORY: &str = "0.9.0";
 /// The oldest binary that knows roles and sessions: others would refuse a session, and leave it valid when they disable its key.
 pub(crate) const OLDEST_WITH_SESSIONS: &str = "0.10.0";
 
+/// The oldest binary that applies a base's Denies to its fork.
+pub(crate) const OLDEST_WITH_BASE_DENIES: &str = "0.13.0";
+
 /// The oldest binary that knows imports and links: others would not see objects that have not arrived.
 pub(crate) const OLDEST_WITH_LINKS: &str = "0.11.0";
+
+/// The oldest binary that knows recorded differences: others would overwrite one side of a conflict.
+pub(crate) const OLDEST_WITH_DIFFERENCES: &str = "0.13.0";
+
+/// The oldest binary that knows session tags and a provider's settings about claims: others would miss a Deny on them.
+pub(crate) const OLDEST_WITH_CLAIMS: &str = "0.13.0";
 
 /// This binary's version.
 pub(crate) const OURS: &str = env!("CARGO_PKG_VERSION");

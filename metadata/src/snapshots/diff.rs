@@ -118,6 +118,22 @@ pub(crate) async fn page(
     })
 }
 
+/// The objects that a key had before its last `limit` recorded changes, newest first.
+pub(crate) async fn past_objects(
+    tx: &mut Tx<'_>,
+    bucket: &Bucket,
+    key: &[u8],
+    limit: usize,
+) -> Result<Vec<Version>, MetadataError> {
+    let sql = "SELECT cut FROM history WHERE bucket_id = $1 AND key = $2 ORDER BY key DESC, cut DESC LIMIT $3";
+    let (present, mut objects) = (View::at(tx, bucket, None).await?, Vec::new());
+    for row in tx.fetch(sql, values![bucket.id.0, key, limit]).await? {
+        let view = present.with_cut(row.number(0)?);
+        objects.extend(view.objects(tx, &[key.to_vec()]).await?.into_values());
+    }
+    Ok(objects)
+}
+
 /// Counts up to `limit` rows of the undo log after a position and before the cut `until`.
 pub(super) async fn count(
     tx: &mut Tx<'_>,

@@ -7,6 +7,7 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
+use super::base_denies::{self, BaseDenies, Stored};
 use super::histories::{self, HistoryRow, request_review, set_flags};
 use super::view::{MAX_LAYERS, PRESENT, View};
 use super::{Fork, ForkState, HistoryFlags, Point, cuts, listing, take};
@@ -36,6 +37,7 @@ pub(crate) struct CreateFork {
     pub(crate) name: String,
     pub(crate) base: String,
     pub(crate) point: Point,
+    pub(crate) denies: BaseDenies,
 }
 
 #[async_trait]
@@ -64,6 +66,7 @@ impl Apply for CreateFork {
         take::require_bucket(tx, base.id).await?;
         let cut = cuts::resolve(tx, &base, &self.point).await?;
         check_base(tx, &base).await?;
+        base_denies::set(tx, fork.id, self.denies).await?;
         set_flags(
             tx,
             &fork,
@@ -126,7 +129,9 @@ pub(crate) async fn page(
     limit: usize,
 ) -> Result<Vec<Fork>, MetadataError> {
     let sql = "SELECT buckets.name, (SELECT base.name FROM buckets AS base WHERE base.bucket_id = base_bucket_id), source, \
-               state, objects_done FROM forks JOIN buckets ON buckets.bucket_id = forks.bucket_id \
+               state, objects_done, (SELECT value FROM bucket_settings AS own \
+               WHERE own.bucket_id = forks.bucket_id AND own.name = 'base_denies') \
+               FROM forks JOIN buckets ON buckets.bucket_id = forks.bucket_id \
                WHERE buckets.name > $1 AND buckets.name BETWEEN $2 AND $3 ORDER BY buckets.name LIMIT $4";
     let rows = tx
         .fetch(
@@ -141,6 +146,7 @@ pub(crate) async fn page(
             point: row.text(2)?,
             state: state(row, 3)?,
             objects_done: row.number(4)?,
+            denies: row.optional_json(5)?.as_ref().map(Stored::choice),
         })
     };
     rows.iter().map(fork).collect()
@@ -300,6 +306,7 @@ impl Apply for EndFork {
 
 /// The caller holds the fork's lock exclusively.
 async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, state: &str) -> Result<(), MetadataError> {
+    base_denies::copy(tx, fork.id).await?;
     let sql =
         "SELECT base_bucket_id FROM forks WHERE bucket_id = $1 AND base_bucket_id IS NOT NULL";
     if let Some(base) = tx.fetch_one(sql, values![fork.id.0]).await? {

@@ -5,6 +5,7 @@
 //! copies the key's old state there. So the state at cut C is the key's first row at or after C, or else its current
 //! version. No bytes are copied. `docs/internals/adr/0024-history-is-an-undo-log.md` has the ordering rules.
 
+pub(crate) mod base_denies;
 pub(crate) mod copies;
 pub(crate) mod cuts;
 pub(crate) mod diff;
@@ -26,6 +27,7 @@ pub(crate) mod take;
 pub(crate) mod undo_log;
 pub(crate) mod view;
 
+pub use base_denies::BaseDenies;
 pub use error::HistoryError;
 pub use feed::{FeedCursor, FeedPage};
 pub use model::{

@@ -283,6 +283,8 @@ pub struct Fork {
     pub state: ForkState,
     /// The objects that detaching has copied, or deleting has removed.
     pub objects_done: u64,
+    /// `None` for a fork of an older release, in which its base's Denies don't hold.
+    pub denies: Option<super::BaseDenies>,
 }
 
 /// The state of a [`Fork`].

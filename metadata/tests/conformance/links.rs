@@ -5,7 +5,8 @@ use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite, ImportPlace};
 use holdfast_metadata::imports::{ImportJob, ImportPhase, Pass};
 use holdfast_metadata::lifecycle::LifecycleTurn;
 use holdfast_metadata::links::{
-    Destination, LinkRule, LinkSettings, QueuedKey, Receipt, Route, RoutePlan,
+    Choice, Comparison, Destination, Difference, DifferenceKind, LinkRule, LinkSettings, Pair,
+    QueuedKey, Receipt, Route, RoutePlan, Subject,
 };
 use holdfast_metadata::model::{Bucket, ListEntry, VersionId};
 use holdfast_metadata::notification::LogBounds;
@@ -26,7 +27,9 @@ super::on_both! {
     a_mirror_that_fell_behind_the_log_still_gets_the_deletes,
     a_key_in_flight_is_not_read_after_the_end_of_its_route,
     lifecycle_keeps_a_version_until_it_is_sent,
-    an_expiry_leaves_a_receipt_for_the_mirror,
+    a_mirror_has_seen_only_imports_that_became_current,
+    a_hot_key_is_compared_once_for_each_comparison,
+    a_choice_holds_only_for_the_recorded_state,
     the_secret_of_a_link_follows_the_master_key,
 }
 
@@ -60,10 +63,11 @@ async fn start_import(world: &World, mirrors_back: bool) {
         total_versions: 0,
         total_bytes: 0,
         pass: Pass::default(),
+        source: Default::default(),
     };
     world
         .metadata
-        .start_import("b", "old", job, mirrors_back)
+        .start_import("b", "old", job, Default::default(), mirrors_back)
         .await
         .unwrap();
 }
@@ -188,6 +192,7 @@ async fn replicas_have_one_order_however_they_arrive(world: World) {
 async fn add_route(world: &World) -> Route {
     world.versioned_bucket("b").await;
     let plan = RoutePlan {
+        author: None,
         destination: Destination {
             link: None,
             bucket: "copy".to_owned(),
@@ -340,31 +345,83 @@ async fn lifecycle_keeps_a_version_until_it_is_sent(world: World) {
     assert_eq!(done(&world).await, [LifecycleTurn::Locked]);
     world
         .metadata
-        .set_receipt(&queued, versions[0].uid, Some(Default::default()))
+        .set_receipts(&queued, vec![(versions[0].uid, Some(Receipt::default()))])
         .await
         .unwrap();
     world.clock.advance_ms(DAY_MS);
     assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
 }
 
-async fn an_expiry_leaves_a_receipt_for_the_mirror(world: World) {
+async fn a_mirror_has_seen_only_imports_that_became_current(world: World) {
     world.versioned_bucket("b").await;
-    start_import(&world, true).await;
-    let mut import = world.metadata.imports(None).await.unwrap().remove(0);
-    import.job.phase = ImportPhase::Finished;
-    world.metadata.begin_import_phase(&import).await.unwrap();
-    let route = world.metadata.routes(None).await.unwrap().remove(0);
-    set_rules(&world.metadata, "b", vec![drops(1, 0)]).await;
+    let route = start_mirror(&world).await;
+    assert!(import(&world, "k", "v2", None).await);
+    assert!(import(&world, "k", "v1", Some("v2")).await);
     change(&world, 1).await;
-    change(&world, 2).await;
     let queued = due(&world, &route).await.remove(0);
-    let state = || world.metadata.queued_key_state(route.bucket, &queued);
-    let (versions, receipts) = state().await.unwrap();
-    assert!(receipts.is_empty());
-    world.clock.advance_ms(2 * DAY_MS);
-    assert_eq!(done(&world).await, [LifecycleTurn::NoncurrentRemoved]);
-    let (_, receipts) = state().await.unwrap();
-    assert_eq!(receipts[&Receipt::LIFECYCLE].etag, versions[0].etag);
+    let (_, receipts) = world
+        .metadata
+        .queued_key_state(route.bucket, &queued)
+        .await
+        .unwrap();
+    assert_eq!(receipts[&Receipt::SEEN].etag, "v2");
+}
+
+async fn a_hot_key_is_compared_once_for_each_comparison(world: World) {
+    let (route, metadata) = (add_route(&world).await, &world.metadata);
+    change(&world, 1).await;
+    for (count, compares) in [(2, true), (3, true), (4, false)] {
+        let visited = due(&world, &route).await.remove(0);
+        change(&world, count).await;
+        if compares {
+            metadata
+                .compare_route(route.id, Comparison::Own)
+                .await
+                .unwrap();
+        }
+        due(&world, &route).await;
+        metadata.finish_key(&visited, 0).await.unwrap();
+        assert_eq!(due(&world, &route).await[0].is_compared, compares);
+    }
+}
+
+async fn a_choice_holds_only_for_the_recorded_state(world: World) {
+    let (route, metadata) = (add_route(&world).await, &world.metadata);
+    let pair = route.pair();
+    let found = |fingerprint: &str| Difference {
+        subject: Subject::Key("k".to_owned()),
+        kind: DifferenceKind::Conflict,
+        reason: "both changed".to_owned(),
+        fingerprint: fingerprint.to_owned(),
+    };
+    let record = async |state| {
+        metadata
+            .record_difference(pair, found(state))
+            .await
+            .unwrap()
+    };
+    let accept = async |state| {
+        metadata
+            .choose(pair, vec![found(state)], Choice::Both)
+            .await
+            .unwrap()
+    };
+    let open = async |pair| metadata.open_differences(pair).await.unwrap();
+    assert_eq!((record("1").await, open(pair).await), (None, 1));
+    assert_eq!(open(Pair::import(route.bucket)).await, 0);
+    assert_eq!((accept("0").await, accept("1").await), (0, 1));
+    assert_eq!(
+        (record("1").await, open(pair).await),
+        (Some(Choice::Both), 0)
+    );
+    assert_eq!((record("2").await, open(pair).await), (None, 1));
+
+    metadata
+        .set_replication_rules("b", Vec::new(), Vec::new(), None)
+        .await
+        .unwrap();
+    while metadata.prune_routes().await.unwrap() {}
+    assert_eq!((record("3").await, open(pair).await), (None, 0));
 }
 
 async fn the_secret_of_a_link_follows_the_master_key(world: World) {

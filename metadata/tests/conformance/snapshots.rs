@@ -431,7 +431,12 @@ async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
     world.delete("b", "k").await;
     assert!(obstacle().await.contains("snapshots"));
     metadata
-        .create_fork("fork", "b", point("v1"))
+        .create_fork(
+            "fork",
+            "b",
+            point("v1"),
+            holdfast_metadata::snapshots::BaseDenies::Keep,
+        )
         .await
         .unwrap();
     metadata

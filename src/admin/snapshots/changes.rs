@@ -44,6 +44,8 @@ pub(super) struct Totals {
     pub(super) added: u64,
     pub(super) changed: u64,
     pub(super) removed: u64,
+    /// Changed keys that have `protections`.
+    pub(super) protected: u64,
 }
 
 /// What [`Admin::walk_diff`] prints of each key.
@@ -70,6 +72,7 @@ impl Admin {
             added,
             changed,
             removed,
+            ..
         } = self
             .walk_diff(diff, |_| true, Listing::Lines(diff_line))
             .await?;
@@ -91,6 +94,7 @@ impl Admin {
             let mut page = self.fetch(diff.request()).await?;
             page.entries.retain(&wanted);
             for entry in &page.entries {
+                totals.protected += u64::from(!entry.protections.is_empty());
                 match entry.change {
                     Difference::Added => totals.added += 1,
                     Difference::Changed => totals.changed += 1,

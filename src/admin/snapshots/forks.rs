@@ -5,7 +5,7 @@ use clap::Subcommand;
 use holdfast_admin::api;
 use holdfast_admin::endpoint::{ApiRequest, Endpoint as _};
 use holdfast_admin::route::DoneView;
-use holdfast_admin::snapshots::forks::{ForkView, ForksView, NewFork};
+use holdfast_admin::snapshots::forks::{ForkDenies, ForkView, ForksView, NewFork};
 use holdfast_admin::units::count;
 use holdfast_metadata::snapshots::ForkState;
 
@@ -25,6 +25,17 @@ pub(crate) enum ForkCommand {
         point: String,
         /// The name of the new bucket.
         name: String,
+        /// Don't apply the base's Denies on reading to the fork.
+        #[arg(long)]
+        drop_denies: bool,
+    },
+    /// Choose whether the base's Denies on reading hold in a fork.
+    Denies {
+        /// The fork. Once it is detached, dropping them can't be undone.
+        name: String,
+        /// Whether to keep or drop them.
+        #[arg(value_parser = ["keep", "drop"])]
+        choice: String,
     },
     /// List the forks.
     List,
@@ -66,8 +77,18 @@ struct Job {
 impl Admin {
     pub(in crate::admin) async fn fork(&self, command: ForkCommand) -> anyhow::Result<()> {
         match command {
-            ForkCommand::Create { base, point, name } => {
-                let request = api::CreateFork.with(&NewFork { name, base, point });
+            ForkCommand::Create {
+                base,
+                point,
+                name,
+                drop_denies,
+            } => {
+                let request = api::CreateFork.with(&NewFork {
+                    name,
+                    base,
+                    point,
+                    drop_denies,
+                });
                 self.show(request, |fork| {
                     format!(
                         "created bucket {} as a fork of {}\n",
@@ -75,6 +96,14 @@ impl Admin {
                         origin(fork)
                     )
                 })
+                .await
+            }
+            ForkCommand::Denies { name, choice } => {
+                let drop_denies = choice == "drop";
+                self.show(
+                    api::SetForkDenies::new(name).with(&ForkDenies { drop_denies }),
+                    done,
+                )
                 .await
             }
             ForkCommand::List => self.list_forks().await,
@@ -170,10 +199,16 @@ fn state(fork: &ForkView) -> String {
 }
 
 fn describe(fork: &ForkView) -> String {
+    let denies = if fork.keeps_denies {
+        "those of the base hold"
+    } else {
+        "only its own"
+    };
     fields(&[
         ("fork", fork.name.clone()),
         ("started as", origin(fork)),
         ("state", state(fork)),
+        ("denies", denies.to_owned()),
     ])
 }
 

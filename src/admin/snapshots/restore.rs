@@ -129,6 +129,13 @@ impl Admin {
                 totals.added
             ))?;
         }
+        if !self.json && totals.protected > 0 {
+            out(&format!(
+                "warning: it would undo later changes to the tags, encryption or ACL of {}, which can give access \
+                 to users who are denied it now\n",
+                count(totals.protected, "object")
+            ))?;
+        }
         if !args.dry_run {
             bail!("nothing was changed: add --yes to restore, or --dry-run to list the keys");
         }
@@ -169,7 +176,14 @@ fn planned_line(entry: &DiffEntryView) -> String {
         Difference::Changed | Difference::Removed => "restore",
     };
     let size = entry.from.as_ref().or(entry.to.as_ref()).map(|it| it.size);
-    key_line(action, size.unwrap_or(0), &entry.key)
+    let line = key_line(action, size.unwrap_or(0), &entry.key);
+    match entry.protections.as_slice() {
+        [] => line,
+        lost => format!(
+            "{line}  warning: it loses its current {}\n",
+            lost.join(" and ")
+        ),
+    }
 }
 
 fn scope(bucket: &str, prefix: &str) -> String {

@@ -110,6 +110,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
                 match routes.iter_mut().find(|it| it.destination == destination) {
                     Some(route) => route.rules.push(rule),
                     None => routes.push(RoutePlan {
+                        author: None,
                         destination,
                         rules: vec![rule],
                         after_sequence: None,

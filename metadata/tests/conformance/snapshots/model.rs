@@ -134,7 +134,12 @@ impl Run<'_> {
             (18..22, Some(snapshot)) => self.restore(&bucket, snapshot).await,
             (22..26, Some((snapshot, now))) if self.buckets.len() < 4 => {
                 metadata
-                    .create_fork(&label, &bucket, point(&snapshot))
+                    .create_fork(
+                        &label,
+                        &bucket,
+                        point(&snapshot),
+                        holdfast_metadata::snapshots::BaseDenies::Keep,
+                    )
                     .await
                     .unwrap();
                 self.buckets.insert(

@@ -1,36 +1,52 @@
-//! Compares the versions of one key with the source's, and copies those that are missing or outdated.
+//! Compares the versions of one key with the source's.
+//!
+//! A change on one side of a state that this store has seen is followed or kept. Everything else is a [`Finding`].
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 
 use futures::{FutureExt, TryStreamExt};
 use holdfast_gateway::s3::checksum::ChecksumHasher;
 use holdfast_gateway::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use holdfast_metadata::foreign::ImportPlace;
-use holdfast_metadata::imports::KeyState;
-use holdfast_metadata::links::MirroredKey;
-use holdfast_metadata::model::{RetentionMode, Version, VersionLock};
+use holdfast_metadata::imports::{KeyState, Seen};
+use holdfast_metadata::model::{RetentionMode, Version};
 use http::Method;
 
+use super::choices::{Cause, Finding};
+use super::copy::Placement;
+use super::labels;
 use super::source::Source;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError, retrying};
+
+/// How much of a version is compared.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Depth {
+    Listing,
+    /// Also metadata, tags and the lock.
+    Headers,
+    Bytes,
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     /// Copies instead of reporting.
     pub(super) repairs: bool,
-    /// Compares more than a listing shows.
-    pub(super) is_deep: bool,
-    /// Removes versions that the source no longer has.
+    pub(super) depth: Depth,
+    /// Removes versions that the source has deleted.
     pub(super) deletes: bool,
+    /// The operator has confirmed that the versions which the source lacks were deleted on purpose.
+    pub(super) allows_empty: bool,
     pub(super) is_current_only: bool,
 }
 
 impl Mode {
     pub(super) const FETCH_ALL: Self = Self {
         repairs: true,
-        is_deep: false,
+        depth: Depth::Listing,
         deletes: false,
+        allows_empty: false,
         is_current_only: false,
     };
     pub(super) const FETCH_CURRENT: Self = Self {
@@ -39,17 +55,19 @@ impl Mode {
     };
 }
 
-const UNREADABLE: &str =
+pub(super) const UNREADABLE: &str =
     "its copy here can't be read, or is only in a region that is declared down";
 
 /// The differences that remain.
 #[derive(Default)]
-pub(super) struct Outcome {
-    pub(super) problem: Option<String>,
-    pub(super) deleted_at_source: u64,
+pub(super) struct Comparison {
+    pub(super) findings: Vec<Finding>,
     pub(super) removed: u64,
+    /// The key is mirrored, and its current objects may differ.
+    pub(super) needs_mirror: bool,
 }
 
+#[derive(Clone, Copy)]
 pub(super) struct KeySync<'a> {
     pub(super) engine: &'a Engine,
     pub(super) source: &'a Source,
@@ -60,7 +78,7 @@ pub(super) struct KeySync<'a> {
 impl KeySync<'_> {
     /// `listed` has the source's versions from a listing of the bucket, and the state that was read after it. It is
     /// used only if nothing is here or everything agrees: otherwise the difference may be the listing's age.
-    pub(super) async fn run(&self, listed: Option<(Vec<Version>, KeyState)>) -> Result<Outcome> {
+    pub(super) async fn run(&self, listed: Option<(Vec<Version>, KeyState)>) -> Result<Comparison> {
         let listed = &listed.filter(|(versions, state)| {
             let imported = state.versions.iter().filter(|it| it.is_imported());
             let agrees = imported
@@ -70,41 +88,84 @@ impl KeySync<'_> {
         });
         retrying(TransferError::is_brief, |attempt| async move {
             if let (0, Some((versions, state))) = (attempt, listed) {
-                return self.attempt(versions, state).await;
+                let comparison = self.attempt(versions, state).boxed().await?;
+                if comparison.findings.is_empty() {
+                    return Ok(comparison);
+                }
             }
-            let state = self.engine.key_state(self.source.bucket, self.key).await?;
-            let outcome = self
-                .attempt(&self.source.versions_of(self.key).await?, &state)
+            let state = self.state().await?;
+            let comparison = self
+                .attempt(&self.at_source(&state).await?, &state)
+                .boxed()
                 .await?;
-            // The difference may be a write that was mirrored after the state was read.
-            if outcome.problem.is_some()
-                && !state.is_detached()
-                && self
-                    .engine
-                    .key_state(self.source.bucket, self.key)
-                    .await?
-                    .is_detached()
+            // The difference may be a change that was mirrored after the state was read.
+            if !comparison.findings.is_empty()
+                && self.state().await?.is_detached() != state.is_detached()
             {
-                return Ok(Outcome::default());
+                return Err(TransferError::Changed);
             }
-            Ok(outcome)
+            Ok(comparison)
         })
         .await
     }
 
-    async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Outcome> {
-        let mut outcome = Outcome {
-            problem: lost_and_changed(state),
-            ..Outcome::default()
-        };
-        if state.is_detached() {
-            return match outcome.problem.is_some()
-                || current_object(at_source).map(|it| &it.etag)
-                    == current_object(&state.versions).map(|it| &it.etag)
+    async fn state(&self) -> Result<KeyState> {
+        self.engine.key_state(self.source.bucket, self.key).await
+    }
+
+    /// MinIO serves keys that it does not list. Of those, the current version and the known ids can be found.
+    async fn at_source(&self, state: &KeyState) -> Result<Vec<Version>> {
+        let mut versions = self.source.versions_of(self.key).await?;
+        if !versions.is_empty() {
+            return Ok(versions);
+        }
+        let imported = state.versions.iter().filter(|it| it.is_imported());
+        let imported: HashMap<_, _> = imported.map(|it| (&it.version_id.0, it)).collect();
+        let mut ids: BTreeSet<_> = imported.keys().copied().chain(state.seen.keys()).collect();
+        versions.extend(self.source.find(self.key, None).await?);
+        ids.retain(|id| {
+            self.source.is_versioned
+                && !id.is_empty()
+                && versions.iter().all(|it| it.version_id.0 != **id)
+        });
+        for id in ids {
+            versions.extend(self.source.find(self.key, Some(id)).await?);
+        }
+        for version in &mut versions {
+            if let Some(own) = imported
+                .get(&version.version_id.0)
+                .filter(|own| is_same_write(own, version))
             {
-                true => Ok(outcome),
-                false => self.compare_mirrored().boxed().await,
-            };
+                version.last_modified_ms = own.last_modified_ms;
+            }
+        }
+        // Without the delete marker above it, an old version would become current here.
+        if versions.iter().all(|it| !it.is_current) {
+            versions.retain(|it| imported.contains_key(&it.version_id.0));
+        }
+        versions.sort_by_key(|it| Reverse((it.is_current, it.last_modified_ms)));
+        Ok(versions)
+    }
+
+    async fn attempt(&self, at_source: &[Version], state: &KeyState) -> Result<Comparison> {
+        let mut result = Comparison {
+            findings: self
+                .hidden_writes(at_source, state)
+                .chain(lost_and_changed(state))
+                .collect(),
+            removed: 0,
+            needs_mirror: state.is_detached()
+                && (self.mode.depth > Depth::Listing
+                    || current_etag(at_source) != current_etag(&state.versions)),
+        };
+        if at_source.is_empty()
+            && state.versions.is_empty()
+            && state.overrides.is_empty()
+            && state.seen.contains_key(KeyState::ALL_VERSIONS)
+        {
+            return Err(TransferError::Refused(
+                "it was named with --keys, and the source does not have it".to_owned(),
+            ));
         }
         let mut here: HashMap<_, _> = state
             .versions
@@ -117,198 +178,254 @@ impl KeySync<'_> {
             .find(|it| it.is_imported())
             .map(|it| it.uid);
         let mut beneath = None;
-        for version in at_source {
-            let (id, own) = (&version.version_id, here.remove(&version.version_id));
-            let replaced_ms = own
-                .filter(|it| !it.is_imported())
-                .map(|it| it.last_modified_ms);
-            if let Some(changed_ms) = replaced_ms.max(state.overrides.get(&id.0).copied()) {
-                if self.is_conflict(version, own, changed_ms) {
-                    outcome.problem = Some(MirroredKey::CONFLICT.to_owned());
+        for theirs in at_source {
+            let (id, own) = (&theirs.version_id, here.remove(&theirs.version_id));
+            if own.map_or(state.is_overridden(&id.0), |it| !it.is_imported()) {
+                continue;
+            }
+            let place = ImportPlace {
+                beneath,
+                newest,
+                replaces: own.map(|it| it.uid),
+                ..ImportPlace::default()
+            };
+            match self.difference(theirs, own, state, &place).await? {
+                Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
+                    if newest.is_some() && place.beneath.is_none() {
+                        self.source.check_identity().await?;
+                    }
+                    self.engine
+                        .copy_version(self.source, theirs, Placement::Import(place))
+                        .boxed()
+                        .await?;
                 }
-                if !own.is_some_and(Version::is_imported) {
-                    continue;
-                }
-            } else if let Some(difference) = self.difference(version, own, state).await? {
-                if !self.mode.repairs {
-                    outcome.problem = Some(if id.is_null() {
-                        difference.to_owned()
-                    } else {
-                        format!("version {}: {difference}", id.0)
-                    });
-                    return Ok(outcome);
-                }
-                let place = ImportPlace {
-                    beneath,
-                    newest,
-                    replaces: own.map(|it| it.uid),
-                    ..ImportPlace::default()
-                };
-                self.engine
-                    .copy_version(self.source, version, place)
-                    .boxed()
-                    .await?;
+                Some(cause) => result.findings.push(Finding {
+                    cause,
+                    version: theirs.clone(),
+                    own: own.cloned(),
+                }),
+                None => {}
             }
             if self.mode.is_current_only {
-                return Ok(outcome);
+                return Ok(result);
             }
             beneath = Some(id.clone());
         }
-        here.retain(|id, version| version.is_imported() && !state.is_overridden(&id.0));
-        for deleted in here.into_values() {
-            match self.mode.deletes {
-                // MinIO serves keys that it no longer lists.
-                true if self
-                    .source
-                    .find(self.key, Some(&deleted.version_id.0))
-                    .await?
-                    .is_some() => {}
-                true if !self.is_undeletable(deleted).await? => {
-                    self.engine.metadata.retract_imported(deleted).await?;
-                    outcome.removed += 1;
-                }
-                _ => outcome.deleted_at_source += 1,
+        for own in state
+            .unchanged_imports()
+            .filter(|it| here.contains_key(&it.version_id))
+        {
+            if self.mode.deletes && self.is_deleted(own).boxed().await? {
+                self.engine.metadata.retract_imported(own).await?;
+                result.removed += 1;
+            } else {
+                result.findings.push(Finding {
+                    cause: Cause::Absent,
+                    version: own.clone(),
+                    own: None,
+                });
             }
         }
-        Ok(outcome)
+        Ok(result)
     }
 
-    /// A source that lacks a version under COMPLIANCE retention has lost it, and not deleted it.
-    async fn is_undeletable(&self, own: &Version) -> Result<bool> {
-        let metadata = &self.engine.metadata;
-        let is_retained = matches!(own.lock, VersionLock::Known(lock) if lock.retention.is_some_and(|it| it.until_ms > metadata.now_ms()));
-        Ok(is_retained && metadata.has_deferred_lock(own).await?)
-    }
-
-    /// Reports an object at the source that the mirror did not put there.
-    async fn compare_mirrored(&self) -> Result<Outcome> {
-        let read = || {
-            self.engine
-                .metadata
-                .mirrored_key(self.source.bucket, self.key.as_bytes())
+    /// The source's objects that a client's change here hides, although this store never saw them.
+    fn hidden_writes(
+        &self,
+        at_source: &[Version],
+        state: &KeyState,
+    ) -> impl Iterator<Item = Finding> {
+        let is_hidden = |(index, theirs): &(usize, &Version)| {
+            let id = &theirs.version_id;
+            let is_replaced = id.is_null()
+                && (state.is_overridden(&id.0)
+                    || state
+                        .versions
+                        .iter()
+                        .any(|it| it.version_id == *id && !it.is_imported()));
+            is_replaced
+                || *index == 0
+                    && !state.is_overridden(&id.0)
+                    && state.versions.first().is_some_and(|it| !it.is_imported())
         };
-        let Some(mirrored) = read().await? else {
-            return Ok(Outcome::default());
+        let is_unseen = |theirs: &&Version| {
+            let is_seen = match state.seen.get(&theirs.version_id.0) {
+                Some(seen) => seen.etag == theirs.etag,
+                // The operator has handed these over by starting the import.
+                None => theirs.last_modified_ms <= self.source.began_ms,
+            };
+            !is_seen
+                && !theirs.is_delete_marker
+                && !state.is_detached()
+                && current_etag(&state.versions) != Some(&theirs.etag)
         };
-        let at_source = self.source.versions_of(self.key).await?;
-        let etag = current_object(&at_source).map(|it| &it.etag);
-        let differs = etag != mirrored.etag.as_ref() && read().await?.as_ref() == Some(&mirrored);
-        Ok(Outcome {
-            problem: (differs && etag.is_some()).then(|| mirrored.problem.to_owned()),
-            deleted_at_source: (differs && etag.is_none()).into(),
-            removed: 0,
-        })
+        at_source
+            .iter()
+            .enumerate()
+            .filter(is_hidden)
+            .map(|it| it.1)
+            .filter(is_unseen)
+            .map(|theirs| Finding {
+                cause: Cause::BothWrote,
+                version: theirs.clone(),
+                own: state.versions.first().cloned(),
+            })
     }
 
-    /// Whether a client's change here hides a write to the source that it can't have been meant to replace.
-    fn is_conflict(&self, at_source: &Version, own: Option<&Version>, changed_ms: u64) -> bool {
-        match own.filter(|it| it.is_imported()) {
-            Some(retagged) => listed_fields(retagged) != listed_fields(at_source),
-            None => {
-                at_source.version_id.is_null()
-                    && at_source.last_modified_ms > changed_ms.max(self.source.began_ms)
-            }
-        }
+    /// Whether a client has deleted the version at the source. One under COMPLIANCE retention can only have been lost.
+    async fn is_deleted(&self, own: &Version) -> Result<bool> {
+        let retention = self.engine.labels_of(own).await?.lock.retention;
+        let is_retained = retention.is_some_and(|it| {
+            it.mode == RetentionMode::Compliance && it.until_ms > self.engine.metadata.now_ms()
+        });
+        Ok(!is_retained
+            && (self.mode.allows_empty || self.source.has_later_version_than(own).await?))
     }
 
     async fn difference(
         &self,
-        at_source: &Version,
+        theirs: &Version,
         own: Option<&Version>,
         state: &KeyState,
-    ) -> Result<Option<&'static str>> {
-        Ok(match own {
-            None => Some("it is missing here"),
-            Some(own) if state.lost.contains(&own.uid) => Some(UNREADABLE),
-            Some(own) if listed_fields(own) != listed_fields(at_source) => {
-                Some("it was overwritten at the source")
+        place: &ImportPlace,
+    ) -> Result<Option<Cause>> {
+        let Some(own) = own else {
+            return Ok(Some(Cause::Outdated("it is missing here")));
+        };
+        let (is_lost, is_same) = (
+            state.lost.contains(&own.uid),
+            listed_fields(own) == listed_fields(theirs),
+        );
+        Ok(if is_same && !is_lost {
+            match self.mode.depth == Depth::Listing || own.is_delete_marker {
+                true => None,
+                false => self.deep_difference(theirs, own, state).boxed().await?,
             }
-            Some(own) if self.mode.is_deep && !own.is_delete_marker => {
-                self.deep_difference(at_source, own).boxed().await?
-            }
-            Some(_) => None,
+        } else if state.is_overridden(&own.version_id.0) {
+            None
+        } else if theirs.last_modified_ms < own.last_modified_ms {
+            Some(Cause::Older(place.clone()))
+        } else {
+            Some(Cause::Outdated(if is_lost {
+                UNREADABLE
+            } else {
+                "it was overwritten at the source"
+            }))
         })
-    }
-
-    /// Whether the metadata, the tags and the lock agree.
-    pub(super) async fn is_described_by(
-        &self,
-        own: &Version,
-        mut description: Description,
-    ) -> Result<bool> {
-        if let Some(retention) = description
-            .lock
-            .retention
-            .as_mut()
-            .filter(|it| it.mode == RetentionMode::Compliance)
-            && self.engine.metadata.has_deferred_lock(own).await?
-        {
-            retention.mode = RetentionMode::Governance;
-        }
-        Ok(description.has_metadata(&own.attributes)
-            && description.stored().tags == own.attributes.tags
-            && VersionLock::Known(description.lock) == own.lock)
     }
 
     async fn deep_difference(
         &self,
-        at_source: &Version,
+        theirs: &Version,
         own: &Version,
-    ) -> Result<Option<&'static str>> {
+        state: &KeyState,
+    ) -> Result<Option<Cause>> {
+        let (description, in_bytes) = match self.mode.depth {
+            Depth::Bytes => self.compare_bytes(theirs, own).await?,
+            _ => (self.source.open(Method::HEAD, theirs).await?.0, None),
+        };
+        let (id, is_changed) = (
+            &own.version_id.0,
+            state.overrides.contains_key(&own.version_id.0),
+        );
+        // The mirror sends the labels of such a version, and compares them.
+        if !(is_changed && own.is_current && state.is_detached()) {
+            let ours = self.engine.labels_of(own).await?;
+            let base = if is_changed {
+                state.seen.get(id)
+            } else {
+                Some(&ours)
+            };
+            if let Some(cause) = self.merge_labels(own, base, &ours, &description).await? {
+                return Ok(Some(cause));
+            }
+        }
+        let in_metadata =
+            (!description.has_metadata(&own.attributes)).then_some("its metadata differs");
+        Ok(in_bytes.or(in_metadata).map(Cause::Outdated))
+    }
+
+    pub(super) async fn merge_labels(
+        &self,
+        own: &Version,
+        base: Option<&Seen>,
+        ours: &Seen,
+        description: &Description,
+    ) -> Result<Option<Cause>> {
+        let theirs = Seen {
+            etag: own.etag.clone(),
+            tags: description.stored().tags,
+            lock: description.lock,
+        };
+        let metadata = &self.engine.metadata;
+        match labels::merge(base, ours, &theirs, metadata.now_ms()) {
+            None => {
+                return Ok(Some(Cause::Labels {
+                    theirs,
+                    is_conflict: true,
+                }));
+            }
+            Some(merged) if merged != *ours && !self.mode.repairs => {
+                return Ok(Some(Cause::Labels {
+                    theirs,
+                    is_conflict: false,
+                }));
+            }
+            Some(merged) if base != Some(&theirs) => {
+                metadata.relabel_imported(own, merged, theirs).await?
+            }
+            Some(_) => {}
+        }
+        Ok(None)
+    }
+
+    async fn compare_bytes(
+        &self,
+        theirs: &Version,
+        own: &Version,
+    ) -> Result<(Description, Option<&'static str>)> {
         let (owner, context) = self
             .engine
             .gateway
             .as_owner(&self.source.name, own.bucket)
             .await?;
         owner.check_region(&context.bucket)?;
-        let (description, theirs) = self.source.open(Method::GET, at_source).await?;
-        if !self.is_described_by(own, description).await? {
-            // A client may have changed them here, and the mirror there.
-            if self
-                .engine
-                .key_state(own.bucket, self.key)
-                .await?
-                .is_overridden(&own.version_id.0)
-            {
-                return Err(TransferError::Changed);
-            }
-            return Ok(Some("its metadata, tags or object lock differ"));
-        }
+        let (description, theirs) = self.source.open(Method::GET, theirs).await?;
         let ours = async {
-            checksum(
-                owner
-                    .read(&self.source.name, own, 0..own.size)
-                    .await?
-                    .ok_or(TransferError::Changed)?,
-            )
-            .await
+            let bytes = owner.read(&self.source.name, own, 0..own.size).await?;
+            checksum(bytes.ok_or(TransferError::Changed)?).await
         };
-        match tokio::join!(checksum(theirs), ours) {
-            (Ok(_), Err(TransferError::Local(_))) if self.mode.repairs => Ok(Some(UNREADABLE)),
-            (theirs, ours) => Ok((theirs? != ours?).then_some("its bytes differ")),
-        }
+        let difference = match tokio::join!(checksum(theirs), ours) {
+            (Ok(_), Err(TransferError::Local(_))) if self.mode.repairs => Some(UNREADABLE),
+            (theirs, ours) => (theirs? != ours?).then_some("its bytes differ"),
+        };
+        let lacks_key = owner.lacks_kms_key(&context.bucket, own)?;
+        Ok((
+            description,
+            difference.or(lacks_key.then_some("it is not encrypted with the bucket's KMS key")),
+        ))
     }
 }
 
-/// The problem of a lost version that a client wrote or changed, so that it can't be imported again. The source may have
-/// its bytes all the same: by the mirror, or under another key if the version is a copy.
-fn lost_and_changed(state: &KeyState) -> Option<String> {
-    let lost = state
+/// A lost version that a client wrote or changed, so that it can't be imported again.
+fn lost_and_changed(state: &KeyState) -> Option<Finding> {
+    let mut changed = state
         .versions
         .iter()
-        .filter(|it| !it.is_imported() || state.is_overridden(&it.version_id.0))
-        .find(|it| state.lost.contains(&it.uid))?;
-    Some(format!(
-        "version {}: {UNREADABLE}, and the key was changed here: unless the region comes back, \
-         download it from the source and upload it here. The source may have it under the key that it was \
-         copied from. If it is an old version, use another key, or it becomes current. Then delete the \
-         unreadable version, if it is still there",
-        lost.version_id.0
-    ))
+        .filter(|it| !it.is_imported() || state.is_overridden(&it.version_id.0));
+    let lost = changed.find(|it| state.lost.contains(&it.uid))?;
+    Some(Finding {
+        cause: Cause::Lost,
+        version: lost.clone(),
+        own: None,
+    })
 }
 
-fn current_object(newest_first: &[Version]) -> Option<&Version> {
-    newest_first.first().filter(|it| !it.is_delete_marker)
+fn current_etag(newest_first: &[Version]) -> Option<&String> {
+    newest_first
+        .first()
+        .filter(|it| !it.is_delete_marker)
+        .map(|it| &it.etag)
 }
 
 pub(super) fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
@@ -319,6 +436,13 @@ pub(super) fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
         &version.etag,
         version.last_modified_ms,
     )
+}
+
+/// Compares with the result of a HEAD, whose date has whole seconds.
+pub(super) fn is_same_write(own: &Version, theirs: &Version) -> bool {
+    own.version_id == theirs.version_id
+        && own.etag == theirs.etag
+        && own.last_modified_ms / 1000 == theirs.last_modified_ms / 1000
 }
 
 async fn checksum(mut bytes: ByteStream) -> Result<Checksum> {

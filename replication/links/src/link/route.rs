@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,21 +12,21 @@ use holdfast_gateway::s3::header::REPLICA;
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::links::{QueuedKey, Route};
-use holdfast_s3_client::{Client, Request, Response};
+use holdfast_s3_client::{Client, LONGEST_UPLOAD_STALL, Request, Response};
 use http::Method;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::leased::Leased;
-use super::visit::Visit;
+use super::visit::{Visit, Write};
 use crate::Engine;
 use crate::remote::{Remote, Result, TransferError};
 
 /// How often the queue is read while only long transfers run.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How long a route that has failed waits for the responses to its writes: the timeout of a PUT.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a running route is checked for progress.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// A route whose destination has responded.
 pub(super) struct OpenRoute {
@@ -38,6 +39,10 @@ pub(super) struct OpenRoute {
     pub(super) origin: Option<String>,
     /// Whether the destination is known not to read keys as paths.
     pub(super) has_literal_keys: bool,
+    /// Whether the destination has refused a condition that was true: on a delete, and on an upload.
+    pub(super) lacks_conditions: [AtomicBool; 2],
+    /// For a mirror: the source's objects up to this date count as seen even without a receipt.
+    pub(super) shown_until_ms: OnceCell<Option<u64>>,
     has_default_kms: OnceCell<bool>,
     is_minio: OnceCell<bool>,
     stopping: CancellationToken,
@@ -48,33 +53,89 @@ impl Engine {
     /// `lease` is a handle under the worker's lease.
     pub fn run_route(self, route: Route, lease: Metadata) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let (id, mut recorded) = (route.id, route.error.clone());
+            let mut report = Report {
+                metadata: &self.metadata,
+                lease: &lease,
+                route: route.id,
+                recorded: route.error.clone(),
+            };
             let run = async {
-                let open = OpenRoute::open(self.clone(), route, lease.clone()).await?;
-                if recorded.take().is_some() {
-                    self.metadata.set_route_error(id, None).await?;
-                }
-                Arc::new(open).drain().await
+                let name = BucketName::parse(&route.name)?;
+                let remote = match &route.plan.destination.link {
+                    Some(link) => self.remote(link).await?,
+                    None => {
+                        self.local_remote(self.gateway.existing_bucket(&name).await?.bucket.owner)
+                    }
+                };
+                let open = OpenRoute::open(self.clone(), route, Arc::clone(&remote), lease.clone());
+                let earlier = report.recorded.clone();
+                let open = report
+                    .during(open.boxed(), || {
+                        remote.obstacle().or_else(|| earlier.clone())
+                    })
+                    .await?;
+                report.set(remote.obstacle()).await?;
+                report
+                    .during(Arc::new(open).drain().boxed(), || remote.obstacle())
+                    .await
             };
             let result = run.await;
-            let error = result.as_ref().err().map(ToString::to_string);
-            if error != recorded && lease.may_act() {
-                self.metadata.set_route_error(id, error).await?;
-            }
+            report
+                .set(result.as_ref().err().map(ToString::to_string))
+                .await?;
             result
         })
     }
 }
 
-impl OpenRoute {
-    async fn open(engine: Engine, route: Route, lease: Metadata) -> Result<Self> {
-        let name = BucketName::parse(&route.name)?;
-        let remote = match &route.plan.destination.link {
-            Some(link) => engine.remote(link).await?,
-            None => engine.local_remote(engine.gateway.existing_bucket(&name).await?.bucket.owner),
+/// The error in a route's status.
+struct Report<'a> {
+    metadata: &'a Metadata,
+    lease: &'a Metadata,
+    route: uuid::Uuid,
+    recorded: Option<String>,
+}
+
+impl Report<'_> {
+    async fn set(&mut self, error: Option<String>) -> Result<()> {
+        if error != self.recorded && self.lease.may_act() {
+            self.metadata
+                .set_route_error(self.route, error.clone())
+                .await?;
+            self.recorded = error;
+        }
+        Ok(())
+    }
+
+    /// Keeps the status equal to `obstacle` until `work` ends.
+    async fn during<T>(
+        &mut self,
+        work: BoxFuture<'_, T>,
+        obstacle: impl Fn() -> Option<String>,
+    ) -> T {
+        let ended = CancellationToken::new();
+        let watch = async {
+            while tokio::time::timeout(CHECK_EVERY, ended.cancelled())
+                .await
+                .is_err()
+            {
+                let _retried_at_the_next_check = self.set(obstacle()).await;
+            }
         };
+        tokio::join!(work.inspect(|_| ended.cancel()), watch).0
+    }
+}
+
+impl OpenRoute {
+    async fn open(
+        engine: Engine,
+        route: Route,
+        remote: Arc<Remote>,
+        lease: Metadata,
+    ) -> Result<Self> {
+        let name = BucketName::parse(&route.name)?;
         let stopping = CancellationToken::new();
-        let mut client = Client::new(Leased {
+        let mut client = remote.client.in_background().through(Leased {
             stopping: stopping.clone(),
             client: remote.client.clone(),
             lease,
@@ -90,6 +151,8 @@ impl OpenRoute {
             remote,
             origin: None,
             has_literal_keys: false,
+            shown_until_ms: OnceCell::new(),
+            lacks_conditions: Default::default(),
             has_default_kms: OnceCell::new(),
             is_minio: OnceCell::new(),
             stopping,
@@ -114,15 +177,28 @@ impl OpenRoute {
         Ok(open)
     }
 
-    /// Restored metadata would replace newer objects, except at a Holdfast, which puts each version into its place.
+    /// Restored metadata can have rules and mirrors that were ended since, and objects whose bytes are gone.
     async fn check_not_restored(&self) -> Result<()> {
         if self.origin.is_some() || self.engine.metadata.reconcile_pending().await?.is_none() {
             return Ok(());
         }
         Err(TransferError::Refused(
-            "this store's metadata was restored, so the destination may have newer objects. Copy those back or end the \
-             replication, then run `holdfast admin metadata reconcile` and confirm it".to_owned(),
+            "this store's metadata was restored: run `holdfast admin metadata reconcile` and confirm it. Newer objects \
+             at the destination are then reported as conflicts".to_owned(),
         ))
+    }
+
+    /// The word for the other bucket in messages.
+    pub(super) const fn other_side(&self) -> &'static str {
+        if self.route.plan.is_mirror() {
+            "source"
+        } else {
+            "destination"
+        }
+    }
+
+    pub(super) fn lacks_tags(&self) -> bool {
+        self.remote.limitations.lacks_tags()
     }
 
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
@@ -169,6 +245,12 @@ impl OpenRoute {
                 return Ok(response);
             }
             Err(error) if error.status() == Some(404) => "does not exist: create it",
+            // This store's refusal names the statement.
+            Err(error)
+                if error.status() == Some(403) && self.route.plan.destination.link.is_none() =>
+            {
+                &format!("refuses access: {error}")
+            }
             Err(error) if error.status() == Some(403) => {
                 "refuses access: check the link's key, and its right s3:ListBucket"
             }
@@ -188,7 +270,7 @@ impl OpenRoute {
         // The destination carries out a write that is abandoned here. The next run would not see it yet, and repeat it.
         self.stopping.cancel();
         let ended = async { while visits.join_next().await.is_some() {} };
-        let _the_rest_is_aborted = tokio::time::timeout(STOP_TIMEOUT, ended).await;
+        let _the_rest_is_aborted = tokio::time::timeout(LONGEST_UPLOAD_STALL, ended).await;
         result
     }
 
@@ -208,7 +290,8 @@ impl OpenRoute {
                     }
                 }
                 if is_comparing && has_room {
-                    is_comparing = metadata.queue_compared_keys(self.route.id).await?;
+                    is_comparing = metadata.queue_compared_keys(self.route.id).await?
+                        || self.queue_extra_keys().boxed().await?;
                     continue;
                 }
             }
@@ -235,13 +318,15 @@ impl OpenRoute {
             .await?;
         let visit = Visit {
             to: &self,
-            owner,
-            bucket,
+            owner: &owner,
+            bucket: &bucket,
+            write: Write::Replica,
             queued: &queued,
             key: &key,
         };
         match visit.run().boxed().await {
-            Ok(()) => metadata.finish_key(&queued, began_ms).await?,
+            Ok(Some(reason)) => metadata.set_key_aside(&queued, reason).await?,
+            Ok(None) => metadata.finish_key(&queued, began_ms).await?,
             Err(_) if self.stopping.is_cancelled() => {}
             Err(error) => {
                 if self.takes_replicas(&self.probe().await?) != self.origin.is_some() {

@@ -2,9 +2,11 @@
 //!
 //! [`table`] lists requests with their actions, taken from AWS's documentation and not from the
 //! gateway. [`trial`] sends each of them as every kind of caller under every kind of policy.
-//! [`cases`] has the decisions that depend on more than actions. All share one server.
+//! [`cases`] has the decisions that depend on more than actions. [`copies`] has the ways in which the server
+//! copies or lists objects for a caller. All share one server.
 
 mod cases;
+mod copies;
 mod table;
 mod trial;
 
@@ -49,6 +51,7 @@ fn every_operation_needs_exactly_its_actions() {
     for (number, row) in table::rows().iter().enumerate() {
         failures.extend(trial::run(&stage, row, format!("row-{number}")));
     }
+    failures.extend(copies::run(&stage));
     failures.extend(cases::run(&stage));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

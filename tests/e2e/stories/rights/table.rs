@@ -319,9 +319,10 @@ fn history() -> Vec<Row> {
         row("ListSnapshots", "GET ?x-holdfast-snapshots", 200, "holdfast:ListSnapshots"),
         row("DeleteSnapshot", "POST ?x-holdfast-snapshot-delete={snapshot}", 204, "holdfast:DeleteSnapshot"),
         // The bucket has no feed, which only an allowed request learns.
-        row("ListChanges", "GET ?x-holdfast-changes", 409, "holdfast:ReadChanges"),
+        row("ListChanges", "GET ?x-holdfast-changes", 409, "holdfast:ReadChanges ListBucket"),
 
         row("GetObject", "GET /old", 200, "GetObject@old holdfast:ReadHistory@old").headers(AS_OF),
+        row("ListObjectVersions", "GET ?versions", 200, "ListBucketVersions holdfast:ReadHistory").headers(AS_OF),
         row("ListObjectsV2", "GET ?list-type=2", 200, "ListBucket holdfast:ReadHistory").headers(AS_OF),
         row("CopyObject", "PUT /new", 200, "PutObject@new GetObject@old holdfast:ReadHistory@old")
             .header(SOURCE, "/{bucket}--{snapshot}-s3alias/old"),

@@ -1,0 +1,40 @@
+//! Findings about replication rules and forks that get around a Deny.
+
+use super::Severity::Warning;
+use super::{Code, Facts, Finding};
+
+/// The most rules or forks that a finding names.
+const SHOWN: usize = 3;
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let Some(passed) = facts.background.as_ref().map(|it| &it.passed_denies) else {
+        return Vec::new();
+    };
+    let rules = finding(
+        &passed.rules,
+        "The rule keeps running, and copies objects that the Deny protects.",
+        "If the rule is intended, put the bucket's replication configuration again with a key that may copy these \
+         objects. Otherwise narrow or disable the rule.",
+    );
+    let forks = finding(
+        &passed.forks,
+        "Users who are denied the base can read its objects in the fork.",
+        "Run `holdfast admin fork denies FORK keep`, or with `drop` if that is intended.",
+    );
+    rules.into_iter().chain(forks).collect()
+}
+
+fn finding(causes: &[String], risk: &str, next_step: &str) -> Option<Finding> {
+    let cause = match causes.len() {
+        0 => return None,
+        1..=SHOWN => causes.join("; "),
+        all => format!("{} (and {} more)", causes[..SHOWN].join("; "), all - SHOWN),
+    };
+    Some(Finding::new(
+        Warning,
+        Code::DenyBypassed,
+        cause,
+        risk,
+        next_step,
+    ))
+}

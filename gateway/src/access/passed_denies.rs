@@ -1,0 +1,244 @@
+//! Finds the stored replication rules and forks that get around a Deny. They keep working, and status reports them.
+
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::{
+    AccessPolicy, AccountId, Conditions, Identity, Lookup, PolicyKind, Principal, arn,
+};
+use holdfast_metadata::identity::{BucketContext, PolicyPlace};
+use holdfast_metadata::links::{Route, RuleAuthor};
+use holdfast_metadata::{Metadata, MetadataError};
+use tokio::sync::OnceCell;
+
+use super::rules::RouteRights;
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+const FORKS_PER_READ: usize = 500;
+
+/// Each entry names a rule or fork, and the first Deny that it passes.
+#[derive(Debug, Clone, Default)]
+pub struct PassedDenies {
+    /// Rules that do what their author is now denied. If the author is unknown, any Deny in the account counts.
+    pub rules: Vec<String>,
+    /// Forks of older releases whose base has a Deny on reading.
+    pub forks: Vec<String>,
+}
+
+/// Checks all rules and forks. It reads all policies only if an older release stored one of those.
+///
+/// # Errors
+/// Those of the metadata.
+#[boxed]
+pub async fn passed_denies(metadata: Metadata) -> Result<PassedDenies> {
+    let scan = Scan {
+        metadata,
+        policies: OnceCell::new(),
+    };
+    let mut passed = PassedDenies::default();
+    for route in scan.metadata.routes(None).await? {
+        if let Some(deny) = scan.route(&route).await? {
+            let (bucket, destination) = (&route.name, &route.plan.destination);
+            passed.rules.push(format!(
+                "replication of bucket {bucket} to {destination} {deny}"
+            ));
+        }
+    }
+    let mut after = String::new();
+    loop {
+        let forks = scan.metadata.forks(&after, FORKS_PER_READ).await?;
+        for fork in forks.iter().filter(|it| it.denies.is_none()) {
+            if let Some(base) = &fork.base {
+                passed.forks.extend(scan.fork(&fork.bucket, base).await?);
+            }
+        }
+        match forks.get(FORKS_PER_READ - 1) {
+            Some(last) => after.clone_from(&last.bucket),
+            None => return Ok(passed),
+        }
+    }
+}
+
+struct Scan {
+    metadata: Metadata,
+    /// The policies of users, groups, roles and keys that have a Deny, with their names.
+    policies: OnceCell<Vec<(AccountId, String, AccessPolicy)>>,
+}
+
+impl Scan {
+    async fn route(&self, route: &Route) -> Result<Option<String>> {
+        let plan = &route.plan;
+        if plan.is_mirror() || plan.is_disabled() {
+            return Ok(None);
+        }
+        let Some(source) = self.bucket(&route.name).await? else {
+            return Ok(None);
+        };
+        let author = match &plan.author {
+            Some(RuleAuthor::User(id)) => self.metadata.user_identity(id).await?,
+            Some(RuleAuthor::Role(id)) => self.metadata.role_identity(id).await?,
+            Some(RuleAuthor::Account) | None => None,
+        };
+        // A Deny for root at the destination stops the rule, which is another finding.
+        let destination = match plan.destination.link {
+            None if author.is_some() || plan.author.is_none() => {
+                self.bucket(&plan.destination.bucket).await?
+            }
+            _ => None,
+        };
+        let rights = RouteRights {
+            plan,
+            source: &source,
+            destination: destination.as_deref(),
+            kms_region: None,
+            destination_key: None,
+        };
+        if plan.author.is_none() {
+            return self.route_of_unknown_author(&rights).await;
+        }
+        let connection = AnyConnection {
+            is_server_copy: author.is_none(),
+        };
+        let author = author.unwrap_or_else(|| Identity::root(source.access.owner.clone(), ""));
+        let author = Principal::Signed(Arc::new(author));
+        Ok(rights.uses().find_map(|used| {
+            used.decide(&author, &connection, |it| {
+                it.is_explicit_deny().then(|| {
+                    format!(
+                        "performs {} for {author}, although {}",
+                        used.action,
+                        it.explanation()
+                    )
+                })
+            })
+        }))
+    }
+
+    async fn route_of_unknown_author(&self, rights: &RouteRights<'_>) -> Result<Option<String>> {
+        let own = self.policies_of(rights.source.bucket.owner).await?;
+        let connection = AnyConnection {
+            is_server_copy: true,
+        };
+        Ok(rights.uses().find_map(|used| {
+            let of_bucket = used.bucket.and_then(bucket_policy);
+            of_bucket.iter().chain(&own).find_map(|(name, policy)| {
+                let denies = policy.possible_denies(
+                    used.action,
+                    &used.resource,
+                    &used.conditions(&connection),
+                );
+                Some(format!(
+                    "performs {} for an unknown author, whom Statement[{}] of {name} may deny that",
+                    used.action,
+                    denies.first()?
+                ))
+            })
+        }))
+    }
+
+    async fn fork(&self, fork: &str, base: &str) -> Result<Option<String>> {
+        let Some(context) = self.bucket(base).await? else {
+            return Ok(None);
+        };
+        let own = self.policies_of(context.bucket.owner).await?;
+        let connection = AnyConnection {
+            is_server_copy: false,
+        };
+        let denies = |policy: &AccessPolicy, bucket: &str| {
+            let reads = [
+                ("s3:GetObject", arn::object(bucket, "*")),
+                ("s3:GetObjectVersion", arn::object(bucket, "*")),
+                ("s3:ListBucket", arn::bucket(bucket)),
+            ];
+            reads
+                .map(|(action, resource)| policy.possible_denies(action, &resource, &connection))
+                .concat()
+        };
+        let of_bucket = bucket_policy(&context)
+            .and_then(|(name, policy)| Some((name, *denies(policy, base).first()?)));
+        let found = of_bucket.or_else(|| {
+            own.into_iter().find_map(|(name, policy)| {
+                let in_fork = denies(policy, fork);
+                Some((
+                    name,
+                    denies(policy, base)
+                        .into_iter()
+                        .find(|it| !in_fork.contains(it))?,
+                ))
+            })
+        });
+        Ok(found.map(|(name, index)| {
+            format!(
+                "Statement[{index}] of {name} denies reading bucket {base}, but not its fork {fork}"
+            )
+        }))
+    }
+
+    async fn bucket(&self, name: &str) -> Result<Option<Arc<BucketContext>>> {
+        Ok(self
+            .metadata
+            .request_context(None, Some(name))
+            .await?
+            .bucket)
+    }
+
+    async fn policies_of(&self, account: AccountId) -> Result<Vec<(String, &AccessPolicy)>> {
+        let all = self
+            .policies
+            .get_or_try_init(|| self.read_policies())
+            .await?;
+        let own = all.iter().filter(|it| it.0 == account);
+        Ok(own
+            .map(|(_, name, policy)| (name.clone(), policy))
+            .collect())
+    }
+
+    async fn read_policies(&self) -> Result<Vec<(AccountId, String, AccessPolicy)>> {
+        let mut all = Vec::new();
+        for (place, kind) in [
+            (PolicyPlace::Managed, "policy"),
+            (PolicyPlace::Inline, "inline policy"),
+            (PolicyPlace::Key, "the limit of key"),
+        ] {
+            let mut after = Some(String::new());
+            while let Some(cursor) = after.take() {
+                for stored in self.metadata.stored_policies(place, &cursor).await? {
+                    let policy = AccessPolicy::parse_stored(&stored.text, PolicyKind::Identity);
+                    all.extend(policy.has_deny().then_some((
+                        stored.account,
+                        format!("{kind} {}", stored.name),
+                        policy,
+                    )));
+                    after = Some(stored.cursor);
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+fn bucket_policy(bucket: &BucketContext) -> Option<(String, &AccessPolicy)> {
+    let policy = bucket.access.policy.as_deref()?;
+    Some((
+        format!("the policy of bucket {}", bucket.bucket.name),
+        policy,
+    ))
+}
+
+/// Leaves the connection undecided: an author who is denied only some addresses could copy the objects from another.
+struct AnyConnection {
+    is_server_copy: bool,
+}
+
+impl Conditions for AnyConnection {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        match key {
+            "holdfast:servercopy" | "aws:viaawsservice" => {
+                Some(self.is_server_copy.to_string()).into()
+            }
+            "aws:securetransport" if self.is_server_copy => Some("true").into(),
+            _ => Lookup::NeedsObject,
+        }
+    }
+}

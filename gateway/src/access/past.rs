@@ -1,0 +1,59 @@
+//! A past state keeps the tags, encryption and ACL of its time, so a later protection does not cover it.
+
+use holdfast_metadata::model::{Attributes, Bucket, Encryption, Version};
+use holdfast_metadata::snapshots::Point;
+use holdfast_metadata::{Metadata, MetadataError};
+
+/// The most past states of a key that an explanation examines. Each costs a query.
+const MAX_STATES: usize = 100;
+
+/// The attributes that can restrict access to `later`, and that `earlier` lacks: `tags`, `encryption` and `ACL`.
+#[must_use]
+pub fn lost_protection(earlier: &Attributes, later: &Attributes) -> Vec<&'static str> {
+    let loses_key = match (&earlier.encryption, &later.encryption) {
+        (_, None) | (Some(_), Some(Encryption::ServerKey)) => false,
+        (Some(Encryption::Kms(old)), Some(Encryption::Kms(new))) => {
+            old.key_name != new.key_name || old.context != new.context
+        }
+        (old, new) => old != new,
+    };
+    let had_grants =
+        (earlier.access.as_ref()).is_some_and(|it| it.acl.grants_to_others(it.owner.id));
+    // A policy can depend on the absence of a tag too.
+    let lost = [
+        (earlier.tags != later.tags).then_some("tags"),
+        loses_key.then_some("encryption"),
+        (had_grants && earlier.access != later.access).then_some("ACL"),
+    ];
+    lost.into_iter().flatten().collect()
+}
+
+/// A warning if the object at `point`, or without one at any point, lacks a protection of the current object.
+pub(super) async fn warning(
+    metadata: &Metadata,
+    (bucket, point): (&Bucket, Option<&Point>),
+    key: &str,
+) -> Result<Option<String>, MetadataError> {
+    if !bucket.history.is_on {
+        return Ok(None);
+    }
+    let keys = [key.as_bytes().to_vec()];
+    let Some(current) = metadata.objects_at(bucket, None, &keys).await?.pop() else {
+        return Ok(None);
+    };
+    let past = match point {
+        Some(_) => metadata.objects_at(bucket, point, &keys).await?,
+        None => metadata.past_objects(bucket, &keys[0], MAX_STATES).await?,
+    };
+    let lost_by = |it: &Version| lost_protection(&it.attributes, &current.attributes);
+    let mut lost: Vec<_> = past.iter().flat_map(lost_by).collect();
+    lost.sort_unstable();
+    lost.dedup();
+    Ok((!lost.is_empty()).then(|| {
+        format!(
+            "the bucket's history has this object without its current {}. Readers of snapshots get that state, and a \
+             restore makes it current. To keep those readers out, deny holdfast:ReadHistory on the key",
+            lost.join(" and ")
+        )
+    }))
+}

@@ -1,0 +1,281 @@
+//! A replication rule runs with the rights of the bucket's owner, so it may do only what its author may.
+//!
+//! A rule covers objects that don't exist yet. Their attributes and the time of their copies are therefore unknown:
+//! a Deny that depends on them applies, and such an Allow does not.
+
+use holdfast_identity::{
+    AccountId, Conditions, Decision, Identity, Lookup, ObjectAccess, Principal, Query, UserKind,
+    arn, evaluate, evaluate_prefix,
+};
+use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
+use holdfast_metadata::model::BucketLock;
+
+use super::check::{Check, refusal};
+use super::is_own;
+use crate::request::Request;
+use crate::s3::error::{ErrorCode, S3Error};
+
+pub(crate) const EXEMPT_COPIES: &str = r#"To exempt replication from a Deny, add the condition "Bool": {"holdfast:ServerCopy": "false"} to it."#;
+
+/// Requires the right to name `destination`, an ARN, in a rule. Only a policy of the caller in the bucket's own
+/// account can allow it.
+pub(crate) fn authorize_destination(
+    request: &Request,
+    bucket: &BucketContext,
+    destination: &str,
+) -> Result<(), S3Error> {
+    let conditions = Check::new(request, None, None, None);
+    let decision = evaluate(&Query {
+        principal: &request.principal,
+        action: "holdfast:ReplicateTo",
+        resource: destination,
+        bucket: None,
+        object: None,
+        conditions: &conditions,
+    });
+    request.trail.decision(&decision);
+    if !decision.is_allowed() {
+        return Err(refusal(decision.client_message(), decision.to_string()));
+    }
+    if !is_own(request, bucket) {
+        let message = "Only the bucket's own account can replicate it to another bucket.";
+        return Err(S3Error::message(ErrorCode::AccessDenied, message));
+    }
+    Ok(())
+}
+
+/// A bucket's rules for one destination, with the settings that decide which rights they use.
+pub(crate) struct RouteRights<'a> {
+    pub(crate) plan: &'a RoutePlan,
+    pub(crate) source: &'a BucketContext,
+    /// `None` at a link.
+    pub(crate) destination: Option<&'a BucketContext>,
+    /// The region in the ARNs of KMS keys; `None` without a key service.
+    pub(crate) kms_region: Option<&'a str>,
+    /// The ARN of the destination's default KMS key.
+    pub(crate) destination_key: Option<String>,
+}
+
+/// An action that a rule performs.
+pub(super) struct Use<'a> {
+    pub(super) action: &'static str,
+    /// A final `*` stands for any text.
+    pub(super) resource: String,
+    pub(super) bucket: Option<&'a BucketContext>,
+    /// Otherwise it comes with another action, and only a Deny refuses it.
+    needs_allow: bool,
+    rule: &'a LinkRule,
+}
+
+impl<'a> RouteRights<'a> {
+    /// Refuses rules that would do more than the caller may.
+    pub(crate) fn authorize(mut self, request: &Request) -> Result<RuleAuthor, S3Error> {
+        let is_root = request.identity().is_some_and(Identity::is_unlimited_root);
+        // An exemption for the server's copies must not let a user get around the Deny.
+        let mut as_author = request.clone();
+        as_author.facts.is_server_copy = is_root;
+        // The destination's policy is evaluated for root at each write.
+        self.destination.take_if(|_| is_root);
+        let conditions = Check::new(&as_author, None, None, None);
+        for used in self.uses() {
+            used.decide(&request.principal, &conditions, |decision| {
+                if decision.is_allowed() || !(used.needs_allow || decision.is_explicit_deny()) {
+                    return Ok(());
+                }
+                let (action, resource, reason) = (used.action, &used.resource, decision.explanation());
+                request.trail.refusal(action, resource, reason.clone());
+                let advice = if is_root {
+                    format!("{reason}. {EXEMPT_COPIES}")
+                } else if used.bucket.is_none() && resource.ends_with('*') {
+                    "Set SseKmsEncryptedObjects to Disabled, or save the rule with a root key.".to_owned()
+                } else {
+                    "Narrow the rule's filter, or save the rule with a root key.".to_owned()
+                };
+                let message = format!(
+                    "The replication rule would perform {action} on {resource}, which is more than {} may do. {advice}",
+                    request.principal
+                );
+                Err(refusal(message, format!("{action} on {resource} is denied: {reason}")))
+            })?;
+        }
+        let user = request.identity().and_then(|it| it.user.as_ref());
+        Ok(match user.map(|it| (&it.kind, it.id.clone())) {
+            Some((UserKind::Iam, id)) => RuleAuthor::User(id),
+            Some((UserKind::Role { .. }, id)) => RuleAuthor::Role(id),
+            Some((UserKind::Federated { .. }, _)) | None => RuleAuthor::Account,
+        })
+    }
+
+    pub(super) fn uses(&self) -> impl Iterator<Item = Use<'a>> {
+        let enabled = self.plan.rules.iter().filter(|it| !it.is_disabled);
+        enabled.flat_map(|rule| self.uses_of(rule))
+    }
+
+    fn uses_of(&self, rule: &'a LinkRule) -> Vec<Use<'a>> {
+        let mut uses = Vec::new();
+        let mut add =
+            |(bucket, resource): &(_, String), main: &[&'static str], implied: &[&'static str]| {
+                uses.extend(main.iter().chain(implied).map(|action| Use {
+                    action,
+                    resource: resource.clone(),
+                    bucket: *bucket,
+                    needs_allow: main.contains(action),
+                    rule,
+                }));
+            };
+        let objects =
+            |it: &'a BucketContext| (Some(it), arn::object(&it.bucket.name, &rule.prefix) + "*");
+        let (source, from) = (&self.source.bucket, objects(self.source));
+        add(
+            &from,
+            &["s3:GetObject"],
+            &["s3:GetObjectVersion", "s3:GetObjectVersionForReplication"],
+        );
+        add(
+            &from,
+            &[],
+            &["s3:GetObjectTagging", "s3:GetObjectVersionTagging"],
+        );
+        add(
+            &(from.0, arn::bucket(&source.name)),
+            &[],
+            &["s3:ListBucket"],
+        );
+        if rule.from_ms.is_none() {
+            add(&from, &["s3:GetObjectVersion"], &[]);
+        }
+        if let Some(to) = self.destination.map(objects) {
+            add(
+                &to,
+                &["s3:PutObject"],
+                &[
+                    "s3:ReplicateObject",
+                    "s3:PutObjectTagging",
+                    "s3:PutObjectVersionTagging",
+                ],
+            );
+            if rule.deletes_from_ms.is_some() {
+                add(&to, &["s3:DeleteObject"], &["s3:ReplicateDelete"]);
+            }
+            if !matches!(source.object_lock, BucketLock::Off) {
+                add(
+                    &to,
+                    &["s3:PutObjectRetention", "s3:PutObjectLegalHold"],
+                    &[],
+                );
+            }
+        }
+        if let Some(key) = &self.destination_key {
+            add(&(None, key.clone()), &["kms:GenerateDataKey"], &[]);
+        }
+        if rule.skips_kms {
+            return uses;
+        }
+        // Each writer chooses the key of its object.
+        let any = (None, "arn:aws:kms:*".to_owned());
+        add(&any, &[], &["kms:Decrypt"]);
+        if let Some(region) = self.kms_region {
+            let own = (None, keys_of(source.owner, region));
+            add(&own, &["kms:Decrypt"], &[]);
+            if self.destination.is_some() && self.destination_key.is_none() {
+                add(&own, &["kms:GenerateDataKey"], &[]);
+                add(&any, &[], &["kms:GenerateDataKey"]);
+            }
+        }
+        uses
+    }
+}
+
+/// The names of other accounts' keys begin with their ids.
+fn keys_of(account: AccountId, region: &str) -> String {
+    match account.is_first() {
+        true => format!("arn:aws:kms:{region}:{account}:key/*"),
+        false => format!("arn:aws:kms:{region}:{account}:key/{account}-*"),
+    }
+}
+
+impl Use<'_> {
+    /// `connection` supplies the condition keys that are the same for all objects.
+    pub(super) fn decide<T>(
+        &self,
+        principal: &Principal,
+        connection: &dyn Conditions,
+        then: impl FnOnce(Decision<'_>) -> T,
+    ) -> T {
+        let bucket = self.bucket.map(|it| &it.access);
+        let private = bucket.map(|it| ObjectAccess::private(it.owner.clone()));
+        let prefix = self.resource.strip_suffix('*');
+        let conditions = self.conditions(connection);
+        let query = Query {
+            principal,
+            action: self.action,
+            resource: prefix.unwrap_or(&self.resource),
+            bucket,
+            object: private.as_ref(),
+            conditions: &conditions,
+        };
+        then(match prefix {
+            Some(_) => evaluate_prefix(&query),
+            None => evaluate(&query),
+        })
+    }
+
+    pub(super) fn conditions<'c>(&'c self, connection: &'c dyn Conditions) -> AnyObject<'c> {
+        AnyObject {
+            used: self,
+            connection,
+        }
+    }
+}
+
+/// The condition keys for any object that a rule selects.
+pub(super) struct AnyObject<'a> {
+    used: &'a Use<'a>,
+    connection: &'a dyn Conditions,
+}
+
+impl Conditions for AnyObject<'_> {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        const OF_KEY_USE: [&str; 3] = ["kms:", "aws:calledvia", "aws:viaawsservice"];
+        const OF_WRITE: [&str; 6] = [
+            "s3:requestobjecttag",
+            "s3:object-lock-",
+            "s3:objectcreationoperation",
+            "s3:x-amz-server-side-encryption",
+            "s3:x-amz-storage-class",
+            "s3:x-amz-website-redirect-location",
+        ];
+        let Use {
+            action,
+            rule,
+            bucket,
+            ..
+        } = self.used;
+        if let Some(tag) = bucket.and_then(|it| Lookup::bucket_tag(&it.tags, key)) {
+            return tag;
+        }
+        let is_read = action.starts_with("s3:Get");
+        if let Some(tag) = key
+            .strip_prefix("s3:existingobjecttag/")
+            .filter(|_| is_read)
+        {
+            return rule
+                .tags
+                .get(tag)
+                .map_or(Lookup::Unknown, |it| Lookup::One(it.into()));
+        }
+        match key {
+            "aws:currenttime" | "aws:epochtime" => Lookup::Unknown,
+            "s3:versionid" if is_read => Lookup::Unknown,
+            "s3:prefix" if *action == "s3:ListBucket" => Some(rule.prefix.as_str()).into(),
+            _ if action.starts_with("kms:") && OF_KEY_USE.iter().any(|it| key.starts_with(it)) => {
+                Lookup::Unknown
+            }
+            _ if action.starts_with("s3:Put") && OF_WRITE.iter().any(|it| key.starts_with(it)) => {
+                Lookup::Unknown
+            }
+            _ => self.connection.get(key),
+        }
+    }
+}

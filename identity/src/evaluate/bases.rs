@@ -1,0 +1,103 @@
+//! The Denies of a fork's bases. A read of the fork is refused if a Deny would refuse the same read of a base.
+//!
+//! Writes are not restricted, except those by which a denied reader could get around the Deny.
+
+use super::Evaluation;
+use super::search::Search;
+use crate::conditions::Context;
+use crate::decision::Reason;
+use crate::{BaseBucket, Conditions, Lookup, Outcome, arn};
+
+const READS: [&str; 12] = [
+    "s3:GetObject",
+    "s3:GetObjectVersion",
+    "s3:GetObjectAttributes",
+    "s3:GetObjectVersionAttributes",
+    "s3:GetObjectTagging",
+    "s3:GetObjectVersionTagging",
+    "s3:GetObjectAcl",
+    "s3:GetObjectVersionAcl",
+    "s3:ListBucket",
+    "s3:ListBucketVersions",
+    "holdfast:ReadHistory",
+    "holdfast:ReadChanges",
+];
+/// These could let the caller read the fork anonymously.
+const OPENS_BUCKET: [&str; 2] = ["s3:PutBucketPolicy", "s3:PutBucketAcl"];
+/// A base's Deny of these holds only for an object that the caller is also denied to read.
+const OPENS_OBJECT: [&str; 6] = [
+    "s3:PutObjectTagging",
+    "s3:PutObjectVersionTagging",
+    "s3:DeleteObjectTagging",
+    "s3:DeleteObjectVersionTagging",
+    "s3:PutObjectAcl",
+    "s3:PutObjectVersionAcl",
+];
+
+/// The request's condition keys, with the base's tags in place of the fork's.
+struct InBase<'a> {
+    base: &'a BaseBucket,
+    request: &'a dyn Conditions,
+}
+
+impl Conditions for InBase<'_> {
+    fn get(&self, key: &str) -> Lookup<'_> {
+        Lookup::bucket_tag(&self.base.tags, key).unwrap_or_else(|| self.request.get(key))
+    }
+}
+
+impl<'a> Evaluation<'a> {
+    /// Combines the result of the search for a Deny on the bucket itself with those of its bases.
+    pub(super) fn with_base_denies(&self, own: Option<Reason<'a>>) -> Option<Reason<'a>> {
+        let bases = self.bucket.into_iter().flat_map(|it| &it.bases);
+        let all = own
+            .into_iter()
+            .chain(bases.filter_map(|it| self.inherited_deny(it)));
+        all.min_by_key(|it| it.outcome() != Outcome::Denied)
+    }
+
+    fn inherited_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
+        let deny = || self.deny_in(base, self.search.action);
+        if self.is_action(&READS) || self.is_action(&OPENS_BUCKET) {
+            deny()
+        } else if self.is_action(&OPENS_OBJECT) {
+            match self.deny_in(base, "s3:GetObject")? {
+                Reason::NeedsObject => deny().and(Some(Reason::NeedsObject)),
+                _ => deny(),
+            }
+        } else {
+            None
+        }
+    }
+
+    fn deny_in(&self, base: &'a BaseBucket, action: &str) -> Option<Reason<'a>> {
+        let resource = match self.search.resource.split_once('/') {
+            Some((_, key)) => arn::object(&base.name, key),
+            None => arn::bucket(&base.name),
+        };
+        let of_bucket = base.policy.as_deref().map(|it| ("the bucket policy", it));
+        let all = self
+            .user_policies()
+            .chain(self.key_limit())
+            .chain(of_bucket);
+        let request = InBase {
+            base,
+            request: self.search.context.request,
+        };
+        let search = Search {
+            action,
+            resource: &resource,
+            context: Context {
+                request: &request,
+                ..self.search.context
+            },
+            ..self.search
+        };
+        Some(match search.deny(all)? {
+            Reason::Deny(cited) | Reason::UnevaluableDeny(cited) | Reason::PartialDeny(cited) => {
+                Reason::BaseDeny(cited, &base.name)
+            }
+            undecided => undecided,
+        })
+    }
+}

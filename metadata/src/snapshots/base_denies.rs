@@ -1,0 +1,137 @@
+//! Whether the Denies of a fork's base hold in the fork, as the bucket setting `base_denies`.
+//!
+//! An attached fork follows its base's current policy. Detaching copies the bases' names, tags and policies into the
+//! setting, because a base can be deleted from then on. Forks of older releases have no such setting.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use crate::commands::{Apply, buckets, json, oldest_binary};
+use crate::error::MetadataError;
+use crate::identity::bucket_access::Settings;
+use crate::model::BucketId;
+use crate::schema::OLDEST_WITH_BASE_DENIES;
+use crate::sql::{Tx, values};
+
+type Result<T = ()> = std::result::Result<T, MetadataError>;
+
+pub(crate) const SETTING: &str = "base_denies";
+
+/// What a fork does with its base's Denies on reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BaseDenies {
+    /// They hold in the fork.
+    Keep,
+    /// Only Denies that name the fork hold.
+    Drop,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stored {
+    Followed,
+    Copied(Vec<Base>),
+    Dropped,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(crate) struct Base {
+    pub(crate) name: String,
+    pub(crate) policy: Option<String>,
+    pub(crate) tags: BTreeMap<String, String>,
+}
+
+impl Stored {
+    pub(super) const fn choice(&self) -> BaseDenies {
+        match self {
+            Self::Followed | Self::Copied(_) => BaseDenies::Keep,
+            Self::Dropped => BaseDenies::Drop,
+        }
+    }
+
+    async fn write(&self, tx: &mut Tx<'_>, fork: BucketId) -> Result {
+        let sql = "INSERT INTO bucket_settings (bucket_id, name, value) VALUES ($1, $2, $3) \
+                   ON CONFLICT (bucket_id, name) DO UPDATE SET value = excluded.value";
+        tx.execute(sql, values![fork.0, SETTING, &json(self)?])
+            .await
+            .map(drop)
+    }
+}
+
+/// The buckets whose Denies hold in `fork`, nearest first. One statement reads them, so a concurrent detach hides none.
+pub(crate) async fn bases(tx: &mut Tx<'_>, fork: BucketId) -> Result<Vec<Base>> {
+    let sql = "WITH RECURSIVE lineage (id, hops) AS (SELECT CAST($1 AS BIGINT), 0 UNION ALL \
+               SELECT (SELECT base_bucket_id FROM forks WHERE bucket_id = lineage.id), hops + 1 FROM lineage WHERE id IS NOT NULL) \
+               SELECT (SELECT name FROM buckets WHERE bucket_id = lineage.id), \
+               (SELECT value FROM bucket_settings WHERE bucket_id = lineage.id AND name = 'bucket_policy'), \
+               (SELECT value FROM bucket_settings WHERE bucket_id = lineage.id AND name = 'base_denies'), \
+               (SELECT value FROM bucket_settings WHERE bucket_id = lineage.id AND name = 'tags') \
+               FROM lineage WHERE id IS NOT NULL ORDER BY hops";
+    let mut bases = Vec::new();
+    for (hops, row) in tx.fetch(sql, values![fork.0]).await?.iter().enumerate() {
+        if hops > 0 {
+            let tags = row.optional_text(3)?.map(|it| ("tags".to_owned(), it));
+            bases.push(Base {
+                tags: Settings(tags.into_iter().collect()).tags()?,
+                name: row.text(0)?,
+                policy: row.optional_text(1)?,
+            });
+        }
+        match row.optional_json(2)? {
+            Some(Stored::Followed) => {}
+            Some(Stored::Copied(mut copied)) => {
+                copied.retain(|it| !bases.contains(it));
+                bases.extend(copied);
+                break;
+            }
+            Some(Stored::Dropped) | None => break,
+        }
+    }
+    Ok(bases)
+}
+
+/// The caller holds the fork's lock exclusively, and then releases its base.
+pub(super) async fn copy(tx: &mut Tx<'_>, fork: BucketId) -> Result {
+    let bases = bases(tx, fork).await?;
+    if bases.is_empty() {
+        return Ok(());
+    }
+    Stored::Copied(bases).write(tx, fork).await
+}
+
+pub(super) async fn set(tx: &mut Tx<'_>, fork: BucketId, denies: BaseDenies) -> Result {
+    if denies == BaseDenies::Drop {
+        return Stored::Dropped.write(tx, fork).await;
+    }
+    oldest_binary::require(tx, OLDEST_WITH_BASE_DENIES).await?;
+    Stored::Followed.write(tx, fork).await
+}
+
+/// Changes the setting of a fork. A detached one can only drop the Denies.
+pub(crate) struct SetBaseDenies {
+    pub(crate) name: String,
+    pub(crate) denies: BaseDenies,
+}
+
+#[async_trait]
+impl Apply for SetBaseDenies {
+    type Outcome = ();
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result {
+        let fork = buckets::lock_alone(tx, &self.name).await?;
+        if !fork.history.is_fork {
+            if bases(tx, fork.id).await?.is_empty() {
+                return Err(MetadataError::conflict(format!(
+                    "bucket {} is not a fork, and has no Denies of a former base: use its own bucket policy",
+                    fork.name
+                )));
+            }
+            if self.denies == BaseDenies::Keep {
+                return Ok(());
+            }
+        }
+        set(tx, fork.id, self.denies).await
+    }
+}

@@ -1,0 +1,187 @@
+//! Every way in which the server copies or lists objects for a caller, against each kind of Deny.
+//!
+//! The caller is allowed everything. Each way must be refused with a Deny, and work without it.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{Stage, allow, deny, with};
+use crate::support::client::Call;
+use crate::support::digest::md5_base64;
+use crate::support::server::binary;
+
+enum Way {
+    S3(Call),
+    /// The words after `holdfast admin`.
+    Admin(&'static str),
+}
+use Way::{Admin, S3};
+
+const BUCKET: &str = "arn:aws:s3:::payroll";
+const KEY: &str = "secret/a";
+const ALIAS: &str = "payroll--v1-s3alias";
+
+fn reads() -> Vec<Way> {
+    let mut ways = vec![S3(rule())];
+    for bucket in ["payroll", ALIAS, "fork", "fork--v1-s3alias", "second-fork"] {
+        let copy = Call::object("PUT", "replica", "copy");
+        ways.push(S3(
+            copy.header("x-amz-copy-source", &format!("/{bucket}/{KEY}"))
+        ));
+        ways.push(S3(Call::object("GET", bucket, KEY)));
+    }
+    ways
+}
+
+fn listings() -> Vec<Way> {
+    let mut ways = vec![
+        S3(Call::new("GET", "/payroll").flag("x-holdfast-changes")),
+        Admin("history changes payroll"),
+        Admin("snapshot diff payroll v1"),
+        Admin("snapshot diff fork v1"),
+        Admin("snapshot restore payroll v1 --dry-run"),
+    ];
+    for bucket in [ALIAS, "fork", "second-fork"] {
+        let list = || Call::new("GET", &format!("/{bucket}")).query("prefix", "secret/");
+        ways.extend([S3(list()), S3(list().flag("versions"))]);
+    }
+    ways
+}
+
+fn rule() -> Call {
+    let document = b"<ReplicationConfiguration><Rule><Priority>1</Priority><Status>Enabled</Status><Filter/>\
+        <DeleteMarkerReplication><Status>Enabled</Status></DeleteMarkerReplication>\
+        <Destination><Bucket>arn:aws:s3:::replica</Bucket></Destination></Rule></ReplicationConfiguration>";
+    setting("payroll", "replication", document)
+}
+
+fn setting(bucket: &str, name: &str, document: &[u8]) -> Call {
+    let put = Call::new("PUT", &format!("/{bucket}")).flag(name);
+    put.header("content-md5", &md5_base64(document))
+        .body(document)
+}
+
+/// The bucket that the Denies are about, the Denies, and the ways that each must refuse.
+#[rustfmt::skip]
+fn table() -> [(&'static str, Vec<Value>, Vec<Way>); 3] {
+    let read = |keys: &str| deny("s3:GetObject", &format!("{BUCKET}/{keys}"));
+    let list = || deny("s3:List*", BUCKET);
+    let when = |statement, condition| with(statement, "Condition", condition);
+    let outside = || json!({"NotIpAddress": {"aws:SourceIp": "10.0.0.0/8"}});
+    let tagged = json!({"StringEquals": {"s3:ExistingObjectTag/class": "secret"}});
+    let of_team = || json!({"StringEquals": {"aws:ResourceTag/team": "hr"}});
+    let prefixed = json!({"StringLike": {"s3:prefix": "secret/*"}});
+    let writes = ["s3:PutObject", "s3:DeleteObject", "s3:PutObjectTagging", "s3:ReplicateObject"];
+    [
+        ("payroll", vec![read("*"), read("secret/*"), read("*/a"), when(read("*"), tagged),
+            when(read("*"), of_team()), when(read("*"), outside())], reads()),
+        ("payroll", vec![list(), when(list(), prefixed), when(list(), of_team()), when(list(), outside())], listings()),
+        ("replica", writes.map(|it| deny(it, "arn:aws:s3:::replica/secret/*")).into(), vec![S3(rule())]),
+    ]
+}
+
+pub(super) fn run(stage: &Stage) -> Vec<String> {
+    prepare(stage);
+    let mut failures = Vec::new();
+    let mut expect = |expected: bool, ways: &[Way], case: &Value| {
+        for way in ways {
+            let (is_allowed, shown) = send(stage, way);
+            if is_allowed != Some(expected) {
+                failures.push(format!(
+                    "with {case}, allowed should be {expected}: {shown}"
+                ));
+            }
+        }
+    };
+    let give = |deny: &Value| {
+        stage
+            .root
+            .put_user_policy("ann", &[allow("*", "*"), deny.clone()])
+    };
+    let unrelated = deny("s3:*", "arn:aws:s3:::payroll-old*");
+    for (bucket, denies, ways) in table() {
+        for deny in denies {
+            give(&deny);
+            expect(false, &ways, &deny);
+            give(&unrelated);
+            let named = [with(deny, "Principal", json!({"AWS": stage.ann.arn}))];
+            stage.set_bucket_policy(bucket, &named);
+            expect(false, &ways, &named[0]);
+            stage.set_bucket_policy(bucket, &[]);
+        }
+        expect(true, &ways, &unrelated);
+    }
+    // These need all rights, as do imports and links, so any Deny refuses them.
+    let ways = [
+        Admin("fork create payroll v1 own-fork"),
+        Admin("fork denies fork drop"),
+        Admin("snapshot restore payroll v1 --yes --no-wait"),
+    ];
+    expect(false, &ways, &unrelated);
+    give(&allow("*", "*"));
+    expect(true, &ways, &json!("no Deny"));
+    stage.root.delete_user_policy("ann");
+    failures
+}
+
+fn prepare(stage: &Stage) {
+    for bucket in ["payroll", "replica"] {
+        stage.root.create_bucket(bucket);
+        let enabled =
+            b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        stage
+            .root
+            .expect(200, &setting(bucket, "versioning", enabled));
+    }
+    let tags = b"<Tagging><TagSet><Tag><Key>team</Key><Value>hr</Value></Tag></TagSet></Tagging>";
+    stage.root.expect(204, &setting("payroll", "tagging", tags));
+    let put = Call::object("PUT", "payroll", KEY).header("x-amz-tagging", "class=secret");
+    stage.root.expect(200, &put.body(b"salaries"));
+    for command in [
+        "history set payroll --feed 1d",
+        "snapshot create payroll v1",
+        "fork create payroll v1 fork",
+        "snapshot create fork v1",
+        "fork create fork v1 second-fork",
+    ] {
+        stage
+            .server
+            .admin_does(&command.split(' ').collect::<Vec<_>>());
+    }
+}
+
+/// Whether the request is allowed, or `None` if it fails for another reason, and a description.
+fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
+    let client = &stage.ann.client;
+    let (is_allowed, is_denied, shown) = match way {
+        S3(call) => {
+            let response = client.send(call);
+            (
+                response.status == 200,
+                response.status == 403,
+                format!("{}: {}", call.shown(), response.shown()),
+            )
+        }
+        Admin(words) => {
+            let output = Command::new(binary())
+                .args([
+                    "admin",
+                    "--endpoint",
+                    &format!("http://{}", stage.server.admin),
+                ])
+                .args(words.split(' '))
+                .env("HOLDFAST_ACCESS_KEY", &client.signer.access_key)
+                .env("HOLDFAST_SECRET_KEY", &client.signer.secret_key)
+                .output()
+                .expect("the binary runs");
+            let error = String::from_utf8_lossy(&output.stderr);
+            (
+                output.status.success(),
+                error.contains(&stage.ann.arn),
+                format!("{words}: {error}"),
+            )
+        }
+    };
+    ((is_allowed || is_denied).then_some(is_allowed), shown)
+}
