@@ -267,6 +267,7 @@ impl Api {
                 identity,
                 origin,
                 now_ms: catalog.clock.now_ms(),
+                region: catalog.facts.first_region.to_string(),
                 trail: trail.clone(),
             };
             (Some(caller), body)

@@ -42,7 +42,8 @@ use self::error::{ConsoleError, Reply};
 use self::request::ApiRequest;
 use self::sign_in_limit::SignInLimit;
 
-pub use self::session::{SIGN_IN_LINK_MINUTES, sign_in_path};
+pub use self::session::sign_in_path;
+pub use holdfast_metadata::console::SIGN_IN_LINK_MINUTES;
 
 /// Where the console is on its listener.
 pub const PATH: &str = "/console/";
@@ -140,12 +141,12 @@ impl Console {
             ("GET", "buckets") => self.buckets(user, &request).await,
             ("GET", "archive") => self.archive(user, &request).await,
             ("GET", "shares") => self.shares(user, &request).await,
-            ("POST", "shares") => self.share(user, &request, body).await,
+            ("POST", "shares") => self.share(&session, &request, body).await,
             ("DELETE", "shares") => self.revoke(user, &request).await,
             ("GET", "jobs") => self.jobs(user).await,
-            ("POST", "jobs") => self.start_job(user, body).await,
+            ("POST", "jobs") => self.start_job(user, &request, body).await,
             ("DELETE", "jobs") => self.end_job(user, &request).await,
-            ("POST", "policy-check") => policies::check(body).await,
+            ("POST", "policy-check") => policies::check(self, user, body).await,
             (_, "s3") => self.forward_to_s3(user, &request, body).await,
             _ if path.starts_with(ADMIN_API) => {
                 self.forward_to_admin(user, path, &request, body).await

@@ -1,43 +1,74 @@
-//! Validates a policy while it is being edited, with the parser that will read it when it is saved.
+//! Validates a policy while it is being edited, with the parser and the checker that will read it when it is saved.
 
 use axum::body::Body;
+use holdfast_gateway::access::PolicyChecker;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use serde::{Deserialize, Serialize};
 
+use crate::Console;
 use crate::error::{Reply, json};
 use crate::request::read_json;
+use crate::user::User;
 
 #[derive(Deserialize)]
 struct Draft {
     document: String,
     /// Set for a bucket policy.
     bucket: Option<String>,
+    /// The bucket policy that it is to replace.
+    stored: Option<String>,
     /// Set for the trust policy of a role.
     #[serde(default)]
     is_trust: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct CheckView {
     /// The first mistake, with its place.
     mistake: Option<String>,
     is_public: bool,
+    /// The parts that can never match.
+    warnings: Vec<String>,
 }
 
-pub(crate) async fn check(body: Body) -> Reply {
+pub(crate) async fn check(console: &Console, user: &User, body: Body) -> Reply {
     let Draft {
         document,
         bucket,
+        stored,
         is_trust,
     } = read_json(body).await?;
-    let parsed = match bucket {
+    let parsed = match &bucket {
         Some(bucket) => AccessPolicy::parse(&document, PolicyKind::Bucket)
-            .and_then(|policy| policy.check_bucket(&bucket).map(|()| policy)),
+            .and_then(|policy| policy.check_bucket(bucket).map(|()| policy)),
         None if is_trust => AccessPolicy::parse(&document, PolicyKind::Trust),
         None => AccessPolicy::parse(&document, PolicyKind::Identity),
     };
+    let policy = match parsed {
+        Ok(policy) => policy,
+        Err(mistake) => {
+            return Ok(json(&CheckView {
+                mistake: Some(mistake.to_string()),
+                ..CheckView::default()
+            }));
+        }
+    };
+    let checker = PolicyChecker {
+        metadata: console.metadata(),
+        region: Some(&console.parts.region),
+        account: user.key.identity.account.id,
+        reader: Some(&user.key.identity),
+    };
+    let facts = checker.facts(&policy).await?;
+    let stored = stored.map(|it| AccessPolicy::parse_stored(&it, PolicyKind::Bucket));
+    let refusal = bucket.and_then(|_| policy.check_new_denies(stored.as_ref(), &facts).err());
     Ok(json(&CheckView {
-        is_public: parsed.as_ref().is_ok_and(AccessPolicy::is_public),
-        mistake: parsed.err().map(|it| it.to_string()),
+        mistake: refusal.map(|it| it.to_string()),
+        is_public: policy.is_public(),
+        warnings: policy
+            .warnings(&facts)
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
     }))
 }

@@ -9,7 +9,9 @@
 use axum::body::Body;
 use holdfast_admin::allowed_actions;
 use holdfast_gateway::oidc::AuthorizationCode;
-use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_metadata::console::{
+    ConsoleRecord, RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES,
+};
 use holdfast_metadata::identity::SessionFilter;
 use holdfast_metadata::{Metadata, MetadataError};
 use http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
@@ -22,11 +24,6 @@ use crate::error::{ConsoleError, Reply, json};
 use crate::request::{ApiRequest, read_json};
 use crate::user::User;
 use crate::{Console, PATH};
-
-/// How long a link from [`sign_in_path`] can be used.
-pub const SIGN_IN_LINK_MINUTES: u64 = 15;
-
-pub(crate) const SESSION_SECONDS: u32 = 12 * 3600;
 
 pub(crate) struct Session {
     record: ConsoleRecord,
@@ -85,7 +82,6 @@ pub async fn sign_in_path(metadata: &Metadata, access_key: &str) -> Result<Strin
 
 impl Console {
     pub(crate) async fn session(&self, request: &ApiRequest) -> Reply<Session> {
-        let ended = || ConsoleError::signed_out("Your session has ended. Sign in again.");
         let token = self.token_of(request).ok_or_else(ended)?;
         let record = self
             .metadata()
@@ -108,6 +104,23 @@ impl Console {
         tracing::Span::current().record("access_key", user.access_key());
         request.trail().identity(&user.key.identity);
         Ok(Session { record, user })
+    }
+
+    /// Stores a record, unless `session` is revoked meanwhile.
+    ///
+    /// A revocation deletes sessions before other records. So either the write to the session's row fails, or the
+    /// revocation finds the new record.
+    pub(crate) async fn add_record(&self, session: &Session, record: &ConsoleRecord) -> Reply<()> {
+        let (metadata, own) = (self.metadata(), &session.record);
+        metadata.add_console_record(record.clone()).await?;
+        if !metadata
+            .update_console_record(own, own.detail.clone())
+            .await?
+        {
+            metadata.remove_console_record(record).await?;
+            return Err(ended());
+        }
+        Ok(())
     }
 
     pub(crate) async fn sign_in(&self, request: &ApiRequest, body: Body) -> Reply {
@@ -142,8 +155,7 @@ impl Console {
             kind: RecordKind::Session,
             id: hash(&[&token]),
             owner: user.access_key().to_owned(),
-            expires_ms: (self.metadata().now_ms() + u64::from(SESSION_SECONDS) * 1000)
-                .min(user.key.expires_ms.unwrap_or(u64::MAX)),
+            expires_ms: self.metadata().now_ms() + u64::from(SESSION_SECONDS) * 1000,
             detail: proof(&token, &user),
         };
         self.metadata().add_console_record(record.clone()).await?;
@@ -191,7 +203,13 @@ impl Console {
             access_key: user.access_key(),
             is_temporary: user.token.is_some(),
             now_ms,
-            admin_actions: allowed_actions(identity, client.address.ip(), client.scheme(), now_ms),
+            admin_actions: allowed_actions(
+                identity,
+                client.address.ip(),
+                client.scheme(),
+                now_ms,
+                &self.parts.region,
+            ),
             region: &self.parts.region,
             s3_url: self.s3_origin(request),
             is_s3_url_configured: self.parts.public_url.is_some(),
@@ -283,6 +301,10 @@ impl Console {
         response.headers_mut().insert(SET_COOKIE, cookie);
         Ok(response)
     }
+}
+
+fn ended() -> ConsoleError {
+    ConsoleError::signed_out("Your session has ended. Sign in again.")
 }
 
 fn new_token() -> String {

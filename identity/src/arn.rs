@@ -62,3 +62,14 @@ pub fn policy(account: AccountId, path: &str, name: &str) -> String {
 pub fn account_of(arn: &str) -> Option<AccountId> {
     AccountId::parse(arn.strip_prefix("arn:")?.split(':').nth(3)?)
 }
+
+/// Whether two ARNs have the same user or role, whatever their paths and letter case.
+#[must_use]
+pub fn is_same_entity(one: &str, other: &str) -> bool {
+    fn ends(arn: &str) -> Option<(&str, &str)> {
+        let (kind, path) = arn.strip_prefix(IAM_PREFIX)?.split_once('/')?;
+        Some((kind, path.rsplit('/').next()?))
+    }
+    let both = ends(one).zip(ends(other));
+    both.is_some_and(|(one, other)| one.0 == other.0 && one.1.eq_ignore_ascii_case(other.1))
+}

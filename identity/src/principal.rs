@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{AccessPolicy, Account, KeyLimit, KeyPolicy, User, UserKind, arn};
+use crate::{AccessPolicy, Account, KeyLimit, KeyPolicy, TokenClaims, User, UserKind, arn};
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +58,8 @@ pub struct SessionFacts {
     pub origin: SessionOrigin,
     /// The value of `aws:TokenIssueTime`, in milliseconds since 1970.
     pub issued_ms: u64,
+    /// The claims of the token that they were obtained with, also through a chain of roles.
+    pub claims: Option<TokenClaims>,
 }
 
 /// How temporary credentials were obtained. A chain of sessions has the origin of its first.
@@ -125,6 +127,18 @@ impl Identity {
         }
     }
 
+    /// Its policies and its limit, each with a name for messages.
+    pub fn own_policies(&self) -> impl Iterator<Item = (&str, &AccessPolicy)> {
+        let limit = match &self.key_limit {
+            Some(KeyLimit::Policy(limit)) => Some(("the limit of the key or session", &**limit)),
+            _ => None,
+        };
+        self.policies
+            .iter()
+            .map(|it| (it.source.as_str(), &*it.document))
+            .chain(limit)
+    }
+
     /// The permanent key that this is, or that its session was obtained with.
     #[must_use]
     pub fn permanent_key(&self) -> Option<&str> {
@@ -133,6 +147,12 @@ impl Identity {
             Some(SessionOrigin::Key(key)) => Some(key),
             Some(SessionOrigin::WebIdentity { .. }) => None,
         }
+    }
+
+    /// The claims of the token that its session was obtained with.
+    #[must_use]
+    pub fn claims(&self) -> Option<&TokenClaims> {
+        self.session.as_ref()?.claims.as_ref()
     }
 
     /// The user, unless it is a role or a federated user.

@@ -1,5 +1,6 @@
 //! Fixtures for the tests of this crate.
 
+mod checking;
 mod covering;
 mod language;
 mod properties;

@@ -39,4 +39,4 @@ pub use request_body::{BodyError, RequestBody};
 pub use service::{HttpService, Outcome, Refusal, RequestId, Routine};
 pub(crate) use tls::read_pair;
 pub use tls::{Reloaded, Tls, TlsError, TlsFiles};
-pub use transport::{Scheme, Transport};
+pub use transport::{Scheme, TlsVersion, Transport};

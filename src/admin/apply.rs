@@ -23,6 +23,7 @@ use holdfast_admin::api;
 use holdfast_admin::endpoint::{ApiRequest, Endpoint as _};
 use http::Method;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use self::file::ClusterFile;
@@ -45,7 +46,7 @@ pub(crate) struct ApplyArgs {
     /// delete history, such as a shorter window.
     #[arg(long)]
     yes: bool,
-    /// Drain and remove nodes and drives that are not in the file, and delete such policies and
+    /// Drain and remove nodes and drives that are not in the file, and delete such policies, links and
     /// bandwidth limits. Buckets are never deleted.
     #[arg(long)]
     prune: bool,
@@ -107,6 +108,9 @@ impl Waiting {
 impl Admin {
     pub(super) async fn apply(&self, args: &ApplyArgs) -> anyhow::Result<()> {
         let file = ClusterFile::read(&args.file)?;
+        for warning in &file.warnings {
+            eprintln!("warning: {warning}");
+        }
         let allowed = Allowed {
             by_hand: args.yes,
             prune: args.prune,
@@ -192,8 +196,8 @@ impl Run<'_> {
 
     async fn make_one(&self, change: &Change) -> Outcome {
         let mut request = change.request.clone();
-        // Pruning reads how much is left on the drives. Other changes time out early and are tried again.
-        request.is_slow = change.stage == Stage::Prune;
+        // Pruning reads how much is left on the drives, and a link is tested. Other changes time out early and are tried again.
+        request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
         let answer = match self.admin.client.send(request).await {
             Ok(answer) => answer,
             Err(error) => return Outcome::Unavailable(format!("{error:#}")),
@@ -201,10 +205,24 @@ impl Run<'_> {
         let is_unavailable = answer.is_unavailable();
         let is_too_early = answer.is_conflict() && change.request.method == Method::DELETE;
         match answer.good() {
-            Ok(_) => Outcome::Done,
+            Ok(answer) => {
+                self.print_warnings(change, &answer.text());
+                Outcome::Done
+            }
             Err(error) if is_unavailable => Outcome::Unavailable(format!("{error:#}")),
             Err(error) if is_too_early => Outcome::TooEarly(format!("{error:#}")),
             Err(error) => Outcome::Failed(format!("{error:#}")),
+        }
+    }
+
+    /// Prints the warnings of a response, except those that reading the file has shown.
+    fn print_warnings(&self, change: &Change, response: &str) {
+        let response: Value = serde_json::from_str(response).unwrap_or_default();
+        let warnings = response["warnings"].as_array().into_iter().flatten();
+        for warning in warnings.filter_map(Value::as_str) {
+            if !self.file.warnings.iter().any(|it| it.ends_with(warning)) {
+                eprintln!("warning: {}: {warning}", change.words);
+            }
         }
     }
 
@@ -236,7 +254,10 @@ impl Run<'_> {
         if self.file.has_regions() || (has_remote_nodes && !self.file.node.is_empty()) {
             cluster.regions = Some(self.get(api::ListRegions.request()).await?);
         }
-        if self.file.has_links() {
+        if !self.file.link.is_empty() {
+            self.read_links(cluster).await?;
+        }
+        if self.file.has_bandwidth() {
             let limits = self.get(api::ListBandwidthLimits.request()).await?;
             cluster.bandwidth_limits = Some(limits.limits);
         }
@@ -252,6 +273,32 @@ impl Run<'_> {
                     .insert(bucket.name.clone(), view.await?.mode);
             }
         }
+        Ok(())
+    }
+
+    async fn read_links(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let links = self.get(api::ListLinks.request()).await?.links;
+        for entry in self.file.link.clone() {
+            let (name, fields) = (entry.name(), entry.fields());
+            let has_its_key = links.iter().any(|it| {
+                it.name == name
+                    && fields
+                        .access_key
+                        .as_ref()
+                        .is_none_or(|key| *key == it.access_key)
+            });
+            if has_its_key && fields.secret_key.is_some() {
+                let secret = plan::links::only(fields, &["secret"]);
+                if !self
+                    .get(api::CompareLinkSecret::new(name).with(&secret))
+                    .await?
+                    .is_equal
+                {
+                    cluster.outdated_secrets.push(name.to_owned());
+                }
+            }
+        }
+        cluster.links = Some(links);
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::iam::Iam;
 use holdfast_gateway::iam::api::IamApi;
 use holdfast_gateway::metrics::Metrics;
-use holdfast_gateway::oidc::Issuers;
+use holdfast_gateway::oidc::{Issuers, Watched};
 use holdfast_gateway::ops::{self, DebtReporter, DebtWriter, GatewayParts};
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::address::Addressing;
@@ -36,6 +36,8 @@ pub(crate) struct Gateway {
     pub(crate) metrics: Metrics,
     pub(crate) audit: AuditLog,
     pub(super) iam: Iam,
+    pub(crate) issuers: Arc<Issuers>,
+    provider_watch: JoinHandle<()>,
     pub(crate) traffic: Arc<TrafficHistory>,
     pub(crate) credentials: Arc<MetadataCredentials>,
     pub(crate) rate_limits: Arc<RateLimitKeeper>,
@@ -50,6 +52,7 @@ impl Gateway {
         fragments: Arc<dyn FragmentStore>,
         keyring: Keyring,
         settings: &Settings,
+        providers: Watched,
     ) -> anyhow::Result<Self> {
         let (metadata, clock) = (&cluster.metadata, &cluster.clock);
         let metrics = Metrics::new();
@@ -83,7 +86,7 @@ impl Gateway {
             }
             None => AuditLog::in_memory(this_process(), Arc::clone(clock)),
         };
-        let issuers = Issuers::new(settings.s3.oidc_secrets.clone());
+        let issuers = Arc::new(Issuers::new(settings.s3.oidc_secrets.clone(), providers));
         let rate_limits = Arc::new(RateLimitKeeper::new(metadata.clone()));
         rate_limits.read().await.context("can't read rate limits")?;
         Ok(Self {
@@ -92,7 +95,11 @@ impl Gateway {
             links,
             blobs,
             audit,
-            iam: Iam::new(metadata.for_clients(), Arc::clone(clock)).with_issuers(issuers),
+            iam: Iam::new(metadata.for_clients(), Arc::clone(clock))
+                .with_region(cluster.first_region.clone())
+                .with_issuers(Arc::clone(&issuers)),
+            provider_watch: tokio::spawn(Arc::clone(&issuers).watch(metadata.clone())),
+            issuers,
             traffic: TrafficHistory::start(metrics.clone(), Arc::clone(clock)),
             metrics,
             credentials: Arc::new(MetadataCredentials::new(metadata.clone())),
@@ -122,7 +129,8 @@ impl Gateway {
         let pipeline = Pipeline::new(PipelineParts {
             service: Arc::new(self.operations.for_clients()),
             verifier,
-            addressing: Addressing::new(settings.domains.iter().cloned()),
+            addressing: Addressing::new(settings.domains.iter().cloned())
+                .dropping_leading_slashes(settings.drop_leading_slashes),
             region,
             host_id: self.cluster.id.to_string(),
             clock: Arc::clone(&self.cluster.clock),
@@ -150,6 +158,7 @@ impl Gateway {
     pub(crate) async fn drain(&self) {
         self.audit.close().await;
         self.rate_reader.abort();
+        self.provider_watch.abort();
         if tokio::time::timeout(DRAIN_DEADLINE, self.operations.drain())
             .await
             .is_err()

@@ -69,6 +69,9 @@ def test_a_user_gets_a_validated_policy_and_a_key_and_a_denial_is_explained(stor
     tab.fill({"Name": "own", "Policy document": json.dumps({"Statement": [statement]})})
     expect(tab.dialog.get_by_role("alert")).to_contain_text("Statement[0].Effect")
     denial = {"Sid": "KeepAll", "Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}
+    tab.fill({"Policy document": json.dumps({"Statement": [{**denial, "Action": "s3:DeleteObjects"}]})})
+    expect(tab.dialog).to_contain_text("did you mean `s3:DeleteObject`?")
+    expect(tab.dialog).not_to_contain_text("This policy is valid")
     tab.fill({"Policy document": json.dumps({"Statement": [{**statement, "Effect": "Allow"}, denial]})})
     expect(tab.dialog).to_contain_text("This policy is valid")
     store.shell(tab.confirm())

@@ -38,6 +38,23 @@ def policy(*statements):
     return json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **it} for it in statements]})
 
 
+def deny(action, resource="*", **condition):
+    return {"Effect": "Deny", "Action": action, "Resource": resource, **({"Condition": condition} if condition else {})}
+
+
+def is_allowed(call, **arguments):
+    try:
+        call(**arguments)
+    except ClientError as error:
+        assert error.response["Error"]["Code"] == "AccessDenied", error
+        return False
+    return True
+
+
+def warnings_of(response):
+    return response["ResponseMetadata"]["HTTPHeaders"].get("x-holdfast-warning", "")
+
+
 def role_arn(name):
     return f"arn:aws:iam::{ACCOUNT}:role/{name}"
 

@@ -6,9 +6,12 @@
 use std::sync::Arc;
 
 use holdfast_gateway::s3::name::BucketName;
-use holdfast_identity::{Identity, Principal, PublicAccessBlock, Query, arn, evaluate};
+use holdfast_identity::{
+    AccessPolicy, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn, evaluate,
+};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::published::Parts;
@@ -48,6 +51,9 @@ pub struct BucketAccessView {
     pub public_object_acls: bool,
     /// The bucket policy without the published prefixes. Only a GET returns it.
     pub policy: Option<String>,
+    /// The parts of the given policy that can never match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A change of access. What it does not name stays.
@@ -86,7 +92,10 @@ async fn change(
         let old = stored(&bucket)?;
         let new = edited(&bucket, &old, &request)?;
         let block = block_after(&bucket, &old, &new, &request)?;
-        let result = view(&bucket, &new, block);
+        let mut result = view(&bucket, &new, block);
+        if let Some(text) = request.policy.as_deref().filter(|it| !it.is_empty()) {
+            result.warnings = check(catalog, caller, &bucket, text).await?;
+        }
         if new == old && block == bucket.access.block {
             return Ok(result);
         }
@@ -118,6 +127,33 @@ async fn change(
     Err(AdminError::exists(format!(
         "the policy of bucket {name} was changed concurrently; repeat the request"
     )))
+}
+
+/// Checks a valid policy as PutBucketPolicy does, and returns its warnings.
+async fn check(
+    catalog: &Catalog,
+    caller: &Caller,
+    bucket: &BucketContext,
+    text: &str,
+) -> Reply<Vec<String>> {
+    let policy = AccessPolicy::parse_stored(text, PolicyKind::Bucket);
+    let facts = catalog
+        .policy_checker(caller, bucket.access.owner.id)
+        .facts(&policy)
+        .await?;
+    let checked = policy.check_new_denies(bucket.access.policy.as_deref(), &facts);
+    checked.map_err(|error| {
+        AdminError::new(
+            StatusCode::BAD_REQUEST,
+            "MalformedPolicy",
+            error.to_string(),
+        )
+    })?;
+    Ok(policy
+        .warnings(&facts)
+        .iter()
+        .map(ToString::to_string)
+        .collect())
 }
 
 fn edited(bucket: &BucketContext, old: &Parts, request: &BucketAccessRequest) -> Reply<Parts> {
@@ -221,6 +257,7 @@ fn view(bucket: &BucketContext, parts: &Parts, block: PublicAccessBlock) -> Buck
             || (public_object_acls && access.acl.is_public()),
         public_object_acls,
         policy: None,
+        warnings: Vec::new(),
     }
 }
 

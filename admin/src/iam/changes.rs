@@ -5,6 +5,7 @@ use std::fmt;
 use holdfast_gateway::iam::{
     Activation, Holder, IamError, KeyPair, KeyStatus, NewKey, NewPolicy, NewRole, Session,
 };
+use holdfast_identity::PolicyKind;
 use holdfast_identity::limits::POLICY_VERSIONS;
 use holdfast_metadata::identity::OidcSettings;
 use holdfast_metadata::model::AccessKey;
@@ -168,6 +169,24 @@ impl fmt::Debug for ImportedKey {
     }
 }
 
+impl IamRequest {
+    /// The policy that it stores.
+    fn policy(&self) -> Option<(&str, PolicyKind)> {
+        let document = match self {
+            Self::CreateRole { settings, .. } | Self::UpdateRole { settings, .. } => {
+                return Some((settings.trust.as_deref()?, PolicyKind::Trust));
+            }
+            Self::CreatePolicy { document, .. }
+            | Self::UpdatePolicy { document, .. }
+            | Self::PutInline { document, .. } => document,
+            Self::CreateKey { document, .. } => document.as_ref()?,
+            Self::ImportKey { key, .. } => key.document.as_ref()?,
+            _ => return None,
+        };
+        Some((document, PolicyKind::Identity))
+    }
+}
+
 /// The change as an instruction, such as `create user ann`.
 impl fmt::Display for IamRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -236,13 +255,17 @@ pub struct IamChangedView {
     pub secret_key: Option<String>,
     /// When a new key expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
+    /// Why the change may not have its intended effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChangedView> {
     let request: IamRequest = call.body()?;
     let account = call.params.account.as_deref();
     let mut session = catalog.iam_session(call.caller()?, account).await?;
-    let mut key = make(&session, &request).await?;
+    let mut warnings = Vec::new();
+    let mut key = make(&session, &request, &mut warnings).await?;
     if let IamRequest::CreateAccount { name, without_key } = &request {
         session = session.in_account(name).await?;
         if let Some(unwanted) = key.take_if(|_| *without_key) {
@@ -261,7 +284,11 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
     ));
     let expires_ms = key.as_ref().and_then(|key| key.expires_ms);
     let (access_key, secret_key) = key.map(|key| (key.access_key, key.secret_key)).unzip();
+    if let Some((document, kind)) = request.policy() {
+        warnings = session.policy_checker().saved(document, kind).await;
+    }
     Ok(IamChangedView {
+        warnings,
         done: request.to_string(),
         account: session.account().to_string(),
         access_key,
@@ -271,7 +298,11 @@ async fn change(catalog: &Catalog, call: &Call<api::ChangeIam>) -> Reply<IamChan
 }
 
 /// Returns the key that the change created, if any.
-async fn make(iam: &Session, request: &IamRequest) -> Reply<Option<AccessKey>> {
+async fn make(
+    iam: &Session,
+    request: &IamRequest,
+    warnings: &mut Vec<String>,
+) -> Reply<Option<AccessKey>> {
     use IamRequest as R;
     match request {
         R::CreateAccount { name, .. } => return Ok(Some(iam.create_account(name).await?.1)),
@@ -293,7 +324,7 @@ async fn make(iam: &Session, request: &IamRequest) -> Reply<Option<AccessKey>> {
         }
         R::UpdateRole { name, settings } => drop(iam.update_role(name, settings.update()).await?),
         R::DeleteRole { name } => iam.delete_role(name).await?,
-        R::PutOidcProvider { settings } => put_provider(iam, settings).await?,
+        R::PutOidcProvider { settings } => warnings.extend(put_provider(iam, settings).await?),
         R::DeleteOidcProvider { name } => iam.delete_provider(name).await?,
         R::CreatePolicy { name, document } => {
             let new = NewPolicy {

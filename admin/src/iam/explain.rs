@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use holdfast_gateway::access::{self, Question};
+use holdfast_gateway::access::{self, PolicyChecker, Question};
 use holdfast_gateway::iam::{IamError, PageRequest, Session, SessionSelector};
+use holdfast_gateway::s3::name::BucketName;
 use holdfast_identity::{Identity, Principal};
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,9 @@ pub struct ExplanationView {
     pub allowed: bool,
     /// One for each action that the request needs.
     pub steps: Vec<ExplanationStep>,
+    /// Protections without effect, such as the parts of the principal's and the bucket's policies that can never match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The decision on one action.
@@ -75,7 +79,8 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
         .identity()
         .map_or_else(|| "anonymous".to_owned(), Identity::arn);
     let question = Question {
-        principal,
+        principal: principal.clone(),
+        region: catalog.facts.first_region.as_str(),
         action: &request.action,
         bucket: request.bucket.as_deref(),
         key: request.key.as_deref(),
@@ -84,6 +89,9 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
     };
     let found = access::explain(&catalog.metadata, question).await;
     let found = found.map_err(|it| AdminError::new(it.status(), it.code().as_str(), it.text()))?;
+    let mut warnings =
+        policy_warnings(catalog, &session, &principal, request.bucket.as_deref()).await?;
+    warnings.extend(found.history_warning);
     let steps = found.steps.into_iter().map(|step| ExplanationStep {
         action: step.action,
         resource: step.resource,
@@ -94,7 +102,51 @@ async fn explain(catalog: &Catalog, call: &Call<api::ExplainAccess>) -> Reply<Ex
         principal: name,
         allowed: found.allowed,
         steps: steps.collect(),
+        warnings,
     })
+}
+
+/// The warnings about the principal's policies, and about the bucket's if the caller may enter its account.
+async fn policy_warnings(
+    catalog: &Catalog,
+    session: &Session,
+    principal: &Principal,
+    bucket: Option<&str>,
+) -> Reply<Vec<String>> {
+    let name = bucket.and_then(|it| BucketName::parse_addressed(it).ok());
+    let context = catalog
+        .metadata
+        .request_context(None, name.as_ref().map(BucketName::as_str))
+        .await?;
+    let mut policies = Vec::new();
+    if let Some(identity) = principal.identity() {
+        policies.extend(identity.own_policies().map(|it| (identity.account.id, it)));
+    }
+    if let Some(access) = context.bucket.as_ref().map(|it| &it.access)
+        && let Some(policy) = access.policy.as_deref()
+        && (access.owner.id == session.account()
+            || session
+                .in_account(&access.owner.id.to_string())
+                .await
+                .is_ok())
+    {
+        policies.push((access.owner.id, ("the bucket policy", policy)));
+    }
+    let mut warnings = Vec::new();
+    for (account, (source, policy)) in policies {
+        let checker = PolicyChecker {
+            account,
+            ..session.policy_checker()
+        };
+        let facts = checker.facts(policy).await?;
+        warnings.extend(
+            policy
+                .warnings(&facts)
+                .iter()
+                .map(|it| format!("{source}: {it}")),
+        );
+    }
+    Ok(warnings)
 }
 
 async fn principal(catalog: &Catalog, session: &Session, text: &str) -> Reply<Principal> {

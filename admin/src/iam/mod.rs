@@ -13,7 +13,9 @@ pub mod sessions;
 
 use std::sync::Arc;
 
+use holdfast_gateway::access::PolicyChecker;
 use holdfast_gateway::iam::{Connection, Iam, IamError, Page, PageRequest, Session};
+use holdfast_identity::AccountId;
 
 use crate::Catalog;
 use crate::access::Caller;
@@ -21,6 +23,16 @@ use crate::error::AdminError;
 use crate::route::Reply;
 
 impl Catalog {
+    /// The checker for the policies of `account`.
+    fn policy_checker<'a>(&'a self, caller: &'a Caller, account: AccountId) -> PolicyChecker<'a> {
+        PolicyChecker {
+            metadata: &self.metadata,
+            region: Some(self.facts.first_region.as_str()),
+            account,
+            reader: Some(&caller.identity),
+        }
+    }
+
     /// The caller's session in `account`, a name or an id; by default in its own account.
     pub(crate) async fn iam_session(
         &self,
@@ -40,9 +52,12 @@ impl Catalog {
             source: origin.map(|origin| origin.address),
             is_secure: origin.is_some_and(|origin| origin.is_tls),
             user_agent: None,
+            referer: None,
             trail: caller.trail.clone(),
         };
         let session = Iam::new(self.metadata.clone(), Arc::clone(&self.clock))
+            .with_issuers(Arc::clone(&self.issuers))
+            .with_region(self.facts.first_region.clone())
             .with_root_key(&self.facts.root_access_key)
             .session(Arc::clone(&caller.identity), connection);
         match account {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use holdfast_identity::AccountId;
+use holdfast_gateway::s3::op::OperationKind;
+use holdfast_identity::{AccessPolicy, AccountId, PolicyKind, StoreFacts};
 use holdfast_metadata::identity::{AccountRecord, IamChange, IamUser, InlinePolicy};
 use holdfast_metadata::model::AccessKey;
 use holdfast_net::server::Scheme;
@@ -270,4 +271,18 @@ async fn conditions_are_about_the_client_and_not_the_gateway() {
         status, 403,
         "a local gateway does not make the client local"
     );
+}
+
+#[test]
+fn the_policy_checker_knows_every_action() {
+    let of_s3 = OperationKind::ALL.iter().map(|it| it.action());
+    for action in api::routes().map(|it| it.action).chain(of_s3) {
+        let text = json!({"Statement": {"Effect": "Deny", "Action": action, "Resource": "*"}});
+        let policy = AccessPolicy::parse(&text.to_string(), PolicyKind::Identity).unwrap();
+        assert_eq!(
+            policy.warnings(&StoreFacts::default()),
+            [],
+            "add it to identity/src/policy/check/actions.txt"
+        );
+    }
 }

@@ -90,8 +90,12 @@ function past({ event }) {
   ];
 }
 
-function explanation({ allowed, principal, steps }) {
-  return [notice(allowed ? "good" : "critical", allowed ? "Allowed" : "Denied", name(principal)), stepsTable(steps)];
+function explanation({ allowed, principal, steps, warnings = [] }) {
+  return [
+    notice(allowed ? "good" : "critical", allowed ? "Allowed" : "Denied", name(principal)),
+    stepsTable(steps),
+    warnings.length > 0 && notice("warning", "Warnings", ...warnings),
+  ];
 }
 
 function stepsTable(steps) {

@@ -6,13 +6,15 @@ import { ask, inform } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { date } from "../lib/format.js";
 import { reload } from "../lib/router.js";
-import { badge, button, card, copyable, facts, notice, table } from "../lib/ui.js";
+import { badge, button, card, copyable, facts, notice, table, toast } from "../lib/ui.js";
 
 const LIFETIMES = [["", "Never"], ["1", "In 1 day"], ["30", "In 30 days"], ["90", "In 90 days"], ["365", "In a year"]];
 
 /** Makes one change to users, groups, policies or keys. */
-export function change(body) {
-  return admin("POST", "iam/changes", { body });
+export async function change(body) {
+  const changed = await admin("POST", "iam/changes", { body });
+  for (const warning of changed.warnings ?? []) toast(`Warning: ${warning}`);
+  return changed;
 }
 
 export function keysCard(user, keys) {

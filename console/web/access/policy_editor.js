@@ -25,8 +25,8 @@ export function example(bucket, Principal) {
   });
 }
 
-/** Takes the options of `ask`, whose values gain `document`. With a `bucket` it is a bucket policy. With `is_trust` it says who may assume a role. */
-export function editPolicy({ document = example("my-bucket"), bucket, is_trust, fields = [], ...dialog }) {
+/** Takes the options of `ask`, whose values gain `document`. With a `bucket` it is a bucket policy that replaces `stored`. With `is_trust` it says who may assume a role. */
+export function editPolicy({ document = example("my-bucket"), bucket, stored, is_trust, fields = [], ...dialog }) {
   const verdict = h("div", { "aria-live": "polite" });
   const editor = {
     name: "document",
@@ -41,10 +41,8 @@ export function editPolicy({ document = example("my-bucket"), bucket, is_trust, 
 
   async function check() {
     const draft = input.value;
-    const result = await api("POST", "policy-check", { body: { document: draft, bucket, is_trust } }).then(
-      describe,
-      errorNotice,
-    );
+    const body = { document: draft, bucket, is_trust, stored };
+    const result = await api("POST", "policy-check", { body }).then(describe, errorNotice);
     if (draft === input.value) fill(verdict, result);
   }
 
@@ -55,9 +53,10 @@ export function editPolicy({ document = example("my-bucket"), bucket, is_trust, 
   check();
 }
 
-function describe({ mistake, is_public }) {
+function describe({ mistake, is_public, warnings }) {
   if (mistake) return notice("critical", "This policy is not valid", mistake);
-  return is_public
-    ? notice("warning", "This policy is valid, and grants access to everyone")
+  if (is_public) return notice("warning", "This policy is valid, and grants access to everyone", ...warnings);
+  return warnings.length > 0
+    ? notice("warning", "Parts of this policy may have no effect", ...warnings)
     : notice("good", "This policy is valid");
 }

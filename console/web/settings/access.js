@@ -21,6 +21,7 @@ export function accessSetting(bucket) {
       editPolicy({
         title: "Edit the bucket policy",
         bucket,
+        stored: policy,
         document: policy ?? example(bucket, { AWS: "arn:aws:iam::ACCOUNT-ID:user/NAME" }),
         command: ({ document }) => aws("s3api", "put-bucket-policy", { bucket, policy: document }),
         run: ({ document }) => unchanged().then(() => s3("PUT", { bucket, policy: "" }, { body: document })),

@@ -3,11 +3,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use holdfast_identity::{Conditions, Lookup, Query, evaluate};
+use holdfast_identity::{Conditions, Identity, Lookup, Query, arn, evaluate};
 
 use super::check::{Check, refusal};
 use crate::request::Request;
 use crate::s3::error::S3Error;
+
+const CONTEXT: &str = "kms:encryptioncontext:";
+/// The entry that the server adds to every encryption context. Policies never see a client's entry of this name.
+const OBJECT_ARN: &str = "aws:s3:arn";
 
 /// The operation that a key is needed for.
 #[derive(Debug, Clone, Copy)]
@@ -16,16 +20,19 @@ pub(crate) enum KeyUse {
     Decrypt,
 }
 
-/// Requires the right to use the key `arn` with this encryption context.
+/// Requires the right to use the key `arn` with this encryption context, for the object with the ARN `object`.
 pub(crate) fn authorize_key_use(
     request: &Request,
     usage: KeyUse,
     arn: &str,
     context: &BTreeMap<String, String>,
+    object: Option<&str>,
 ) -> Result<(), S3Error> {
     let conditions = KeyConditions {
         request: Check::new(request, None, None, None),
         context,
+        key_arn: arn,
+        object,
     };
     let decision = evaluate(&Query {
         principal: &request.principal,
@@ -45,19 +52,91 @@ pub(crate) fn authorize_key_use(
     }
 }
 
+/// Whether the caller's right to use a key can depend on the object's name.
+pub(crate) fn has_key_rights_by_object(caller: &Identity) -> bool {
+    let mut keys = caller
+        .own_policies()
+        .flat_map(|(_, it)| it.condition_keys());
+    keys.any(|key| key.strip_prefix(CONTEXT) == Some(OBJECT_ARN))
+}
+
+/// The keys of the request that S3 would send to KMS at AWS.
 struct KeyConditions<'a> {
+    key_arn: &'a str,
+    object: Option<&'a str>,
     request: Check<'a>,
     context: &'a BTreeMap<String, String>,
 }
 
 impl Conditions for KeyConditions<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
-        if key == "kms:encryptioncontextkeys" {
-            return Lookup::Many(self.context.keys().map(Cow::from).collect());
+        let constant = |value: &'static str| Some(value).into();
+        match key {
+            "kms:encryptioncontextkeys" => {
+                let names = self.context.keys().map(String::as_str).chain([OBJECT_ARN]);
+                Lookup::Many(names.map(Cow::from).collect())
+            }
+            "kms:calleraccount" => self
+                .request
+                .request
+                .identity()
+                .map(|it| it.account.id.to_string())
+                .into(),
+            "kms:viaservice" => self
+                .key_arn
+                .split(':')
+                .nth(3)
+                .map(|region| format!("s3.{region}.amazonaws.com"))
+                .into(),
+            "kms:requestalias" | "kms:resourcealiases" => self
+                .key_arn
+                .rsplit_once('/')
+                .map(|(_, name)| format!("alias/{name}"))
+                .into(),
+            "kms:encryptionalgorithm" | "kms:keyspec" | "kms:customermasterkeyspec" => {
+                constant("SYMMETRIC_DEFAULT")
+            }
+            "kms:keyusage" | "kms:customermasterkeyusage" => constant("ENCRYPT_DECRYPT"),
+            "kms:multiregion" => constant("false"),
+            "aws:viaawsservice" => constant("true"),
+            "aws:calledvia" | "aws:calledviafirst" | "aws:calledvialast" => {
+                constant("s3.amazonaws.com")
+            }
+            _ => match key.strip_prefix(CONTEXT) {
+                Some(OBJECT_ARN) => self
+                    .object
+                    .map_or(Lookup::Unknown, |it| self.object_arn(it)),
+                Some(name) => self.of_context(name),
+                None => self.request.get(key),
+            },
         }
-        let Some(name) = key.strip_prefix("kms:encryptioncontext:") else {
-            return self.request.get(key);
-        };
+    }
+}
+
+impl KeyConditions<'_> {
+    /// In a fork, a Deny also sees the ARNs that the object has in the fork's bases.
+    fn object_arn<'o>(&self, object: &'o str) -> Lookup<'o> {
+        let request = self.request.request;
+        let (name, key) = object
+            .trim_start_matches(arn::S3_PREFIX)
+            .split_once('/')
+            .unwrap_or_default();
+        let mut loaded = request.bucket.iter().chain(&request.source_bucket);
+        match loaded.find(|it| it.bucket.name == name && !it.access.bases.is_empty()) {
+            Some(fork) => Lookup::Ambiguous {
+                exact: Some(object.into()),
+                others: fork
+                    .access
+                    .bases
+                    .iter()
+                    .map(|it| arn::object(&it.name, key).into())
+                    .collect(),
+            },
+            None => Some(object).into(),
+        }
+    }
+
+    fn of_context(&self, name: &str) -> Lookup<'_> {
         let mut named = self
             .context
             .iter()

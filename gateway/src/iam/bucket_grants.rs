@@ -4,7 +4,7 @@
 //! Deny. The search compares text, so it may find more statements than apply, but not fewer. It
 //! reads the policy of each bucket and role of the account, and is skipped for callers that have every right.
 
-use holdfast_identity::{AccessPolicy, PolicyKind, covers};
+use holdfast_identity::{AccessPolicy, PolicyKind, arn, covers};
 use holdfast_metadata::identity::IamRole;
 use serde_json::{Value, json};
 
@@ -30,11 +30,12 @@ impl Subject {
     }
 }
 
-/// Whether JSON in lower case has one of `names` as a string.
+/// Whether JSON in lower case has one of `names` as a string, with any path.
 fn names_any(json: &str, names: &[String]) -> bool {
-    names
-        .iter()
-        .any(|it| json.contains(&Value::from(it.to_lowercase()).to_string()))
+    names.iter().any(|it| {
+        json.contains(&Value::from(it.to_lowercase()).to_string())
+            || json.split('"').any(|text| arn::is_same_entity(text, it))
+    })
 }
 
 impl Session {
@@ -68,7 +69,7 @@ impl Session {
         Ok(())
     }
 
-    async fn check_bucket_policies(&self, subject: &Subject) -> Result<()> {
+    pub(super) async fn check_bucket_policies(&self, subject: &Subject) -> Result<()> {
         let mut after: Option<String> = None;
         loop {
             let buckets = self

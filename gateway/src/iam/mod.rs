@@ -23,6 +23,7 @@ mod policies;
 mod providers;
 mod rights;
 mod roles;
+mod session_tags;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use holdfast_identity::{AccountId, Identity};
 use holdfast_metadata::identity::IamChange;
 use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::Clock;
+use holdfast_types::{Clock, Region};
 
 pub use self::attachments::PolicyHolder;
 pub use self::error::IamError;
@@ -49,8 +50,9 @@ pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
 pub use self::providers::provider_name;
 pub use self::rights::Connection;
 pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
-pub use self::sessions::{AssumeRole, SessionSelector, TemporaryCredentials};
+pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCredentials};
 pub use self::versions::{Activation, VersionInfo};
+use crate::access::PolicyChecker;
 use crate::oidc::Issuers;
 
 /// Each failed attempt means that another change committed. Terraform makes ten at a time.
@@ -62,6 +64,7 @@ pub struct Iam {
     metadata: Metadata,
     clock: Arc<dyn Clock>,
     root_key: Option<Arc<str>>,
+    region: Option<Region>,
     issuers: Arc<Issuers>,
 }
 
@@ -73,6 +76,7 @@ impl Iam {
             metadata,
             clock,
             root_key: None,
+            region: None,
             issuers: Arc::default(),
         }
     }
@@ -84,10 +88,17 @@ impl Iam {
         self
     }
 
+    /// Sets the region that clients know the store by.
+    #[must_use]
+    pub fn with_region(mut self, region: Region) -> Self {
+        self.region = Some(region);
+        self
+    }
+
     /// Verifies tokens with these providers' keys.
     #[must_use]
-    pub fn with_issuers(mut self, issuers: Issuers) -> Self {
-        self.issuers = Arc::new(issuers);
+    pub fn with_issuers(mut self, issuers: Arc<Issuers>) -> Self {
+        self.issuers = issuers;
         self
     }
 
@@ -126,6 +137,17 @@ impl Session {
     #[must_use]
     pub const fn account(&self) -> AccountId {
         self.account
+    }
+
+    /// The checker for the account's policies.
+    #[must_use]
+    pub fn policy_checker(&self) -> PolicyChecker<'_> {
+        PolicyChecker {
+            metadata: self.metadata(),
+            region: self.iam.region.as_ref().map(Region::as_str),
+            account: self.account,
+            reader: Some(&self.caller),
+        }
     }
 
     const fn metadata(&self) -> &Metadata {

@@ -7,15 +7,16 @@ use holdfast_identity::{
     User, UserKind, arn, builtin, covers, covers_change, covers_identity, covers_removal,
     evaluate_identity,
 };
-use holdfast_metadata::identity::IamUser;
+use holdfast_metadata::identity::{IamRole, IamUser};
 use holdfast_metadata::model::AccessKey;
 use holdfast_net::server::Scheme;
-use http::header::USER_AGENT;
+use http::header::{REFERER, USER_AGENT};
 use http::request::Parts;
 
-use super::Session;
 use super::bucket_grants::Subject;
 use super::error::{IamError, Result};
+use super::sessions::HOUR_SECONDS;
+use super::{AssumeRole, Iam, Session};
 use crate::audit::Trail;
 use crate::s3::time::Timestamp;
 
@@ -28,6 +29,8 @@ pub struct Connection {
     pub is_secure: bool,
     /// `aws:UserAgent`.
     pub user_agent: Option<String>,
+    /// `aws:Referer`.
+    pub referer: Option<String>,
     /// Takes the decisions for the audit log.
     pub trail: Trail,
 }
@@ -36,25 +39,32 @@ impl Connection {
     /// Takes the address and scheme that the server determined, through trusted proxies only.
     #[must_use]
     pub fn of(head: &Parts) -> Self {
-        let user_agent = head.headers.get(USER_AGENT);
+        let text =
+            |name| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());
         Self {
             source: head
                 .extensions
                 .get::<SocketAddr>()
                 .map(|it| it.ip().to_canonical()),
             is_secure: head.extensions.get() == Some(&Scheme::Https),
-            user_agent: user_agent.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned()),
+            user_agent: text(USER_AGENT),
+            referer: text(REFERER),
             trail: Trail::of(head),
         }
     }
 
     /// The condition keys of a call, with those of `own` that have a value.
-    pub(super) fn conditions(&self, now_ms: u64, own: &[(&str, Option<&str>)]) -> ConditionValues {
-        let now = Timestamp::from_ms(now_ms);
+    pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
+        let now = Timestamp::from_ms(iam.clock.now_ms());
         let values = [
             ("aws:SourceIp", self.source.map(|it| it.to_string())),
             ("aws:SecureTransport", Some(self.is_secure.to_string())),
             ("aws:UserAgent", self.user_agent.clone()),
+            ("aws:Referer", self.referer.clone()),
+            (
+                "aws:RequestedRegion",
+                iam.region.as_ref().map(ToString::to_string),
+            ),
             ("aws:CurrentTime", Some(now.iso8601())),
             ("aws:EpochTime", Some(now.as_seconds().to_string())),
         ];
@@ -64,6 +74,26 @@ impl Connection {
         (values.into_iter().chain(own))
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))
             .collect()
+    }
+
+    /// The condition keys of a call that assumes `role`.
+    pub(super) fn role_conditions(
+        &self,
+        iam: &Iam,
+        role: &IamRole,
+        asked: &AssumeRole<'_>,
+        own: &[(&str, Option<&str>)],
+    ) -> ConditionValues {
+        let seconds = asked
+            .duration_seconds
+            .unwrap_or(HOUR_SECONDS.min(role.max_session_seconds));
+        let of_call = self
+            .conditions(iam, own)
+            .with("sts:DurationSeconds", seconds.to_string());
+        role.tags.iter().fold(of_call, |all, (name, value)| {
+            all.with(&format!("aws:ResourceTag/{name}"), value)
+                .with(&format!("iam:ResourceTag/{name}"), value)
+        })
     }
 
     /// Records a decision, and returns whether it allows the call.
@@ -93,7 +123,7 @@ impl Session {
         }
         let conditions = self
             .connection
-            .conditions(self.now_ms(), &[("iam:PolicyARN", policy_arn)]);
+            .conditions(&self.iam, &[("iam:PolicyARN", policy_arn)]);
         let decision = evaluate_identity(&self.caller, action, resource, &conditions);
         if self.connection.passes(&decision) {
             return Ok(());
@@ -192,9 +222,30 @@ impl Session {
                 .push(arn::assumed_role(self.account, &role.name, "").to_lowercase());
         }
         if caller.session.is_some() || target.is_assumed() {
-            subject
-                .keys
-                .extend(["aws:principaltype", "aws:tokenissuetime"].map(str::to_owned));
+            subject.keys.extend(
+                [
+                    "aws:principaltype",
+                    "aws:tokenissuetime",
+                    "aws:multifactorauthpresent",
+                    "aws:federatedprovider",
+                ]
+                .map(str::to_owned),
+            );
+        }
+        if let Some(claims) = caller.claims() {
+            // The target has no claims, so it would escape a bucket's Deny on them.
+            let issuer = claims.provider.to_lowercase();
+            let keys = vec![
+                "jwt:".to_owned(),
+                format!("{issuer}:"),
+                format!("{issuer}/:"),
+            ];
+            self.check_bucket_policies(&Subject {
+                gained: Vec::new(),
+                shed: Vec::new(),
+                keys,
+            })
+            .await?;
         }
         self.check_resource_policies(&subject).await
     }

@@ -11,18 +11,20 @@ use holdfast_identity::{
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{
-    IamRole, MAX_SESSIONS_PER_SOURCE, ManagedPolicy, SESSION_KEY_PREFIX, SessionFilter,
-    SessionRecord, SessionRights, SessionSource,
+    ConsoleCredential, IamRole, IamUser, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
+    SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord, SessionRights,
+    SessionSource,
 };
 use holdfast_sealing::SessionSalt;
 
 use super::error::{IamError, Result};
 use super::names::{self, Entity, MAX_USER_NAME_LEN};
 use super::pair::random_id;
+use super::session_tags::{self, SessionConditions, TAG_SESSION};
 use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
 use crate::s3::sigv4::session_token;
 
-const HOUR_SECONDS: u32 = 3600;
+pub(super) const HOUR_SECONDS: u32 = 3600;
 /// The default and the limit of GetSessionToken, as at AWS.
 const OWN_SESSION_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
 
@@ -39,6 +41,10 @@ pub struct AssumeRole<'a> {
     pub policy: Option<&'a str>,
     /// Managed policies of the role's account that are session policies too.
     pub policy_arns: Vec<String>,
+    /// Session tags, for AssumeRole only.
+    pub tags: Vec<(String, String)>,
+    /// The names of those that chained sessions inherit.
+    pub transitive_tag_keys: Vec<String>,
 }
 
 /// A new session with its secrets.
@@ -71,12 +77,22 @@ pub struct SessionSelector<'a> {
     pub subject: Option<&'a str>,
 }
 
+/// An item of [`Session::list_sessions`].
+#[derive(Debug, Clone)]
+pub enum ListedSession {
+    /// Temporary credentials.
+    Temporary(Box<SessionRecord>),
+    /// A sign-in or link of the console, and the ARN that it acts as.
+    Console(ConsoleCredential, String),
+}
+
 /// A session before it has credentials.
 pub(super) struct NewSession {
     pub(super) account: AccountId,
     pub(super) arn: String,
     pub(super) rights: SessionRights,
     pub(super) seconds: u32,
+    pub(super) attributes: SessionAttributes,
 }
 
 /// The key, token or session that a new session is obtained with.
@@ -104,6 +120,7 @@ impl Iam {
         &self,
         role: &IamRole,
         asked: &AssumeRole<'_>,
+        attributes: SessionAttributes,
     ) -> Result<NewSession> {
         names::check_name("session", asked.session_name, MAX_USER_NAME_LEN)?;
         limits::check(
@@ -125,6 +142,7 @@ impl Iam {
             policies.push(compact(&self.session_policy(role.account, arn).await?));
         }
         Ok(NewSession {
+            attributes,
             account: role.account,
             arn: arn::assumed_role(role.account, &role.name, asked.session_name),
             rights: SessionRights::Role {
@@ -185,6 +203,7 @@ impl Iam {
             rights: new.rights,
             source: parent.source,
             parent_session: parent.session,
+            attributes: new.attributes,
             created_ms,
             expires_ms,
         };
@@ -217,10 +236,16 @@ impl Session {
         external_id: Option<&str>,
     ) -> Result<TemporaryCredentials> {
         const ACTION: &str = "sts:AssumeRole";
-        let refusal = || {
+        let inherited = self
+            .own_session()
+            .await?
+            .map(|it| it.attributes)
+            .unwrap_or_default();
+        let attributes = session_tags::inherit(inherited, &asked.tags, &asked.transitive_tag_keys)?;
+        let refusal = |action: &str, advice: &str| {
             let (caller, role) = (self.caller.arn(), asked.role_arn);
             IamError::AccessDenied(format!(
-                "User: {caller} is not authorized to perform: {ACTION} on resource: {role:.700}"
+                "User: {caller} is not authorized to perform: {action} on resource: {role:.700}{advice}"
             ))
         };
         let Some((role, trust)) = self.iam.role_by_arn(asked.role_arn).await? else {
@@ -229,25 +254,43 @@ impl Session {
                 asked.role_arn,
                 "the role does not exist".to_owned(),
             );
-            return Err(refusal());
+            return Err(refusal(ACTION, ""));
         };
         let own = [
             ("sts:ExternalId", external_id),
             ("sts:RoleSessionName", Some(asked.session_name)),
         ];
-        let (conditions, arn) = (self.connection.conditions(self.now_ms(), &own), role.arn());
+        let (conditions, arn) = (
+            self.connection
+                .role_conditions(&self.iam, &role, asked, &own),
+            role.arn(),
+        );
         let trusted = TrustedRole {
             account: role.account,
             arn: &arn,
             trust: &trust,
         };
-        if !self
-            .connection
-            .passes(&evaluate_assume_role(&self.caller, trusted, &conditions))
-        {
-            return Err(refusal());
+        let is_allowed = |action: &str| {
+            let conditions = SessionConditions {
+                account: role.account,
+                attributes: &attributes,
+                request: &conditions,
+            };
+            self.connection.passes(&evaluate_assume_role(
+                &self.caller,
+                action,
+                trusted,
+                &conditions,
+            ))
+        };
+        if !is_allowed(ACTION) {
+            return Err(refusal(ACTION, ""));
         }
-        let new = self.iam.role_session(&role, asked).await?;
+        if !attributes.tags.is_empty() && !is_allowed(TAG_SESSION) {
+            let advice = ". Allow that action in the role's trust policy and the caller's policies, or pass no session tags.";
+            return Err(refusal(TAG_SESSION, advice));
+        }
+        let new = self.iam.role_session(&role, asked, attributes).await?;
         self.iam
             .issue((new, self.as_parent().await?), None, &self.connection)
             .await
@@ -266,6 +309,7 @@ impl Session {
             account: self.caller.account.id,
             arn: self.caller.arn(),
             rights: SessionRights::Key,
+            attributes: SessionAttributes::default(),
             seconds: if self.caller.is_root() {
                 seconds.min(HOUR_SECONDS)
             } else {
@@ -277,20 +321,43 @@ impl Session {
             .await
     }
 
-    /// The sessions that have not expired, by access key.
+    /// The sessions that have not expired, by access key, and then the console's sign-ins and links.
     #[boxed]
     pub async fn list_sessions<'a>(
         &'a self,
         selector: SessionSelector<'a>,
         page: &PageRequest,
-    ) -> Result<Page<SessionRecord>> {
+    ) -> Result<Page<ListedSession>> {
         let filter = self.session_filter("iam:ListSessions", selector).await?;
         let (after, limit) = (
             printable(page.after())?.unwrap_or_default(),
             page.fetch_limit()?,
         );
         let sessions = self.metadata().sessions(&filter, &after, limit).await?;
-        page.cut(sessions, |it| it.access_key.clone())
+        let of_console = self
+            .metadata()
+            .console_credentials(&filter, &after, limit - sessions.len())
+            .await?;
+        let mut all: Vec<_> = sessions
+            .into_iter()
+            .map(|it| ListedSession::Temporary(Box::new(it)))
+            .collect();
+        for credential in of_console {
+            let arn = match &credential.user_id {
+                Some(id) => self
+                    .metadata()
+                    .iam_by_id::<IamUser>(id)
+                    .await?
+                    .map(|it| it.arn())
+                    .unwrap_or_default(),
+                None => arn::root(self.account),
+            };
+            all.push(ListedSession::Console(credential, arn));
+        }
+        page.cut(all, |it| match it {
+            ListedSession::Temporary(session) => session.access_key.clone(),
+            ListedSession::Console(credential, _) => credential.name.clone(),
+        })
     }
 
     /// Ends sessions and those that were obtained with them, and returns their number.

@@ -5,16 +5,16 @@ use holdfast_identity::{Account, AccountId, Identity, TrustedRole, evaluate_web_
 use holdfast_metadata::identity::{OidcProvider, SessionRights, SessionSource};
 
 use super::error::{IamError, Result};
+use super::session_tags::{self, SessionConditions, TAG_SESSION};
 use super::sessions::{NewSession, Parent, account_of_role};
 use super::{AssumeRole, Connection, Entity, Iam, TemporaryCredentials, limits, provider_name};
 use crate::oidc::{
-    Authorization, AuthorizationCode, ClaimConditions, Claims, OidcError, claimed_issuer,
+    Authorization, AuthorizationCode, Claims, OidcError, claimed_issuer, groups_claim,
 };
-
-const DEFAULT_GROUPS_CLAIM: &str = "groups";
 
 impl Iam {
     /// A session of a role for the bearer of `token`. Also returns the provider and the token's claims.
+    /// `access_token` is for the userinfo endpoint, which otherwise gets `token`.
     ///
     /// # Errors
     /// Those of AssumeRoleWithWebIdentity.
@@ -22,7 +22,7 @@ impl Iam {
     pub async fn assume_role_with_web_identity<'a>(
         &'a self,
         asked: &AssumeRole<'a>,
-        token: &str,
+        (token, access_token): (&str, Option<&str>),
         connection: &Connection,
     ) -> Result<(TemporaryCredentials, OidcProvider, Claims)> {
         const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
@@ -33,10 +33,16 @@ impl Iam {
         );
         let refused = |reason: String| connection.trail.refusal(ACTION, asked.role_arn, reason);
         let verified = self.verify_token(account, token).await;
-        let (provider, claims) = verified.inspect_err(|error| refused(error.to_string()))?;
+        let (provider, mut claims) = verified.inspect_err(|error| refused(error.to_string()))?;
         connection
             .trail
             .web_identity(&provider.name, &claims.subject);
+        if provider.settings.userinfo {
+            let bearer = access_token.map_or(token, str::trim);
+            self.issuers
+                .add_userinfo(&provider, &mut claims, bearer)
+                .await;
+        }
         let refusal = || {
             IamError::AccessDenied(format!(
                 "Not authorized to perform {ACTION}: the role does not exist, or its trust policy does not allow the subject `{}` of {}.",
@@ -47,12 +53,17 @@ impl Iam {
             refused("the role does not exist".to_owned());
             return Err(refusal());
         };
-        let is_allowed = {
+        let attributes = session_tags::of_token(claims.for_policies(&provider))
+            .inspect_err(|error| refused(error.to_string()))?;
+        let is_allowed = |action: &str| {
             let own = [("sts:RoleSessionName", Some(asked.session_name))];
-            let (request, arn) = (connection.conditions(self.clock.now_ms(), &own), role.arn());
-            let conditions = ClaimConditions {
-                provider: &provider.name,
-                claims: &claims,
+            let (request, arn) = (
+                connection.role_conditions(self, &role, asked, &own),
+                role.arn(),
+            );
+            let conditions = SessionConditions {
+                account,
+                attributes: &attributes,
                 request: &request,
             };
             let trusted = TrustedRole {
@@ -60,12 +71,22 @@ impl Iam {
                 arn: &arn,
                 trust: &trust,
             };
-            connection.passes(&evaluate_web_identity(&provider.name, trusted, &conditions))
+            connection.passes(&evaluate_web_identity(
+                &provider.name,
+                action,
+                trusted,
+                &conditions,
+            ))
         };
-        if !is_allowed {
+        if !is_allowed(ACTION) {
             return Err(refusal());
         }
-        let new = self.role_session(&role, asked).await?;
+        if !attributes.tags.is_empty() && !is_allowed(TAG_SESSION) {
+            return Err(IamError::AccessDenied(format!(
+                "Not authorized to perform {TAG_SESSION}: the token has session tags. Allow that action in the role's trust policy."
+            )));
+        }
+        let new = self.role_session(&role, asked, attributes).await?;
         let credentials = self
             .issue((new, parent(&provider, &claims)), None, connection)
             .await?;
@@ -119,19 +140,20 @@ impl Iam {
         connection
             .trail
             .web_identity(&provider.name, &claims.subject);
-        let claim = provider
-            .settings
-            .groups_claim
-            .as_deref()
-            .unwrap_or(DEFAULT_GROUPS_CLAIM);
-        let groups: Vec<String> = claims.values(claim).into_iter().map(String::from).collect();
+        let claim = groups_claim(&provider);
+        let groups: Vec<String> = claims
+            .all
+            .values(claim)
+            .into_iter()
+            .map(String::from)
+            .collect();
         if !groups
             .iter()
             .any(|it| provider.settings.groups.contains_key(it))
         {
             return Err(IamError::AccessDenied(match groups.is_empty() {
                 true => format!(
-                    "Your ID token has no groups in the claim `{claim}`. Ask an administrator to add them."
+                    "The provider sent no groups in the claim `{claim}`, in your ID token or from its userinfo endpoint. Ask an administrator to add them."
                 ),
                 false => format!(
                     "None of your groups ({:.500}) has rights here. Ask an administrator.",
@@ -141,7 +163,7 @@ impl Iam {
         }
         let shown = ["preferred_username", "email", "name"]
             .into_iter()
-            .flat_map(|it| claims.values(it))
+            .flat_map(|it| claims.all.values(it))
             .next();
         let name = format!("{:.64}", shown.as_deref().unwrap_or(&claims.subject));
         let identity = Identity {
@@ -152,6 +174,7 @@ impl Iam {
             account: provider.account,
             arn: identity.arn(),
             rights: SessionRights::Groups { name, groups },
+            attributes: session_tags::of_token(claims.for_policies(&provider))?,
             seconds,
         };
         self.issue((new, parent(&provider, &claims)), Some(random), connection)

@@ -2,19 +2,46 @@
 //!
 //! The metadata checks a new policy against the public access block, under the bucket's lock.
 
+use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::BucketAccessChange;
 
 use super::Handler;
+use super::error::metadata_failure;
+use crate::access::PolicyChecker;
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{BucketInput, BucketPolicyStatus, BucketPolicyText, PutBucketPolicyInput};
+use crate::s3::op::{
+    BucketInput, BucketPolicyStatus, BucketPolicyText, PolicyWarnings, PutBucketPolicyInput,
+};
 
 impl Handler {
     pub(super) async fn put_bucket_policy(
         &self,
         input: PutBucketPolicyInput,
-    ) -> Result<(), S3Error> {
+    ) -> Result<PolicyWarnings, S3Error> {
+        let bucket = self.bucket_context(&input.bucket).await?;
+        let policy = AccessPolicy::parse_stored(&input.text, PolicyKind::Bucket);
+        let checker = PolicyChecker {
+            metadata: &self.metadata,
+            region: Some(self.region.as_str()),
+            account: bucket.access.owner.id,
+            reader: self.request.identity(),
+        };
+        let facts = checker.facts(&policy).await.map_err(metadata_failure)?;
+        // An imported policy is in force at its source. Refusing it would drop its valid Denies too.
+        if !self.request.is_internal {
+            let checked = policy.check_new_denies(bucket.access.policy.as_deref(), &facts);
+            checked
+                .map_err(|error| S3Error::message(ErrorCode::MalformedPolicy, error.to_string()))?;
+        }
         let change = BucketAccessChange::Policy(Some(input.text));
-        self.change_access(&input.bucket, change).await
+        self.change_access(&input.bucket, change).await?;
+        Ok(PolicyWarnings(
+            policy
+                .warnings(&facts)
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+        ))
     }
 
     pub(super) async fn get_bucket_policy(

@@ -133,7 +133,14 @@ impl Handler {
         match (&upload.attributes.encryption, &input.customer_key) {
             (Some(Encryption::CustomerKey { .. }), None) => Ok(None),
             (Some(Encryption::Kms(stored)), None) => Ok(Some(kms::shown(stored))),
-            (_, key) => Ok(self.encryption_of_part(upload, key.as_ref()).await?.shown()),
+            (_, key) => Ok(self
+                .encryption_of_part(
+                    upload,
+                    key.as_ref(),
+                    &Target::object(&input.bucket, &input.key, None),
+                )
+                .await?
+                .shown()),
         }
     }
 

@@ -44,7 +44,11 @@ impl Handler {
             .map_or(ChecksumAlgorithm::Crc64Nvme, |(algorithm, _)| algorithm);
         self.check_region(&bucket)?;
         let chosen = self
-            .encryption_of_part(&upload, input.customer_key.as_ref())
+            .encryption_of_part(
+                &upload,
+                input.customer_key.as_ref(),
+                &Target::object(&input.bucket, &input.key, None),
+            )
             .await?;
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
@@ -97,8 +101,6 @@ impl Handler {
     ) -> Result<(Found, Range<u64>), S3Error> {
         let source = &input.source;
         let found = self.find_copied(source).await?;
-        self.check_part_source(source, &found.bucket, &found.version)
-            .await?;
         self.check_movable(&source.bucket, &found.bucket, &found.version)
             .await?;
         check_key(&found.version.attributes, input.source_key.as_ref())?;

@@ -27,6 +27,12 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
+    /// The ARN of its object, if it names one.
+    pub(super) fn object_arn(&self) -> Option<String> {
+        self.key
+            .map(|key| holdfast_identity::arn::object(self.bucket.as_str(), key.as_str()))
+    }
+
     /// A bucket.
     pub(super) const fn bucket(bucket: &'a BucketName) -> Self {
         Self {

@@ -46,7 +46,11 @@ impl Handler {
         let wanted = convert::upload_checksum(upload.checksum.as_ref())?;
         let by_whom = who_computes(wanted, input.claims.checksum.algorithm())?;
         let chosen = self
-            .encryption_of_part(&upload, input.customer_key.as_ref())
+            .encryption_of_part(
+                &upload,
+                input.customer_key.as_ref(),
+                &Target::object(&input.bucket, &input.key, None),
+            )
             .await?;
         let is_asked = !upload.lock.is_empty();
         self.check_digest(&bucket, is_asked, &input.claims, Carrier::Part)?;

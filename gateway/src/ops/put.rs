@@ -43,8 +43,10 @@ impl Handler {
         self.check_lock(bucket, &input.lock)?;
         let is_asked = !input.lock.is_empty();
         self.check_digest(bucket, is_asked, &input.claims, Carrier::Object)?;
-        let chosen = self.encryption_of_write(bucket, &input.encryption).await?;
         let target = Target::object(&input.bucket, &input.key, None);
+        let chosen = self
+            .encryption_of_write(bucket, &input.encryption, &target)
+            .await?;
         self.check_early(bucket, &input.key, &input.condition, target)
             .await?;
         self.check_algorithm(input.claims.checksum.algorithm(), target)

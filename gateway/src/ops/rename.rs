@@ -11,6 +11,7 @@ use holdfast_metadata::regions::BytesOf;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+use super::encryption::kms_of;
 use super::error::Target;
 use super::version::{Found, LOOKUPS, kept_changing};
 use super::{Handler, convert};
@@ -50,6 +51,14 @@ impl Handler {
         let context = self.bucket_context(&input.bucket).await?;
         let source = Object::named(&input.bucket, &context, &input.source, None);
         access::authorize_renamed(&self.request, (source, &found.version), input.key.as_str())?;
+        let target = Target::object(&input.bucket, &input.key, None);
+        if let Some(stored) = kms_of(&found.version.attributes) {
+            self.authorize_renamed_key(
+                stored,
+                &Target::object(&input.bucket, &input.source, None),
+                &target,
+            )?;
+        }
         Self::check_stored_acl(&context, &found.version.attributes)?;
         check(&input.source_conditions, &found, "x-amz-rename-source-")?;
         let destination = self.check_destination(input, &context.bucket).await?;
@@ -61,7 +70,6 @@ impl Handler {
         let policies = self.stored_policies(&input.bucket, bucket, &class).await?;
         let object = Candidate::new(input.key.as_bytes(), &version.attributes, version.size);
         let plan = self.plan(policies, bucket, &object)?;
-        let target = Target::object(&input.bucket, &input.key, None);
         self.await_regions(&plan, bucket, BytesOf::Version(version.uid), target)
             .await?;
         Ok(RenameObject {

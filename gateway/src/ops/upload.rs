@@ -29,7 +29,13 @@ impl Handler {
             .policy(&input.bucket, &bucket, input.storage_class.as_ref())
             .await?;
         self.check_lock(&bucket, &input.lock)?;
-        let chosen = self.encryption_of_write(&bucket, &input.encryption).await?;
+        let chosen = self
+            .encryption_of_write(
+                &bucket,
+                &input.encryption,
+                &Target::object(&input.bucket, &input.key, None),
+            )
+            .await?;
         let class = input.storage_class.as_ref();
         let command = CreateUpload {
             bucket: input.bucket.as_str().to_owned(),

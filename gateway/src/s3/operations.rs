@@ -366,9 +366,9 @@ macro_rules! operations {
             }
 
             /// Replaces a bucket's policy.
-            write PutBucketPolicy(PutBucketPolicyInput) {
+            write PutBucketPolicy(PutBucketPolicyInput) -> PolicyWarnings {
                 method: put_bucket_policy,
-                answer: no_content,
+                answer: response::put_bucket_policy,
             }
 
             /// Reads a bucket's policy; `NoSuchBucketPolicy` if it has none.

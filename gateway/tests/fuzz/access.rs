@@ -86,6 +86,7 @@ fn policy_documents() {
         let text = String::from_utf8_lossy(input);
         let mut bucket = BucketAccess::private(Account::first());
         if let Ok(policy) = AccessPolicy::parse(&text, PolicyKind::Identity) {
+            let _ = policy.warnings(&Default::default());
             let user = user_with(policy.clone());
             let _ = (covers(&user, &policy), covers_removal(&user, &policy));
             allows(&Principal::Signed(user.into()), &bucket);
@@ -94,6 +95,7 @@ fn policy_documents() {
         let Ok(policy) = AccessPolicy::parse(&text, PolicyKind::Bucket) else {
             return false;
         };
+        let _ = policy.warnings(&Default::default());
         let _ = policy.check_bucket("films");
         let has_conditions = policy.condition_keys().next().is_some();
         bucket.policy = Some(policy.into());

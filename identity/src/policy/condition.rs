@@ -4,28 +4,33 @@
 //! single value is in `operator.rs`.
 
 use std::borrow::Cow;
+use std::slice;
 
 use ipnet::IpNet;
 
 use super::json::Json;
 use super::operator::{Operand, Operator};
-use super::{Pattern, PolicyError, Truth};
-use crate::conditions::{ANONYMOUS, Conditions, Lookup, is_principal_key, normalize};
+use super::pattern::{Unresolved, lower_case};
+use super::{Effect, Pattern, PolicyError, Truth, spellings};
+use crate::arn;
+use crate::conditions::{ANONYMOUS, Conditions, Lookup, depends_on_principal, normalize};
+
+type Compared = Result<bool, Unresolved>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Condition {
     /// The operator and the key as they were written.
     label: String,
     key: String,
-    test: Test,
-    operands: Vec<Operand>,
+    pub(super) test: Test,
+    pub(super) operands: Vec<Operand>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Test {
+pub(super) struct Test {
     set: Option<SetPrefix>,
-    operator: Operator,
-    is_negated: bool,
+    pub(super) operator: Operator,
+    pub(super) is_negated: bool,
     if_exists: bool,
 }
 
@@ -124,17 +129,99 @@ impl Condition {
         Ok(conditions)
     }
 
-    pub(super) fn holds(&self, context: &dyn Conditions) -> Truth {
+    pub(super) fn holds(&self, context: &dyn Conditions, effect: Effect) -> Truth {
+        let compare =
+            |value: &str, operand: &Operand| self.compare(value, operand, context, effect);
+        let holds_for = |values: &[Cow<'_, str>]| self.holds_for(values, &compare);
         match context.get(&self.key) {
-            Lookup::Absent => self.holds_for(&[], context),
-            Lookup::One(value) => self.holds_for(&[value], context),
-            Lookup::Many(values) => self.holds_for(&values, context),
+            Lookup::Absent => holds_for(&[]),
+            // Policies take the presence of this key for a second factor, which no caller has.
+            Lookup::One(_)
+                if self.test.operator == Operator::Null
+                    && self.key == "aws:multifactorauthpresent" =>
+            {
+                Truth::Unknown
+            }
+            Lookup::One(value) => holds_for(&[value]),
+            // A condition that does not list the server's own name is about the names that the client chose.
+            Lookup::Many(mut names) if self.key == "kms:encryptioncontextkeys" => {
+                names.retain(|name| {
+                    name != "aws:s3:arn" || self.patterns().any(|it| it.text() == name)
+                });
+                holds_for(&names)
+            }
+            Lookup::Many(values) => holds_for(&values),
+            Lookup::Ambiguous { exact, others } => {
+                let others = others
+                    .iter()
+                    .filter(|_| effect == Effect::Deny)
+                    .map(slice::from_ref);
+                Truth::any(others.chain([exact.as_slice()]).map(holds_for))
+            }
+            Lookup::KmsKey { id, arn } => self.holds_for(&[id], &|id, operand| match operand {
+                Operand::Text(pattern) => self.names_key(pattern, (id, &arn), context, effect),
+                _ => compare(id, operand),
+            }),
             Lookup::NeedsObject => Truth::NeedsObject,
             Lookup::Unknown => Truth::Unknown,
         }
     }
 
-    fn holds_for(&self, values: &[Cow<'_, str>], context: &dyn Conditions) -> Truth {
+    /// A Deny also matches the name of a tag in another letter case, and a principal with another path.
+    fn compare(
+        &self,
+        value: &str,
+        operand: &Operand,
+        context: &dyn Conditions,
+        effect: Effect,
+    ) -> Compared {
+        let operator = self.test.operator;
+        let is_match = operator.compare(value, operand, context)?;
+        let (Operand::Text(pattern), Effect::Deny, false) = (operand, effect, self.test.is_negated)
+        else {
+            return Ok(is_match);
+        };
+        Ok(is_match
+            || match self.key.as_str() {
+                "aws:principalarn" => {
+                    pattern.is_fixed() && arn::is_same_entity(pattern.text(), value)
+                }
+                "s3:requestobjecttagkeys"
+                | "aws:tagkeys"
+                | "sts:transitivetagkeys"
+                | "kms:encryptioncontextkeys" => operator.matches(
+                    &lower_case(&pattern.resolve(context)?),
+                    &value.to_lowercase(),
+                ),
+                _ => false,
+            })
+    }
+
+    /// Whether a pattern selects the KMS key that the request calls `id`.
+    fn names_key(
+        &self,
+        pattern: &Pattern,
+        (id, arn): (&str, &str),
+        context: &dyn Conditions,
+        effect: Effect,
+    ) -> Compared {
+        let (operator, tokens) = (self.test.operator, pattern.resolve(context)?);
+        let (wanted, name) = (
+            spellings::key_name(&tokens),
+            arn.rsplit('/').next().unwrap_or(arn),
+        );
+        // The client chooses the rest of its spelling freely, so that can't stand in for a required name.
+        let counts_as_written = wanted.is_none() || effect.restricts(self.test.is_negated);
+        Ok(operator.matches(&tokens, arn)
+            || wanted.is_some_and(|it| operator.matches(it, name))
+            || (counts_as_written && operator.matches(&tokens, id)))
+    }
+
+    fn holds_for(
+        &self,
+        values: &[Cow<'_, str>],
+        compare: &dyn Fn(&str, &Operand) -> Compared,
+    ) -> Truth {
         let test = self.test;
         if test.operator == Operator::Null {
             let expected = Operand::Bool(values.is_empty());
@@ -145,7 +232,7 @@ impl Condition {
         }
         let each = values.iter().map(|value| {
             let listed = Truth::any(self.operands.iter().map(|operand| {
-                let compared = test.operator.compare(value, operand, context);
+                let compared = compare(value, operand);
                 compared.map_or_else(|unresolved| unresolved.truth(test.is_negated), Truth::from)
             }));
             if test.is_negated { !listed } else { listed }
@@ -196,7 +283,7 @@ impl Condition {
 
     /// Whether its result can differ between two principals that send the same request.
     pub(crate) fn depends_on_principal(&self) -> bool {
-        is_principal_key(&self.key) || self.variables().any(is_principal_key)
+        depends_on_principal(&self.key) || self.variables().any(depends_on_principal)
     }
 
     pub(super) fn label(&self) -> &str {
@@ -207,11 +294,19 @@ impl Condition {
         &self.key
     }
 
+    pub(super) fn written_key(&self) -> &str {
+        self.label.split_once(' ').unwrap_or_default().1
+    }
+
     pub(super) fn variables(&self) -> impl Iterator<Item = &str> {
-        let patterns = self.operands.iter().filter_map(|operand| match operand {
+        self.patterns().flat_map(Pattern::keys)
+    }
+
+    /// The operands that are text.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.operands.iter().filter_map(|operand| match operand {
             Operand::Text(pattern) => Some(pattern),
             _ => None,
-        });
-        patterns.flat_map(Pattern::keys)
+        })
     }
 }

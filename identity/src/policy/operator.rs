@@ -114,7 +114,7 @@ impl Operator {
         result.ok_or(Unresolved::Unknown)
     }
 
-    fn matches(self, tokens: &[Token], value: &str) -> bool {
+    pub(super) fn matches(self, tokens: &[Token], value: &str) -> bool {
         match self {
             Self::StringEqualsIgnoreCase => {
                 let expected = tokens.iter().filter_map(|token| match token {

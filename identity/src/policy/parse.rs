@@ -30,11 +30,14 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
         let cause = "`Statement` is missing or empty; give at least one statement";
         return Err(PolicyError::malformed(TOP, cause));
     }
-    let statements = (items.iter().enumerate())
+    let mut statements = (items.iter().enumerate())
         .map(|(index, item)| parser.statement(item, &format!("Statement[{index}]")))
         .collect::<Result<Vec<_>, _>>()?;
     let variables = statements.iter().flat_map(Statement::variables).count();
     check_limit(variables, POLICY_VARIABLES, "variables")?;
+    statements
+        .iter_mut()
+        .for_each(super::spellings::resolve_denied_keys);
     if kind == PolicyKind::Trust {
         super::trust::check_subjects(&statements)?;
     }

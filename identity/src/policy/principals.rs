@@ -1,8 +1,9 @@
 //! The `Principal` and `NotPrincipal` elements of a bucket policy or a trust policy.
 
-use super::PolicyError;
 use super::json::Json;
+use super::{Effect, PolicyError};
 use crate::arn::{IAM_PREFIX, STS_PREFIX};
+use crate::claims::issuer_name;
 use crate::{AccountId, Identity, UserKind};
 
 /// How a statement names the sender of a request.
@@ -17,12 +18,12 @@ pub(crate) enum Named {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Principals {
-    entries: Vec<Entry>,
-    is_negated: bool,
+    pub(super) entries: Vec<Entry>,
+    pub(super) is_negated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Entry {
+pub(super) enum Entry {
     Everyone,
     Account(AccountId),
     CanonicalId(String),
@@ -34,7 +35,7 @@ enum Entry {
     /// An OpenID Connect provider. Without an account, it is in that of the role.
     Provider(Option<AccountId>, String),
     /// A service or another principal that can't send requests here.
-    Other,
+    Other(String),
 }
 
 impl Principals {
@@ -64,7 +65,12 @@ impl Principals {
 
     /// `NotPrincipal` exempts only those whom it names directly: an account's ARN exempts the
     /// root and not the users.
-    pub(super) fn name(&self, identity: Option<&Identity>) -> Named {
+    pub(super) fn name(&self, identity: Option<&Identity>, effect: Effect) -> Named {
+        if effect.restricts(self.is_negated)
+            && identity.is_some_and(|caller| self.entries.iter().any(|it| it.resolves_to(caller)))
+        {
+            return Named::Directly;
+        }
         let named = self.entries.iter().map(|entry| entry.name(identity)).max();
         match (self.is_negated, named.unwrap_or(Named::No)) {
             (false, named) => named,
@@ -111,13 +117,13 @@ impl Entry {
             "AWS" => Self::parse_aws(text),
             "CanonicalUser" => Ok(Self::CanonicalId(text.to_owned())),
             "Federated" => Ok(match split_iam_arn(text) {
-                Some((account, rest)) => (rest.strip_prefix("oidc-provider/"))
-                    .map_or(Self::Other, |name| {
-                        Self::Provider(Some(account), name.to_owned())
-                    }),
-                None => Self::Provider(None, text.to_owned()),
+                Some((account, rest)) => (rest.strip_prefix("oidc-provider/")).map_or_else(
+                    || Self::Other(text.to_owned()),
+                    |name| Self::Provider(Some(account), issuer_name(name).to_owned()),
+                ),
+                None => Self::Provider(None, issuer_name(text).to_owned()),
             }),
-            _ => Ok(Self::Other),
+            _ => Ok(Self::Other(text.to_owned())),
         }
     }
 
@@ -140,10 +146,27 @@ impl Entry {
                 Ok(Self::Role(account, name["role".len()..].to_owned()))
             }
             None if text.starts_with(STS_PREFIX) => Ok(Self::Session(text.to_owned())),
-            Some((account, name)) => Ok(name
-                .strip_prefix("user")
-                .map_or(Self::Other, |rest| Self::User(account, rest.to_owned()))),
-            None => Ok(Self::Other),
+            Some((account, name)) => Ok(name.strip_prefix("user").map_or_else(
+                || Self::Other(text.to_owned()),
+                |rest| Self::User(account, rest.to_owned()),
+            )),
+            None => Ok(Self::Other(text.to_owned())),
+        }
+    }
+
+    /// Whether it has the caller's name, which is unique in the account whatever its path and letter case.
+    fn resolves_to(&self, caller: &Identity) -> bool {
+        let Some(user) = &caller.user else {
+            return false;
+        };
+        match (self, &user.kind) {
+            (Self::User(account, path), UserKind::Iam)
+            | (Self::Role(account, path), UserKind::Role { .. }) => {
+                let name = path.rsplit_once('/').unwrap_or_default().1;
+                *account == caller.account.id && name.eq_ignore_ascii_case(&user.name)
+            }
+            (Self::Session(arn), UserKind::Role { .. }) => arn.eq_ignore_ascii_case(&caller.arn()),
+            _ => false,
         }
     }
 
@@ -159,7 +182,6 @@ impl Entry {
             (Self::Everyone, _) => Named::Directly,
             (Self::Account(id), _) if *id == account.id => by_account,
             (Self::CanonicalId(id), _) if *id == account.canonical_id => by_account,
-            // Names are unique without regard to case, so a Deny must not depend on it.
             (Self::User(id, path_and_name) | Self::Role(id, path_and_name), Some(user))
                 if *id == account.id
                     && matches!(

@@ -11,6 +11,7 @@ use super::{MAX_ROWS, Metadata, Result};
 use crate::error::MetadataError;
 use crate::identity::keys::{self, RecordUse};
 use crate::identity::reads::{self, AccountBy, Page, Scope};
+use crate::identity::stored_policies::{self, PolicyPlace, StoredPolicy};
 use crate::identity::writes::ChangeIam;
 use crate::identity::{
     AccountRecord, IamChange, IamEntity, IamGroup, IamUser, IamVersion, InlinePolicy, KeyUse,
@@ -102,6 +103,11 @@ impl Metadata {
         parse(&query!(self.reader, reads::list(scope, path_prefix, page))?)
     }
 
+    /// The entities of one kind in all accounts.
+    pub async fn iam_of_all_accounts<T: IamEntity>(&self) -> Result<Vec<T>> {
+        parse(&query!(self.reader, reads::of_all_accounts(T::KIND))?)
+    }
+
     /// The number of users, groups or managed policies in an account.
     pub async fn iam_count<T: IamEntity>(&self, account: AccountId) -> Result<u64> {
         query!(self.reader, reads::entity_count(scope::<T>(account)))
@@ -164,6 +170,16 @@ impl Metadata {
     #[boxed]
     pub async fn policy_versions(&self, policy_id: &str) -> Result<Vec<PolicyVersion>> {
         query!(self.reader(Lookup), reads::policy_versions(policy_id))
+    }
+
+    /// A page of the policies of all accounts. `after` is the last cursor, or empty. An empty page is the end.
+    #[boxed]
+    pub async fn stored_policies(
+        &self,
+        place: PolicyPlace,
+        after: &str,
+    ) -> Result<Vec<StoredPolicy>> {
+        query!(self.reader, stored_policies::page(place, after))
     }
 
     /// All keys of a user, or with `None` all root keys of the account, by key id.

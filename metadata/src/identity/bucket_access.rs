@@ -68,6 +68,12 @@ impl Settings {
             .map_or_else(|| Ok(Acl::private(owner)), |text| parse(ACL, text))
     }
 
+    pub(crate) fn tags(&self) -> Result<BTreeMap<String, String>> {
+        self.0
+            .get("tags")
+            .map_or_else(|| Ok(BTreeMap::new()), |text| parse("tags", text))
+    }
+
     pub(crate) fn ownership(&self) -> Result<Effective<ObjectOwnership>> {
         self.effective(
             OWNERSHIP,

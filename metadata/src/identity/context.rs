@@ -1,6 +1,6 @@
 //! Everything that is needed to authenticate and authorize one request, from one state of the metadata.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_identity::{BucketAccess, Identity, ObjectOwnership, PublicAccessBlock};
@@ -122,6 +122,8 @@ pub struct BucketContext {
     pub ownership_controls: Option<ObjectOwnership>,
     /// What GetPublicAccessBlock reports; `None` after it was deleted.
     pub public_access_block: Option<PublicAccessBlock>,
+    /// The bucket's tags.
+    pub tags: BTreeMap<String, String>,
     /// The setting `cors`, as the gateway stored it.
     pub cors: Option<String>,
     /// The website configuration, as the gateway stored it.

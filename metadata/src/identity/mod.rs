@@ -11,6 +11,7 @@ mod records;
 
 pub(crate) mod backup_objects;
 pub(crate) mod bucket_access;
+pub(crate) mod console_credentials;
 pub(crate) mod context_query;
 pub(crate) mod keys;
 pub(crate) mod object_acl;
@@ -19,10 +20,12 @@ pub(crate) mod reads;
 pub(crate) mod resealing;
 pub(crate) mod secrets;
 pub(crate) mod sessions;
+pub(crate) mod stored_policies;
 pub(crate) mod writes;
 
 pub use access::{AccessRefusal, BucketAccessChange, Initiator, NewBucketAccess, SetObjectAcl};
 pub use change::{IamChange, IamVersion};
+pub use console_credentials::ConsoleCredential;
 pub(crate) use context::GENERATION_SQL;
 pub use context::{BucketContext, Caller, CallerSecret, Context, Generation};
 pub use records::{
@@ -31,6 +34,7 @@ pub use records::{
 };
 pub use secrets::{PlainReason, SecretFault, SecretsReport};
 pub use sessions::{
-    MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionFilter, SessionRecord, SessionRights,
-    SessionSource,
+    MAX_SESSIONS_PER_SOURCE, SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord,
+    SessionRights, SessionSource,
 };
+pub use stored_policies::{PolicyPlace, StoredPolicy};

@@ -47,6 +47,7 @@ pub(super) struct Activity {
     /// Why the server closes the connection.
     close_reason: OnceLock<AbortReason>,
     pub(super) backlog: Backlog,
+    pub(super) tls_version: OnceLock<super::TlsVersion>,
 }
 
 impl Activity {
@@ -63,6 +64,7 @@ impl Activity {
             unread_input: AtomicBool::new(false),
             close_reason: OnceLock::new(),
             backlog: Backlog::default(),
+            tls_version: OnceLock::new(),
         }
     }
 

@@ -337,6 +337,9 @@ async fn answer<S: HttpService>(
             head.extensions.insert(id);
             head.extensions.insert(client.address);
             head.extensions.insert(client.scheme);
+            if let Some(version) = activity.tls_version.get() {
+                head.extensions.insert(*version);
+            }
             call(&*shared.service, Request::from_parts(head, body), id).await
         }
     };

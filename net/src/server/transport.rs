@@ -55,6 +55,10 @@ pub(super) struct Peer {
     pub(super) scheme: Scheme,
 }
 
+/// `1.2` or `1.3`. It is in the extensions of a request whose client's TLS connection ends at this server.
+#[derive(Debug, Clone, Copy)]
+pub struct TlsVersion(pub &'static str);
+
 /// Why no HTTP can be spoken.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransportError {
@@ -110,6 +114,12 @@ impl Transport {
         };
         let mut stream = tls.acceptor().accept(Buffered::new(socket)).await?;
         let (_, session) = stream.get_mut();
+        if !self.proxies.trust(announced.address) {
+            let is_older = session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_2);
+            activity
+                .tls_version
+                .get_or_init(|| TlsVersion(if is_older { "1.2" } else { "1.3" }));
+        }
         // HTTP/2 writes frame by frame, and one stream's frames must not wait behind more of another's.
         if session.alpn_protocol() != Some(b"h2") {
             session.set_buffer_limit(Some(TLS_WRITE_BYTES));

@@ -2,6 +2,7 @@
 
 mod history;
 mod iam;
+mod links;
 mod regions;
 mod roles;
 mod values;
@@ -25,6 +26,7 @@ use toml::Spanned;
 
 use self::iam::IamPolicyEntry;
 pub(super) use self::iam::{AccountEntry, HolderEntry};
+pub(super) use self::links::LinkEntry;
 pub(super) use self::regions::BandwidthEntry;
 use self::regions::RegionEntry;
 pub(super) use self::roles::{ProviderEntry, RoleEntry};
@@ -40,6 +42,7 @@ pub(super) struct ClusterFile {
     pub(super) node: Vec<NodeEntry>,
     pub(super) bandwidth_limit: Vec<BandwidthEntry>,
     pub(super) worker: Vec<WorkerEntry>,
+    pub(super) link: Vec<LinkEntry>,
     pub(super) policy: Vec<PolicyEntry>,
     pub(super) bucket: Vec<BucketEntry>,
     pub(super) account: Vec<AccountEntry>,
@@ -48,6 +51,9 @@ pub(super) struct ClusterFile {
     pub(super) iam_policy: Vec<IamPolicyEntry>,
     pub(super) role: Vec<RoleEntry>,
     pub(super) oidc_provider: Vec<ProviderEntry>,
+    /// The parts of its access policies that can never match, as far as their text shows.
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
 }
 
 /// `[[node]]`.
@@ -198,7 +204,10 @@ impl ClusterFile {
         })?;
         let mut parsed =
             Self::parse(&text).map_err(|invalid| anyhow::anyhow!("{name}: {invalid}"))?;
-        let loaded = parsed.load_documents(file.parent().unwrap_or(Path::new(".")));
+        let folder = file.parent().unwrap_or(Path::new("."));
+        let loaded = parsed
+            .load_documents(folder)
+            .and_then(|()| parsed.load_links(folder));
         loaded.map_err(|error| anyhow::anyhow!("{name}: {error:#}"))?;
         Ok(parsed)
     }
@@ -216,7 +225,8 @@ impl ClusterFile {
             && file.policy.is_empty()
             && file.bucket.is_empty()
             && file.worker.is_empty()
-            && !file.has_links()
+            && file.link.is_empty()
+            && !file.has_bandwidth()
             && !file.has_iam()
         {
             return Err(Invalid {
@@ -233,6 +243,7 @@ impl ClusterFile {
         once("policy", text, self.policy.iter().map(|it| &it.name))?;
         once("bucket", text, self.bucket.iter().map(|it| &it.name))?;
         once("worker", text, self.worker.iter().map(|it| &it.name))?;
+        once("link", text, self.link.iter().map(|it| &it.name))?;
         self.check_regions(text)?;
         self.check_iam(text)?;
         self.check_roles(text)?;

@@ -101,6 +101,10 @@ fn past(event: &AuditEvent) -> String {
             .and_then(|it| it.arn.as_ref())
             .map(|arn| format!("  sent by {arn}")),
     );
+    if let Some(share) = &event.share {
+        let owner = share.owner.arn.as_deref().unwrap_or_default();
+        lines.push(format!("  sent through share link {} of {owner}", share.id));
+    }
     lines.extend(
         event
             .access_key
@@ -152,6 +156,9 @@ fn explanation(view: &ExplanationView) -> String {
             "  {action} on {resource}: {outcome}\n    {}",
             step.reason
         );
+    }
+    for warning in &view.warnings {
+        let _ = writeln!(text, "warning: {}", printable(warning));
     }
     text
 }

@@ -297,7 +297,12 @@ impl Admin {
 
     async fn change_iam(&self, account: Option<&str>, change: &IamRequest) -> anyhow::Result<()> {
         let request = api::ChangeIam::new().account(account).with(change);
-        self.show(request, show::changed).await
+        let answer = self.client.call(request).await?;
+        self.print(&answer, show::changed)?;
+        for warning in answer.json()?.warnings {
+            eprintln!("warning: {warning}");
+        }
+        Ok(())
     }
 
     /// All pages, as one list.

@@ -377,10 +377,13 @@ impl<'a> Importer<'a> {
         if !self.report.dry_run {
             let request = api::ChangeIam::new().account(self.account).with(&change);
             let response = self.admin.client.send(request).await.context(Interrupted)?;
-            match response.is_invalid() || response.is_conflict() {
+            let changed = match response.is_invalid() || response.is_conflict() {
                 true => response.good()?,
                 false => response.good().context(Interrupted)?,
             };
+            for warning in changed.json()?.warnings {
+                eprintln!("warning: {change}: {warning}");
+            }
         }
         self.report.changes += 1;
         Ok(())

@@ -18,6 +18,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_identity::PolicyKind;
 use holdfast_net::server::BodyError;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
@@ -30,6 +31,7 @@ use tracing::Span;
 use self::fault::Fault;
 pub use self::form::Form;
 use super::{Connection, Iam};
+use crate::access::add_warning_headers;
 use crate::audit::{AuditService, AuditUnavailable, Trail};
 use crate::rate::RateLimits;
 use crate::s3::response::{ResponseBody, full};
@@ -140,7 +142,7 @@ impl IamApi {
             Err(fault) => Err(fault),
         };
         let mut response = match outcome {
-            Ok(document) => respond(StatusCode::OK, document, request_id),
+            Ok(response) => response,
             Err(fault) => {
                 trail.error(fault.code);
                 if fault.status == StatusCode::FORBIDDEN {
@@ -176,7 +178,7 @@ impl IamApi {
         head: &Parts,
         body: &[u8],
         request_id: &str,
-    ) -> Result<String, Fault> {
+    ) -> Result<Response<ResponseBody>, Fault> {
         let connection = Connection::of(head);
         let form = Form::parse(head.uri.query().unwrap_or_default(), body);
         let begin = |form| {
@@ -193,7 +195,8 @@ impl IamApi {
         {
             let action = begin(form)?;
             let result = sts::web_identity(&self.iam, form, &connection).await?;
-            return Ok(xml::response(service, action, result, request_id));
+            let document = xml::response(service, action, result, request_id);
+            return Ok(respond(StatusCode::OK, document, request_id));
         }
         // A mistake in it is reported only to an authenticated caller.
         let parsed = form
@@ -216,6 +219,14 @@ impl IamApi {
             ));
         }
         let (action, form) = call?;
+        if matches!(service, Service::Iam)
+            && !action.starts_with("Get")
+            && !action.starts_with("List")
+        {
+            for (name, value) in form.arguments() {
+                connection.trail.argument(name, value.as_str().into());
+            }
+        }
         let session = self.iam.session(caller.identity, connection);
         let result = match service {
             Service::Iam => calls::iam(&session, action, form).await?,
@@ -223,7 +234,12 @@ impl IamApi {
         };
         let document = xml::response(service, action, result, request_id);
         meters.take_bytes(document.len() as u64, Instant::now());
-        Ok(document)
+        let mut response = respond(StatusCode::OK, document, request_id);
+        if let Some((policy, kind)) = saved_policy(action, form) {
+            let warnings = session.policy_checker().saved(policy, kind).await;
+            add_warning_headers(response.headers_mut(), &warnings);
+        }
+        Ok(response)
     }
 }
 
@@ -231,6 +247,17 @@ impl std::fmt::Debug for IamApi {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("IamApi").finish_non_exhaustive()
     }
+}
+
+/// The policy that a call stores.
+fn saved_policy<'f>(action: &str, form: &'f Form) -> Option<(&'f str, PolicyKind)> {
+    let (parameter, kind) = match action {
+        "CreateRole" => ("AssumeRolePolicyDocument", PolicyKind::Trust),
+        "UpdateAssumeRolePolicy" => ("PolicyDocument", PolicyKind::Trust),
+        "AssumeRole" => ("Policy", PolicyKind::Identity),
+        _ => ("PolicyDocument", PolicyKind::Identity),
+    };
+    Some((form.get(parameter)?, kind))
 }
 
 /// The action's name, which is safe to write into XML and the log.

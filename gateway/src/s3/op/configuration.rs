@@ -24,6 +24,10 @@ pub struct PutBucketPolicyInput {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPolicyText(pub String);
 
+/// The result of PutBucketPolicy: the parts of the policy that can never match.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PolicyWarnings(pub Vec<String>);
+
 /// The response of GetBucketPolicyStatus.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BucketPolicyStatus {

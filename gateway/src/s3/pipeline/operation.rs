@@ -82,7 +82,8 @@ impl Pipeline {
         plan.bucket.clone_from(&sender.context.bucket);
 
         let headers = Headers::of_unchecked(head, &route.query)?;
-        let facts = Facts::of(route.kind, head, headers, route.query.clone());
+        let mut facts = Facts::of(route.kind, head, headers, route.query.clone());
+        facts.drops_leading_slashes = addressing.drops_leading_slashes();
         let mut request = self.request(head, id, sender.principal, &sender.context, facts);
         if is_bare_bucket(route.kind) {
             self.refuse_hidden_bucket(head, addressing, &request)
@@ -109,7 +110,10 @@ impl Pipeline {
         read_own_headers(head, &mut request)?;
         let body = Metered::new(body, meters.clone());
         let headers = request.facts.headers();
-        let (operation, bytes) = take(head, headers, &route, sender.payload, body).await?;
+        let (mut operation, bytes) = take(head, headers, &route, sender.payload, body).await?;
+        if addressing.drops_leading_slashes() {
+            drop_leading_slashes(&mut operation)?;
+        }
         if let Some(source) = access::other_source_bucket(&operation, &route.target) {
             request.source_bucket = self.load(None, Some(source)).await?.bucket;
         }
@@ -186,6 +190,7 @@ impl Pipeline {
             .verifier
             .verify(head, regions, addressing, credential.as_ref())?;
         if let Some(id) = share {
+            Trail::of(head).share(id, &authenticated.identity);
             Box::pin(self.require_share(id)).await?;
         }
         Ok(Sender {
@@ -201,8 +206,9 @@ impl Pipeline {
         id: &str,
         principal: Principal,
         context: &Context,
-        facts: Facts,
+        mut facts: Facts,
     ) -> Request {
+        facts.region = Some(Arc::clone(&self.verifier.region));
         let (client, trail) = (head.extensions.get::<SocketAddr>(), Trail::of(head));
         if let Principal::Signed(identity) = &principal {
             trail.identity(identity);
@@ -256,7 +262,8 @@ impl Pipeline {
         let bucket = target.bucket().ok_or(S3Error::new(ErrorCode::InvalidURI))?;
         let mut reader = FormReader::new(head, body)?;
         let (fields, file) = reader.fields().await?;
-        let form = Form::new(fields, &file, bucket)?;
+        let mut form = Form::new(fields, &file, bucket)?;
+        form.drops_leading_slashes = self.addressing.drops_leading_slashes();
         let admitted = self.admit_form(head, id, &form, bucket, plan).await;
         let (request, meters) = admitted.map_err(S3Error::closing)?;
         let PostObject { input, size } = form.put(bucket, request.received)?;
@@ -371,6 +378,34 @@ impl Pipeline {
     }
 }
 
+/// Applies the setting to the keys in headers and documents. Must run before they are authorized.
+fn drop_leading_slashes(operation: &mut Operation) -> Result<(), S3Error> {
+    match operation {
+        Operation::CopyObject(it) => it.source.key.drop_leading_slashes(),
+        Operation::UploadPartCopy(it) => it.source.key.drop_leading_slashes(),
+        Operation::RenameObject(it) => {
+            it.source.drop_leading_slashes();
+            if it.source == it.key {
+                return Err(S3Error::invalid_request(
+                    "The keys of the rename differ only in leading slashes, which this server drops.",
+                ));
+            }
+        }
+        Operation::DeleteObjects(it) => {
+            for object in &mut it.objects {
+                object.key.drop_leading_slashes();
+            }
+        }
+        Operation::GetObjects(it) => {
+            for object in Arc::make_mut(&mut it.objects) {
+                object.key.drop_leading_slashes();
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Validates the `x-holdfast-*` headers and stores what they ask for.
 fn read_own_headers(head: &Parts, request: &mut Request) -> Result<(), S3Error> {
     ReadHeaders::of(&head.headers)?;
@@ -400,6 +435,13 @@ async fn take(
             let max_len = max_len as u64;
             let document =
                 Box::pin(read_small(&head.headers, payload, claims, body, max_len)).await?;
+            // These documents are settings. Tags can be as private as content.
+            if head.method == http::Method::PUT
+                && route.kind != OperationKind::PutObjectTagging
+                && !document.is_empty()
+            {
+                Trail::of(head).argument("document", String::from_utf8_lossy(&document).into());
+            }
             Ok((parse::operation(route, headers, &document)?, None))
         }
     }

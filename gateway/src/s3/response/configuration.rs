@@ -5,10 +5,21 @@ use http::{Response, StatusCode};
 
 use super::headers::HeadersExt;
 use super::{ResponseBody, bare, document};
+use crate::access::add_warning_headers;
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{AccessControlPolicy, BucketPolicyText, OperationKind, PutObjectAclOutput};
+use crate::s3::op::{
+    AccessControlPolicy, BucketPolicyText, OperationKind, PolicyWarnings, PutObjectAclOutput,
+};
 use crate::s3::xml::acl::access_control_policy_document;
 use crate::s3::xml::configuration::{empty, request_payment};
+
+/// The response of PutBucketPolicy.
+#[must_use]
+pub fn put_bucket_policy(warnings: &PolicyWarnings) -> Response<ResponseBody> {
+    let mut response = bare(StatusCode::NO_CONTENT);
+    add_warning_headers(response.headers_mut(), &warnings.0);
+    response
+}
 
 /// The response of GetBucketPolicy.
 #[must_use]

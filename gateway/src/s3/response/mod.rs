@@ -25,7 +25,9 @@ use super::xml;
 use headers::HeadersExt;
 
 pub use archive::get_objects;
-pub use configuration::{access_control_policy, bucket_policy, not_configured, put_object_acl};
+pub use configuration::{
+    access_control_policy, bucket_policy, not_configured, put_bucket_policy, put_object_acl,
+};
 pub use object::{get_object, head_object};
 pub use object_lock::{get_object_legal_hold, get_object_retention};
 

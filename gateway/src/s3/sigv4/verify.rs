@@ -55,7 +55,7 @@ pub struct Authenticated {
 #[derive(Clone)]
 pub struct Verifier {
     service: String,
-    region: String,
+    pub(crate) region: Arc<str>,
     also_for: Option<String>,
     any_region: bool,
     version_2: bool,
@@ -75,7 +75,7 @@ impl Verifier {
     ) -> Self {
         Self {
             service: service.into(),
-            region: region.into(),
+            region: Arc::from(region.into()),
             also_for: None,
             any_region: false,
             version_2: false,
@@ -246,7 +246,7 @@ impl Verifier {
                     "the region '{}' is wrong; expecting '{}'",
                     scope.region, self.region
                 ),
-                expected_region: Some(self.region.clone()),
+                expected_region: Some(self.region.to_string()),
             });
         }
         if scope.day != claim.date.day() {

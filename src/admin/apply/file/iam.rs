@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
 use holdfast_gateway::iam::provider_name;
-use holdfast_identity::{AccessPolicy, PolicyKind, builtin};
+use holdfast_identity::{AccessPolicy, PolicyKind, StoreFacts, builtin};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -131,8 +131,14 @@ impl ClusterFile {
     /// Replaces the names of policy files by their contents, and validates all documents.
     pub(super) fn load_documents(&mut self, folder: &Path) -> anyhow::Result<()> {
         for policy in &mut self.iam_policy {
-            load(&mut policy.document, folder, PolicyKind::Identity)
-                .with_context(|| format!("IAM policy {}", policy.name.get_ref()))?;
+            let title = format!("IAM policy {}", policy.name.get_ref());
+            load(
+                &title,
+                &mut policy.document,
+                folder,
+                PolicyKind::Identity,
+                &mut self.warnings,
+            )?;
         }
         let holders = self
             .user
@@ -143,21 +149,29 @@ impl ClusterFile {
             holders.chain(self.role.iter_mut().map(|it| (&it.name, &mut it.inline)))
         {
             for (name, document) in inline.iter_mut().flatten() {
-                load(document, folder, PolicyKind::Identity)
-                    .with_context(|| format!("inline policy {name} of {}", holder.get_ref()))?;
+                let title = format!("inline policy {name} of {}", holder.get_ref());
+                load(
+                    &title,
+                    document,
+                    folder,
+                    PolicyKind::Identity,
+                    &mut self.warnings,
+                )?;
             }
         }
         self.load_trust(folder)?;
         for bucket in &mut self.bucket {
             let name = bucket.name.get_ref();
             if let Some(document) = bucket.access_policy.as_mut().filter(|it| !it.is_empty()) {
-                load(document, folder, PolicyKind::Bucket)
-                    .and_then(|policy| {
-                        policy
-                            .check_bucket(name)
-                            .map_err(|error| anyhow!("{error}"))
-                    })
-                    .with_context(|| format!("access_policy of bucket {name}"))?;
+                let title = format!("access_policy of bucket {name}");
+                let policy = load(
+                    &title,
+                    document,
+                    folder,
+                    PolicyKind::Bucket,
+                    &mut self.warnings,
+                )?;
+                policy.check_bucket(name).context(title)?;
             }
         }
         Ok(())
@@ -166,18 +180,28 @@ impl ClusterFile {
 
 /// A text that begins with `{` is the document itself. Any other is a path, relative to `folder`.
 pub(super) fn load(
+    title: &str,
     document: &mut String,
     folder: &Path,
     kind: PolicyKind,
+    warnings: &mut Vec<String>,
 ) -> anyhow::Result<AccessPolicy> {
     if !document
         .trim_start_matches('\u{feff}')
         .trim_start()
         .starts_with('{')
     {
-        *document = read_text(&folder.join(&*document))?;
+        *document = read_text(&folder.join(&*document)).with_context(|| title.to_owned())?;
     }
-    AccessPolicy::parse(document, kind).map_err(|error| anyhow!("{error}"))
+    let policy =
+        AccessPolicy::parse(document, kind).map_err(|error| anyhow!("{title}: {error}"))?;
+    warnings.extend(
+        policy
+            .warnings(&StoreFacts::default())
+            .iter()
+            .map(|it| format!("{title}: {it}")),
+    );
+    Ok(policy)
 }
 
 /// The published prefixes of a bucket. The empty one stands for the whole bucket, and only `true` yields it.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
 use holdfast_gateway::iam::MAX_SESSION_SECONDS;
 use holdfast_identity::{AccessPolicy, PolicyKind};
@@ -54,6 +54,10 @@ pub(in crate::admin::apply) struct ProviderEntry {
     #[serde(default)]
     scopes: Vec<String>,
     groups_claim: Option<String>,
+    #[serde(default)]
+    subject_claims: Vec<String>,
+    #[serde(default)]
+    userinfo: bool,
     /// The policies of each group.
     #[serde(default)]
     groups: BTreeMap<String, Vec<String>>,
@@ -113,6 +117,8 @@ impl ProviderEntry {
             client_secret_file: own.client_secret_file,
             scopes: own.scopes,
             groups_claim: own.groups_claim,
+            subject_claims: own.subject_claims,
+            userinfo: own.userinfo,
             groups: own.groups,
         }
     }
@@ -143,8 +149,8 @@ impl ClusterFile {
     pub(super) fn load_trust(&mut self, folder: &Path) -> anyhow::Result<()> {
         for role in &mut self.role {
             if let Some(trust) = &mut role.trust {
-                load(trust, folder, PolicyKind::Trust)
-                    .with_context(|| format!("trust of role {}", role.name.get_ref()))?;
+                let title = format!("trust of role {}", role.name.get_ref());
+                load(&title, trust, folder, PolicyKind::Trust, &mut self.warnings)?;
             }
         }
         for provider in &mut self.oidc_provider {

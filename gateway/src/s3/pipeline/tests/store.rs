@@ -89,6 +89,7 @@ impl RecordingStore {
                 account_room: Default::default(),
             },
             account_has_quota: false,
+            tags: Default::default(),
             storage_policy: None,
             access: BucketAccess {
                 policy: self.policy.lock().unwrap().clone(),
@@ -166,6 +167,7 @@ impl S3Service for RecordingStore {
             version_id: None,
             attributes: input.attributes.clone(),
             storage_class: StorageClass::standard(),
+            restore: None,
             checksum: Some(ObjectChecksum::full_object(digests.checksum.clone())),
             parts_count: None,
             lock: ObjectLock::default(),

@@ -1,0 +1,350 @@
+//! The policy checker: finds the parts of a valid policy that can never match.
+//!
+//! It is separate from parsing, so a stored policy always loads. Facts about the store are optional: without them,
+//! only the text is checked.
+
+mod conditions;
+mod names;
+mod resources;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use self::names::{UNUSED_ACTIONS, USED_ACTIONS};
+use super::principals::Entry;
+use super::{AccessPolicy, Effect, Pattern, PolicyError, Statement};
+use crate::arn;
+use crate::claims::{claim_in, may_be_claim};
+use crate::conditions::normalize;
+
+/// Only this many warnings get a suggestion, which costs a comparison with every name.
+const MAX_SUGGESTIONS: usize = 20;
+
+/// A part of a policy that does not have the effect that it appears to have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PolicyWarning {
+    /// A path such as `Statement[0].Action`.
+    pub place: String,
+    /// The mistake, and how to correct it.
+    pub cause: String,
+    /// What follows from it.
+    pub impact: Impact,
+}
+
+/// The consequence of a [`PolicyWarning`], from the mildest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impact {
+    /// No request gets more than the policy says.
+    Harmless,
+    /// A request can pass that the policy appears to refuse.
+    Unprotected,
+    /// A Deny has a name that is invalid at AWS too. A bucket policy can't gain such a statement.
+    Invalid,
+}
+
+/// What is known of the store. Whatever is left out is not checked.
+#[derive(Debug, Clone, Default)]
+pub struct StoreFacts {
+    /// The region that clients sign for.
+    pub region: Option<String>,
+    /// The names of the account's OpenID Connect providers.
+    pub providers: Option<Vec<String>>,
+    /// For each of [`AccessPolicy::named_principals`], the ARN of the principal with that name, if there is one.
+    pub principals: BTreeMap<String, Option<String>>,
+}
+
+impl fmt::Display for PolicyWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.place, self.cause)
+    }
+}
+
+impl AccessPolicy {
+    /// All warnings, the most serious first.
+    #[must_use]
+    pub fn warnings(&self, store: &StoreFacts) -> Vec<PolicyWarning> {
+        check(self.statements.iter().enumerate(), store)
+    }
+
+    /// Checks a bucket policy that is to replace `stored`. Statements that are already stored pass.
+    ///
+    /// # Errors
+    /// The first warning that is [`Impact::Invalid`].
+    pub fn check_new_denies(
+        &self,
+        stored: Option<&Self>,
+        store: &StoreFacts,
+    ) -> Result<(), PolicyError> {
+        let denies = self.with_effect(Effect::Deny);
+        let added = denies.filter(|(_, deny)| !stored.is_some_and(|it| it.contains(deny)));
+        match check(added, store).first() {
+            Some(it) if it.impact == Impact::Invalid => {
+                Err(PolicyError::malformed(&it.place, &it.cause))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The ARNs of the accounts, users and roles in its principals and conditions.
+    #[must_use]
+    pub fn named_principals(&self) -> BTreeSet<String> {
+        self.statements
+            .iter()
+            .flat_map(|statement| {
+                let entries = statement.principals.iter().flat_map(|it| &it.entries);
+                let tested = statement
+                    .conditions
+                    .iter()
+                    .flat_map(conditions::principal_arns);
+                entries.filter_map(arn_of).chain(tested.map(str::to_owned))
+            })
+            .collect()
+    }
+
+    /// Whether its check needs [`StoreFacts::providers`].
+    #[must_use]
+    pub fn may_name_provider(&self) -> bool {
+        let mut principals = self.statements.iter().flat_map(|it| &it.principals);
+        self.condition_keys().any(may_be_claim)
+            || principals.any(|it| it.providers().next().is_some())
+    }
+}
+
+fn check<'a>(
+    statements: impl Iterator<Item = (usize, &'a Statement)>,
+    store: &StoreFacts,
+) -> Vec<PolicyWarning> {
+    let mut warnings = Vec::new();
+    for (index, statement) in statements {
+        let used = USED_ACTIONS.iter().copied();
+        let mut checker = Checker {
+            index,
+            statement,
+            store,
+            actions: used.filter(|it| statement.has_action(it)).collect(),
+            warnings: &mut warnings,
+        };
+        checker.check_actions();
+        checker.check_principals();
+        checker.check_resources();
+        checker.check_conditions();
+    }
+    warnings.dedup();
+    warnings.sort_by_key(|it| std::cmp::Reverse(it.impact));
+    warnings
+}
+
+/// Checks one statement.
+struct Checker<'a> {
+    index: usize,
+    statement: &'a Statement,
+    store: &'a StoreFacts,
+    /// The actions that it applies to, of those that requests need.
+    actions: Vec<&'static str>,
+    warnings: &'a mut Vec<PolicyWarning>,
+}
+
+impl Checker<'_> {
+    fn warn(&mut self, element: &str, impact: Impact, cause: &str) {
+        // The cause quotes the policy, and is printed on terminals.
+        let cause = cause.replace(char::is_control, "\u{fffd}");
+        let place = format!("Statement[{}].{element}", self.index);
+        self.warnings.push(PolicyWarning {
+            place,
+            cause,
+            impact,
+        });
+    }
+
+    /// The impact of a part that matches nothing.
+    fn unmatched(&self, is_negated: bool) -> Impact {
+        match self.statement.effect.restricts(is_negated) {
+            true => Impact::Unprotected,
+            false => Impact::Harmless,
+        }
+    }
+
+    /// The impact of a name that exists neither here nor at AWS.
+    fn invalid(&self, is_negated: bool) -> Impact {
+        match self.statement.effect {
+            Effect::Deny => Impact::Invalid,
+            Effect::Allow => self.unmatched(is_negated),
+        }
+    }
+
+    fn suggest<T: fmt::Display>(&self, nearest: impl FnOnce() -> Option<T>) -> String {
+        match (self.warnings.len() < MAX_SUGGESTIONS)
+            .then(nearest)
+            .flatten()
+        {
+            Some(name) => format!("did you mean `{name}`?"),
+            None => "correct or remove it".to_owned(),
+        }
+    }
+
+    fn check_actions(&mut self) {
+        let actions = &self.statement.actions;
+        let element = if actions.is_negated {
+            "NotAction"
+        } else {
+            "Action"
+        };
+        let mut unused = Vec::new();
+        for action in &actions.patterns {
+            let text = action.text();
+            if matched(action, &USED_ACTIONS).next().is_some() {
+                continue;
+            }
+            if matched(action, &UNUSED_ACTIONS).next().is_some() || names::is_of_other_service(text)
+            {
+                unused.push(text);
+                continue;
+            }
+            let advice = self.suggest(|| names::nearest_action(text));
+            let cause = format!("`{text}` is not an action here or at AWS; {advice}");
+            self.warn(element, self.invalid(actions.is_negated), &cause);
+        }
+        if !unused.is_empty() && !actions.is_negated {
+            let has = |name: &str| unused.iter().any(|it| it.eq_ignore_ascii_case(name));
+            let (impact, advice) =
+                if has("kms:Encrypt") && !self.actions.contains(&"kms:GenerateDataKey") {
+                    (self.unmatched(false), "writes need `kms:GenerateDataKey`")
+                } else if has("sts:GetSessionToken") {
+                    (
+                        self.unmatched(false),
+                        "every key can get a session token, so test `aws:TokenIssueTime` instead",
+                    )
+                } else {
+                    (Impact::Harmless, "you can leave that out")
+                };
+            let cause = format!(
+                "no request to Holdfast needs `{}`; {advice}",
+                unused.join("`, `")
+            );
+            self.warn(element, impact, &cause);
+        }
+    }
+
+    fn check_principals(&mut self) {
+        let Some(principals) = &self.statement.principals else {
+            return;
+        };
+        let is_negated = principals.is_negated;
+        let element = if is_negated {
+            "NotPrincipal"
+        } else {
+            "Principal"
+        };
+        let is_trust = self.actions.contains(&"sts:AssumeRoleWithWebIdentity");
+        for entry in &principals.entries {
+            let (impact, cause) = match (entry, malformed(entry)) {
+                (_, Some(text)) => (
+                    self.invalid(is_negated),
+                    format!(
+                        "`{text}` can't be a principal; use a form such as `arn:aws:iam::ACCOUNT:user/NAME`"
+                    ),
+                ),
+                (Entry::Other(text), _) => (
+                    if text.starts_with("arn:") {
+                        self.unmatched(is_negated)
+                    } else {
+                        Impact::Harmless
+                    },
+                    format!(
+                        "`{text}` sends no requests to Holdfast; name an account, user or role of this store"
+                    ),
+                ),
+                (Entry::Provider(_, name), _) if !is_trust => (
+                    self.unmatched(is_negated),
+                    format!(
+                        "the provider `{name}` matches only for `sts:AssumeRoleWithWebIdentity`; name a role"
+                    ),
+                ),
+                (Entry::Provider(_, name), _)
+                    if self.is_claim(&format!("{name}:sub")) == Some(false) =>
+                {
+                    (
+                        self.unmatched(is_negated),
+                        format!(
+                            "the account has no provider `{name}`; correct the name, or add the provider"
+                        ),
+                    )
+                }
+                _ => {
+                    if let Some(arn) = arn_of(entry) {
+                        self.check_exists(element, &arn, is_negated);
+                    }
+                    continue;
+                }
+            };
+            self.warn(element, impact, &cause);
+        }
+    }
+
+    fn check_exists(&mut self, element: &str, arn: &str, is_negated: bool) {
+        let ignores_path = self.statement.effect == Effect::Deny && !is_negated;
+        let cause = match self.store.principals.get(arn) {
+            Some(None) => format!("`{arn}` does not exist; correct or remove it"),
+            Some(Some(real)) if !ignores_path && !real.eq_ignore_ascii_case(arn) => {
+                format!("`{arn}` has the wrong path; did you mean `{real}`?")
+            }
+            _ => return,
+        };
+        self.warn(element, self.unmatched(is_negated), &cause);
+    }
+
+    /// Whether a key names a claim of one of the account's providers, if those are known.
+    fn is_claim(&self, key: &str) -> Option<bool> {
+        let (key, providers) = (normalize(key), self.store.providers.as_ref()?);
+        Some(providers.iter().any(|name| claim_in(&key, name).is_some()))
+    }
+}
+
+fn matched(pattern: &Pattern, actions: &[&'static str]) -> impl Iterator<Item = &'static str> {
+    actions
+        .iter()
+        .copied()
+        .filter(|it| pattern.matches_action(it))
+}
+
+fn arn_of(entry: &Entry) -> Option<String> {
+    match entry {
+        Entry::Account(account) => Some(arn::root(*account)),
+        Entry::User(account, name) => Some(arn::user(*account, "", name)),
+        Entry::Role(account, name) => Some(arn::role(*account, "", name)),
+        _ => None,
+    }
+}
+
+/// The text of a principal whose form is impossible at AWS too.
+fn malformed(entry: &Entry) -> Option<String> {
+    let text = match entry {
+        Entry::CanonicalId(id) => {
+            let is_valid = id.len() >= 64 && id.bytes().all(|it| it.is_ascii_hexdigit());
+            return (!is_valid).then(|| id.clone());
+        }
+        Entry::Session(text) | Entry::Other(text) => text.clone(),
+        _ => arn_of(entry)?,
+    };
+    (!is_principal(&text)).then_some(text)
+}
+
+fn is_principal(text: &str) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c))
+    };
+    let ["arn", _, service, "", account, name] = text.splitn(6, ':').collect::<Vec<_>>()[..] else {
+        // A service is named by its host.
+        return is_name(text) && text.contains('.');
+    };
+    let is_named = match (service, &name.split('/').collect::<Vec<_>>()[..]) {
+        ("iam", ["root"] | ["saml-provider", _]) | ("sts", ["federated-user", _, ..]) => true,
+        ("iam", ["user" | "role", .., name]) => is_name(name),
+        ("sts", ["assumed-role", role, session]) => is_name(role) && is_name(session),
+        _ => false,
+    };
+    account == "cloudfront" || (is_named && arn::account_of(text).is_some())
+}

@@ -1,0 +1,147 @@
+//! Resources that nothing can have as its ARN, and actions that apply to none of their statement's resources.
+
+use super::{Checker, Impact, matched, names};
+use crate::policy::{ActionTarget, Pattern};
+
+const BUCKET: &str = "arn:aws:s3:::BUCKET";
+const OBJECT: &str = "arn:aws:s3:::BUCKET/*";
+const EITHER: &str = "arn:aws:s3:::BUCKET*";
+const ANY_S3: &str = "arn:aws:s3:::*";
+const KEY: &str = "arn:aws:kms:REGION:ACCOUNT:key/NAME";
+const ENTITY: &str = "arn:aws:iam::ACCOUNT:KIND/NAME";
+const STORE: &str = "*";
+
+impl Checker<'_> {
+    pub(super) fn check_resources(&mut self) {
+        let (resources, before) = (&self.statement.resources, self.warnings.len());
+        let element = if resources.is_negated {
+            "NotResource"
+        } else {
+            "Resource"
+        };
+        if self.actions.is_empty() {
+            return;
+        }
+        for resource in &resources.patterns {
+            self.check_variables(element, resource, resources.is_negated);
+            if let Some(reason) = self.mistake_in(resource) {
+                let text = resource.text();
+                let impact = match names::is_of_other_service(text.trim_start_matches("arn:aws:")) {
+                    true => Impact::Harmless,
+                    false => self.unmatched(resources.is_negated),
+                };
+                self.warn(element, impact, &format!("`{text}` {reason}"));
+            }
+        }
+        if self.warnings.len() == before
+            && !resources.is_negated
+            && !self.statement.actions.is_negated
+        {
+            self.check_fit();
+        }
+    }
+
+    fn mistake_in(&self, resource: &Pattern) -> Option<String> {
+        let text = resource.text();
+        if text.ends_with(char::is_whitespace) {
+            return Some(
+                "matches only names that end with white space; remove the space".to_owned(),
+            );
+        }
+        let has_text = |part: &str| part.contains(|it| it != '*');
+        let region = self.store.region.as_deref().unwrap_or("*");
+        let reason = match text.splitn(6, ':').collect::<Vec<_>>()[..] {
+            [_, _, "s3", region, account, _] if has_text(region) || has_text(account) => {
+                format!("an S3 ARN has no region or account; write `{OBJECT}`")
+            }
+            [_, "aws", "s3", _, _, path] => self.mistake_in_path(path)?.to_owned(),
+            [_, _, "kms", ..] if !is_key_arn(text, region) => {
+                format!("write `arn:aws:kms:{region}:ACCOUNT:key/NAME`")
+            }
+            _ if forms_of(resource).next().is_none() => {
+                "name a bucket, an object, a KMS key or an IAM entity in the partition `aws`"
+                    .to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("matches nothing: {reason}"))
+    }
+
+    fn mistake_in_path(&self, path: &str) -> Option<&'static str> {
+        let bucket = path.split(['/', '*', '$']).next().unwrap_or_default();
+        let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-?".contains(c);
+        // The first part of a destination can be the name of a link.
+        if !bucket.chars().all(is_valid) && self.actions != ["holdfast:ReplicateTo"] {
+            Some("a bucket's name has only lower-case letters, digits, `.` and `-`")
+        } else if path.is_empty() || path.starts_with('/') {
+            Some("add the bucket's name")
+        } else if bucket.ends_with("-s3alias") {
+            Some("name the bucket instead of its alias")
+        } else {
+            (&path[bucket.len()..] == "/")
+                .then_some("add `*` for the objects, or remove `/` for the bucket")
+        }
+    }
+
+    fn check_fit(&mut self) {
+        let mut forms: Vec<_> = self
+            .statement
+            .resources
+            .patterns
+            .iter()
+            .flat_map(forms_of)
+            .collect();
+        forms.sort_unstable();
+        forms.dedup();
+        for action in &self.statement.actions.patterns {
+            let fits = matched(action, &self.actions).any(|it| forms.contains(&form_for(it)));
+            let first = matched(action, &self.actions).next();
+            if let Some(form) = first.filter(|_| !fits).map(form_for) {
+                let cause = format!(
+                    "`{}` applies to none of the resources; add one such as `{form}`",
+                    action.text()
+                );
+                self.warn("Action", self.unmatched(false), &cause);
+            }
+        }
+    }
+}
+
+fn is_key_arn(text: &str, region: &str) -> bool {
+    let own = ["arn", "aws", "kms", region, "*", "key/*"].map(Pattern::glob);
+    let mut parts = text.splitn(6, ':').map(Pattern::glob).zip(own);
+    text.contains("${") || parts.all(|(given, own)| own.may_overlap(&given))
+}
+
+/// The forms of resources that a pattern can match.
+fn forms_of(resource: &Pattern) -> impl Iterator<Item = &'static str> {
+    let overlaps = |glob| Pattern::glob(glob).may_overlap(resource);
+    let is_for_all = resource.matches_text(STORE);
+    let forms = [
+        (BUCKET, overlaps(ANY_S3) && !resource.has_char('/')),
+        (OBJECT, overlaps("arn:aws:s3:::*/*")),
+        (ANY_S3, resource.matches_text(ANY_S3)),
+        (KEY, overlaps("arn:aws:kms:*")),
+        (ENTITY, overlaps("arn:aws:iam::*")),
+        (STORE, is_for_all),
+        (EITHER, overlaps(ANY_S3)),
+    ];
+    forms
+        .into_iter()
+        .filter_map(|(form, fits)| fits.then_some(form))
+}
+
+/// The form of an action's resources.
+fn form_for(action: &str) -> &'static str {
+    match action.split_once(':').unwrap_or_default() {
+        ("admin", _) => STORE,
+        ("kms", _) => KEY,
+        ("iam" | "sts", _) => ENTITY,
+        (_, "ListAllMyBuckets") => ANY_S3,
+        _ => match ActionTarget::of(action) {
+            Some(ActionTarget::Bucket) => BUCKET,
+            Some(ActionTarget::Object) => OBJECT,
+            None => EITHER,
+        },
+    }
+}
