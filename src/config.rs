@@ -9,6 +9,7 @@ mod edge;
 mod kms;
 mod listener;
 mod metadata;
+mod outbound;
 mod peers;
 mod storage_node;
 mod units;
@@ -33,6 +34,7 @@ pub(crate) use self::edge::{ClientAddress, TLS_CERT, TLS_KEY, TlsConfig, proxies
 pub(crate) use self::kms::KmsConfig;
 pub(crate) use self::listener::{listener, reachable};
 pub(crate) use self::metadata::{METADATA_URL, MetadataConfig};
+pub(crate) use self::outbound::OutboundConfig;
 pub(crate) use self::peers::{MACHINE_GATEWAY_SECRET, PeersConfig, machine_gateway_files};
 pub(crate) use self::storage_node::StorageNodeConfig;
 pub(crate) use self::usage::{Role, settings_in};
@@ -66,6 +68,8 @@ pub(crate) struct Config {
     pub(crate) audit: AuditConfig,
     /// The key service of SSE-KMS.
     pub(crate) kms: KmsConfig,
+    /// The proxy for requests to other services.
+    pub(crate) outbound: OutboundConfig,
 }
 
 /// `[cluster]`.
@@ -118,6 +122,8 @@ pub(crate) struct GatewayConfig {
     pub(crate) signature_v2: bool,
     /// Accept S3 requests that are signed for any region.
     pub(crate) any_region: bool,
+    /// Read the key `/a` as `a`.
+    pub(crate) drop_leading_slashes: bool,
     /// Whether new buckets are `ObjectWriter` and have no public access block.
     pub(crate) new_bucket_acls: bool,
     /// The folder with the secret files that OpenID Connect providers name.
@@ -144,6 +150,7 @@ impl Default for GatewayConfig {
             public_url: String::new(),
             signature_v2: false,
             any_region: false,
+            drop_leading_slashes: false,
             new_bucket_acls: false,
             oidc_secrets: PathBuf::new(),
             client_address: ClientAddress::Peer,
@@ -302,6 +309,9 @@ impl Config {
         self.kms
             .check()
             .map_err(|(field, reason)| found(text, ["kms", field], reason))?;
+        self.outbound
+            .parse()
+            .map_err(|(field, reason)| found(text, ["outbound", field], reason))?;
         proxies(self.gateway.client_address, &self.gateway.trusted_proxies)
             .map_err(|(field, reason)| found(text, ["gateway", field], reason))?;
         if let Some(budget) = self.gateway.memory_budget_bytes

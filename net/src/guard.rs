@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use tokio::net::TcpStream;
 
 use crate::address::Allowance;
+use crate::proxy::{self, OutboundProxy};
 use crate::wire::Stream;
 
 /// How names are resolved and addresses connected to: the system's, or a test's.
@@ -29,6 +30,11 @@ pub trait Net: Send + Sync + 'static {
     /// # Errors
     /// What the network says.
     async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Stream>>;
+
+    /// The proxy that connections go through.
+    fn proxy(&self) -> Option<&OutboundProxy> {
+        None
+    }
 }
 
 /// The system's resolver and network.
@@ -43,10 +49,20 @@ impl Net for SystemNet {
     }
 
     async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Box::new(stream))
+        tuned(TcpStream::connect(address).await?)
     }
+
+    fn proxy(&self) -> Option<&OutboundProxy> {
+        proxy::OF_PROCESS.get()
+    }
+}
+
+pub(crate) fn tuned(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+    stream.set_nodelay(true)?;
+    // So that an upload's progress is that of the line, and not of a kernel buffer of megabytes.
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10)?;
+    Ok(Box::new(stream))
 }
 
 /// Why there is no connection.
@@ -62,6 +78,14 @@ pub enum DialError {
         host: String,
         /// One of its addresses.
         address: IpAddr,
+    },
+    /// The proxy opened no tunnel.
+    #[error("can't connect to {target} through outbound.proxy: {source}")]
+    Proxy {
+        /// `HOST:PORT`.
+        target: String,
+        /// The cause.
+        source: io::Error,
     },
     /// It has no address.
     #[error("can't resolve {host}: {source}")]
@@ -92,16 +116,28 @@ pub async fn dial(
     port: u16,
     allowance: Allowance,
 ) -> Result<Box<dyn Stream>, DialError> {
+    let addresses = admitted(net, host, port, allowance);
+    let proxy = net.proxy().filter(|it| it.is_for_host(host));
+    if let Some(proxy) = proxy.filter(|it| it.resolves(host)) {
+        // A network behind a proxy often has no resolver for outside names.
+        return match tokio::time::timeout(OPTIONAL_LOOKUP_DEADLINE, addresses).await {
+            Ok(Err(blocked @ DialError::Blocked { .. })) => Err(blocked),
+            _ => proxy.tunnel(format!("{host}:{port}")).await,
+        };
+    }
     let mut last = None;
-    for ip in admitted(net, host, port, allowance).await? {
+    for ip in addresses.await? {
         let address = SocketAddr::new(ip, port);
-        match tokio::time::timeout(CONNECT_DEADLINE, net.connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(source)) => last = Some(DialError::Connect { address, source }),
-            Err(_) => {
-                let source = io::ErrorKind::TimedOut.into();
-                last = Some(DialError::Connect { address, source });
-            }
+        let connected = match proxy.filter(|it| it.is_for_address(ip)) {
+            Some(proxy) => proxy.tunnel(address.to_string()).await,
+            None => tokio::time::timeout(CONNECT_DEADLINE, net.connect(address))
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+                .map_err(|source| DialError::Connect { address, source }),
+        };
+        match connected {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = Some(error),
         }
     }
     Err(last.unwrap_or_else(|| no_address(host)))
@@ -148,6 +184,8 @@ fn no_address(host: &str) -> DialError {
 
 /// For one address. Across the world a handshake takes a third of a second.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+/// For a name that the proxy resolves.
+const OPTIONAL_LOOKUP_DEADLINE: Duration = Duration::from_secs(1);
 /// A name with many addresses must not make an attempt long.
 const MOST_ADDRESSES: usize = 4;
 

@@ -15,15 +15,17 @@ mod fetch;
 pub mod guard;
 pub mod peers;
 pub mod post;
+mod proxy;
 pub mod server;
 pub mod trust;
 pub mod url;
 pub mod wire;
 
 pub use address::{Allowance, Reach, reach};
-pub use fetch::{FetchError, fetch};
+pub use fetch::{Credentials, FetchError, fetch, fetch_following};
 pub use guard::{DialError, Net, SystemNet};
 pub use post::{PostError, Poster, Reply};
+pub use proxy::OutboundProxy;
 pub use trust::Trust;
 pub use url::{HttpUrl, UrlError};
 pub use wire::{Stream, TlsError, Wire};

@@ -31,6 +31,7 @@ pub(super) fn problems(config: &Config, role: Option<Role>) -> Vec<String> {
         check("storage_node.drives", &|| writable_folder(drive));
     }
     check("audit.target", &|| audit_target(config));
+    check("outbound.proxy", &|| config.outbound.proxy().map(drop));
     check("kms.key_file", &|| config.kms.service().map(drop));
     if let Some(file) = given(&config.kms.vault_token_file) {
         let read = || {

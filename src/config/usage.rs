@@ -196,6 +196,7 @@ const USAGE: &[Group] = &[
     },
     Group {
         names: "gateway.listen gateway.domains gateway.website_domains gateway.signature_v2 gateway.any_region \
+                gateway.drop_leading_slashes HOLDFAST_DROP_LEADING_SLASHES \
                 gateway.new_bucket_acls gateway.client_address gateway.trusted_proxies \
                 gateway.idle_timeout_seconds gateway.stop_timeout_seconds HOLDFAST_DOMAIN \
                 HOLDFAST_WEBSITE_DOMAIN HOLDFAST_SIGNATURE_V2 HOLDFAST_ANY_REGION HOLDFAST_NEW_BUCKET_ACLS \
@@ -208,6 +209,11 @@ const USAGE: &[Group] = &[
                 kms.default_key kms.cache_seconds",
         roles: &[Serve, Gateway, Worker, Cluster],
         reason: "it decrypts no objects",
+    },
+    Group {
+        names: "outbound.proxy outbound.proxy_credentials_file outbound.proxy_resolves outbound.no_proxy",
+        roles: WITH_METADATA,
+        reason: "a storage node sends no requests to other services",
     },
     Group {
         names: "--listen HOLDFAST_LISTEN",

@@ -104,7 +104,15 @@ impl Settings {
 
     /// Joins the command line (which has the environment in it) with the file.
     pub(crate) fn of(role: Role, args: ServeArgs) -> anyhow::Result<Self> {
-        let config = Config::load(args.config.as_deref(), role)?;
+        let mut config = Config::load(args.config.as_deref(), role)?;
+        config.kms.is_optional = role == Role::Worker;
+        if let Some(proxy) = config
+            .outbound
+            .proxy()
+            .map_err(|error| error.context("outbound.proxy"))?
+        {
+            proxy.install();
+        }
         let s3 = S3Settings::new(args.s3, &config.gateway)?;
         let env = std::env::var_os;
         let tls = TlsConfig::over(env(TLS_CERT), env(TLS_KEY), config.tls)
@@ -149,7 +157,7 @@ impl Settings {
             s3,
             audit: config.audit,
             // A worker needs the key service only for links, and may share its file with gateways that have the keys.
-            kms: if role == Role::Worker
+            kms: if config.kms.is_optional
                 && let Err(error) = config.kms.service()
             {
                 tracing::warn!(
