@@ -33,6 +33,9 @@ pub(crate) struct KmsConfig {
     default_key: String,
     /// How long unwrapped keys stay in memory.
     cache_seconds: u64,
+    /// Whether this process may lack the files.
+    #[serde(skip)]
+    pub(crate) is_optional: bool,
 }
 
 impl Default for KmsConfig {
@@ -45,6 +48,7 @@ impl Default for KmsConfig {
             vault_ca_file: PathBuf::new(),
             default_key: String::new(),
             cache_seconds: 300,
+            is_optional: false,
         }
     }
 }
@@ -119,6 +123,7 @@ impl KmsConfig {
             url,
             mount: self.vault_mount.clone(),
             token_file,
+            is_token_optional: self.is_optional,
         })))
     }
 

@@ -1,6 +1,7 @@
 """SSE-KMS with a key file and with a real Vault."""
 
 import base64
+import http.server
 import json
 import os
 import shutil
@@ -8,6 +9,7 @@ import subprocess
 
 import pytest
 from calls import ACCOUNT, client, error_of, everywhere, gateways, new_key_line, refusal
+from issuers import Background
 from lab import BINARY, ROOT, Serve, fetch, free_port, wait
 
 KMS = {"ServerSideEncryption": "aws:kms"}
@@ -134,9 +136,10 @@ class Vault:
         self.post("sys/unseal", key=self.unseal_key)
         wait("an active Vault", lambda: fetch(f"{self.url}/v1/sys/health")[0] == 200)
 
-    def issue_token(self, ttl):
-        token = self.post("auth/token/create", policies=["holdfast"], ttl=ttl)["auth"]["client_token"]
+    def issue_token(self, ttl, **options):
+        token = self.post("auth/token/create", policies=["holdfast"], ttl=ttl, **options)["auth"]["client_token"]
         (self.folder / "token").write_text(f"{token}\n")
+        return token
 
     def post(self, path, **body):
         status, _, text = fetch(f"{self.url}/v1/{path}", "POST", json.dumps(body).encode(), {"X-Vault-Token": self.root})
@@ -186,7 +189,7 @@ def test_vault_rotated_sealed_stopped_and_with_an_expired_token(vault):
         assert (status("old"), status("new")) == (503, 200)
         assert "could not use KMS key main" in store.admin("status")
         vault.post("transit/keys/main/config", min_decryption_version=1)
-        vault.issue_token("1s")
+        vault.issue_token("1s", renewable=False)
         wait("the token's expiry", lambda: status() == 503)
         assert_only_kms_content_fails()
         assert "has expired" in (store.folder / "serve.log").read_text()
@@ -210,6 +213,59 @@ def test_vault_rotated_sealed_stopped_and_with_an_expired_token(vault):
         vault.start()
         vault.unseal()
         assert store.read("data", "old") == store.read("data", "new") == SECRET_TEXT
+
+
+class Standby(Background):
+    """Redirects to `active`. Like a strict Vault Proxy, it requires `X-Vault-Request`."""
+
+    def __init__(self, active):
+        super().__init__()
+        self.active = active
+
+    def new_server(self):
+        active = self.active
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                self.send_response(307 if self.headers["X-Vault-Request"] == "true" else 412)
+                self.send_header("Location", active + self.path)
+                self.end_headers()
+
+            do_POST = do_GET
+
+        return http.server.ThreadingHTTPServer(("127.0.0.1", self.port), Handler)
+
+
+def test_a_narrow_token_behind_a_standby_is_checked_and_renewed(vault):
+    vault.post("transit/keys/team")
+    rules = [f'path "transit/{it}/team" {{ capabilities = ["update"] }}' for it in ["datakey/plaintext", "decrypt"]]
+    vault.post("sys/policies/acl/team", policy="\n".join(rules))
+    vault.post("auth/token/revoke", token=vault.issue_token("1h"))
+
+    def use_token_near_its_end(max_ttl):
+        """It has one of its 100 hours left."""
+        token = vault.post("auth/token/create", policies=["team"], ttl="100h")["auth"]["client_token"]
+        vault.post("auth/token/renew", token=token, increment="1h")
+        vault.post("sys/auth/token/tune", default_lease_ttl="1h", max_lease_ttl=max_ttl)
+        (vault.folder / "token").write_text(token)
+        return token
+
+    with Standby(vault.url) as standby, Serve(vault.config(0).replace(vault.url, standby.url)) as store:
+        wait("a finding without a request", lambda: "has expired" in store.admin("status"))
+        token = use_token_near_its_end("200h")
+        wait("the renewal", lambda: vault.post("auth/token/lookup", token=token)["data"]["ttl"] > 3600)
+        wait("the end of the finding", lambda: "Vault" not in store.admin("status"))
+        s3 = client(store, "s3")
+        s3.create_bucket(Bucket="data")
+        s3.put_object(Bucket="data", Key="a", Body=b"x", **KMS, SSEKMSKeyId="team")
+        assert store.read("data", "a") == b"x"
+        assert error_of(s3.put_object, Bucket="data", Key="b", **KMS, SSEKMSKeyId="taem") == "InvalidArgument"
+        assert "Vault" not in store.admin("status")
+        use_token_near_its_end("1h")
+        wait("a finding before the expiry", lambda: "can't be extended" in store.admin("status"))
+        assert error_of(s3.put_object, Bucket="data", Key="b", **KMS) == "ServiceUnavailable"
+        assert "could not use KMS key main" in store.admin("status")
 
 
 def test_a_cached_key_outlasts_an_outage_of_vault(vault):

@@ -1,4 +1,4 @@
-//! Findings about the outside services of a process: its audit log, its key service and the speed of its database.
+//! Findings about the outside services of a process: its audit log, key service, identity providers and database.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,33 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         .chain(kms)
         .map(about_process)
         .chain(slow_database(facts))
+        .chain(providers(facts))
         .collect()
+}
+
+/// One finding for each provider, with the processes that can't use it.
+fn providers(facts: &Facts) -> Vec<Finding> {
+    let reports = failures(facts, Some(&facts.provider_failures), |it| {
+        Some(&it.provider_failures).filter(|all| !all.is_empty())
+    });
+    let mut by_provider = BTreeMap::new();
+    for (process, reported) in reports {
+        for it in reported {
+            let entry = by_provider.entry((it.account, &it.name));
+            let (_, processes) = entry.or_insert_with(|| (&it.cause, Vec::new()));
+            processes.push(process.unwrap_or("this process"));
+        }
+    }
+    let findings = by_provider.into_iter().map(|((account, _), (cause, processes))| {
+        Finding::new(
+            Warning,
+            Code::IdentityProviderFailing,
+            format!("in account {account}, {} can't use OpenID Connect {cause}", listed(&processes)),
+            "Sign-ins fail, and its tokens are refused within an hour. Existing sessions continue.",
+            "Check the provider, the network to it, and its settings in `holdfast admin iam oidc-provider show ISSUER`.",
+        )
+    });
+    findings.collect()
 }
 
 /// One finding for all processes, because they usually share the cause.
@@ -83,6 +109,16 @@ fn failures<'f, F>(
 
 fn key_service(process: Option<&str>, cause: &str) -> Finding {
     let process = process.unwrap_or("this process");
+    // The failure of a request begins with its key. Any other cause is from the periodic check of Vault.
+    if !cause.starts_with("key ") {
+        return Finding::new(
+            Warning,
+            Code::KeyServiceFailing,
+            format!("{process} has a problem with {cause}"),
+            "Without Vault and a valid token, reads and writes of objects with SSE-KMS get 503. No data is lost.",
+            "Check that Vault is reachable and unsealed, or put a new token into kms.vault_token_file. No restart is needed.",
+        );
+    }
     Finding::new(
         Warning,
         Code::KeyServiceFailing,

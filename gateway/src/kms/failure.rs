@@ -1,25 +1,45 @@
-//! The latest failure to get a key, for a limited time.
+//! The failures of a key service that the status reports.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 /// The cause of a recent failure. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct RecentFailure(Arc<Mutex<Option<(Instant, String)>>>);
+pub struct RecentFailure(Arc<Mutex<Causes>>);
+
+#[derive(Debug, Default)]
+struct Causes {
+    of_request: Option<(Instant, String)>,
+    of_check: Option<String>,
+}
 
 impl RecentFailure {
     pub(crate) fn record(&self, cause: String, lasts: Duration) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Instant::now() + lasts, cause));
+        self.causes().of_request = Some((Instant::now() + lasts, cause));
+    }
+
+    /// The result of a periodic check, which holds until the next one.
+    pub(super) fn record_check(&self, cause: Option<String>) {
+        self.causes().of_check = cause;
     }
 
     /// `None` if there was no failure, or its time is over.
     #[must_use]
     pub fn cause(&self) -> Option<String> {
-        let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (until, cause) = latest.as_ref()?;
-        (Instant::now() < *until).then(|| cause.clone())
+        let causes = self.causes();
+        let recent = causes
+            .of_request
+            .as_ref()
+            .filter(|(until, _)| Instant::now() < *until);
+        recent
+            .map(|(_, cause)| cause)
+            .or(causes.of_check.as_ref())
+            .cloned()
+    }
+
+    fn causes(&self) -> MutexGuard<'_, Causes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -47,6 +47,9 @@ pub enum KmsError {
     /// It has the key, but can't unwrap this object key: the key's version is retired or missing.
     #[error("{0}")]
     Rejected(String),
+    /// It accepts this process, but not for a key of that name. The key may not exist.
+    #[error("{0}")]
+    Denied(String),
     /// It is unreachable or sealed, or refuses this process.
     #[error("{0}")]
     Unavailable(String),
@@ -75,6 +78,11 @@ pub trait KeyService: Send + Sync + 'static {
     /// # Errors
     /// See [`KmsError`].
     async fn unwrap(&self, name: &KmsKeyName, wrapped: &str) -> Result<CustomerKey, KmsError>;
+
+    /// Keeps its credentials valid and reports their problems. Never returns.
+    async fn maintain(&self, _failure: &RecentFailure) {
+        std::future::pending::<()>().await;
+    }
 }
 
 /// A key's name, and a wrapped object key or `None` for the one that new objects get.
@@ -88,7 +96,8 @@ struct Entry {
 
 /// A key service behind a cache.
 pub struct Kms {
-    service: Box<dyn KeyService>,
+    service: Arc<dyn KeyService>,
+    pub(crate) failure: RecentFailure,
     default_key: Option<String>,
     cache_time: Duration,
     cache: Mutex<HashMap<CacheKey, Cached>>,
@@ -106,14 +115,22 @@ impl Kms {
         metrics: Metrics,
     ) -> Arc<Self> {
         let kms = Arc::new(Self {
-            service,
+            service: service.into(),
+            failure: RecentFailure::default(),
             default_key,
             cache_time,
             cache: Mutex::default(),
             hang: RecentFailure::default(),
             metrics,
         });
-        tokio::spawn(Self::sweep(Arc::downgrade(&kms)));
+        let (service, failure) = (Arc::clone(&kms.service), kms.failure.clone());
+        let sweep = Self::sweep(Arc::downgrade(&kms));
+        tokio::spawn(async move {
+            tokio::select! {
+                () = sweep => {}
+                () = service.maintain(&failure) => {}
+            }
+        });
         kms
     }
 

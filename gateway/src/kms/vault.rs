@@ -3,20 +3,23 @@
 //! The token file is read for each call, so an agent can replace the token. The token needs `update` on
 //! `MOUNT/datakey/plaintext/NAME` and `MOUNT/decrypt/NAME`. Neither path creates a key that is missing.
 
+mod token;
+
 use std::path::PathBuf;
 
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_net::{Allowance, HttpUrl, Wire, fetch};
+use bytes::Bytes;
+use holdfast_net::{Allowance, Credentials, HttpUrl, Wire, fetch_following};
 use holdfast_sealing::CustomerKey;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Request, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{KeyService, KmsError, KmsKeyName, ObjectKey};
+use super::{KeyService, KmsError, KmsKeyName, ObjectKey, RecentFailure};
 
 const ALLOWANCE: Allowance = Allowance {
     private: true,
@@ -35,6 +38,8 @@ pub struct Vault {
     pub mount: String,
     /// Holds the token.
     pub token_file: PathBuf,
+    /// Whether a missing token file is reported only when a request needs it.
+    pub is_token_optional: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -51,15 +56,52 @@ struct Keys {
     ciphertext: String,
 }
 
+impl Reply {
+    fn of(response: &Response<Bytes>) -> Self {
+        serde_json::from_slice(response.body()).unwrap_or_default()
+    }
+
+    fn errors(&self) -> String {
+        self.errors
+            .join("; ")
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+}
+
 impl Vault {
-    async fn token(&self) -> Result<HeaderValue, String> {
-        let file = self.token_file.display();
-        let text = tokio::fs::read_to_string(&self.token_file).await;
-        let text = Zeroizing::new(
-            text.map_err(|error| format!("can't read its token in {file}: {error}"))?,
+    fn server(&self) -> &str {
+        self.url.as_str().trim_end_matches('/')
+    }
+
+    /// A POST, or without a body a GET. A standby redirects it to the active server.
+    async fn send(
+        &self,
+        path: &str,
+        token: &HeaderValue,
+        body: Option<Value>,
+    ) -> Result<Response<Bytes>, String> {
+        let url = HttpUrl::parse(&format!("{}/v1/{path}", self.server()))
+            .map_err(|error| error.to_string())?;
+        let request = Request::builder()
+            .method(if body.is_some() {
+                Method::POST
+            } else {
+                Method::GET
+            })
+            .header(CONTENT_TYPE, "application/json")
+            // Vault Agent and Vault Proxy can be set to require it.
+            .header("x-vault-request", "true")
+            .header("x-vault-token", token);
+        let body = body.map(|it| it.to_string()).unwrap_or_default();
+        let response = fetch_following(
+            (&url, &self.wire, ALLOWANCE),
+            request,
+            body.into(),
+            Credentials::EveryOrigin,
         );
-        let token = HeaderValue::from_str(text.trim_start_matches('\u{feff}').trim());
-        token.map_err(|_| format!("{file} must hold only the token"))
+        response.await.map_err(|error| error.to_string())
     }
 
     async fn call(
@@ -68,32 +110,16 @@ impl Vault {
         name: &KmsKeyName,
         body: Value,
     ) -> Result<ObjectKey, KmsError> {
-        let server = self.url.as_str().trim_end_matches('/');
-        let unavailable =
-            |cause: String| KmsError::Unavailable(format!("Vault at {server}: {cause}"));
-        let url = format!(
-            "{server}/v1/{}/{operation}/{name}",
-            self.mount.trim_matches('/')
-        );
-        let url = HttpUrl::parse(&url).map_err(|error| unavailable(error.to_string()))?;
-        let request = Request::builder()
-            .method("POST")
-            .header(CONTENT_TYPE, "application/json")
-            .header("x-vault-token", self.token().await.map_err(unavailable)?);
-        let response = fetch(
-            (&url, &self.wire, ALLOWANCE),
-            request,
-            body.to_string().into(),
-        )
-        .await;
-        let response = response.map_err(|error| unavailable(error.to_string()))?;
-        let reply: Reply = serde_json::from_slice(response.body()).unwrap_or_default();
-        let errors = reply
-            .errors
-            .join("; ")
-            .split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ");
+        let described = |cause: String| format!("Vault at {}: {cause}", self.server());
+        let unavailable = |cause| KmsError::Unavailable(described(cause));
+        let path = format!("{}/{operation}/{name}", self.mount.trim_matches('/'));
+        let token = self.token().await.map_err(unavailable)?;
+        let response = self
+            .send(&path, &token, Some(body))
+            .await
+            .map_err(unavailable)?;
+        let reply = Reply::of(&response);
+        let errors = reply.errors();
         match response.status() {
             StatusCode::OK => {
                 let text = Zeroizing::new(reply.data.plaintext);
@@ -111,11 +137,13 @@ impl Vault {
             StatusCode::BAD_REQUEST => Err(KmsError::Rejected(format!(
                 "Vault refuses key {name}: {errors:.300}"
             ))),
-            StatusCode::FORBIDDEN => Err(unavailable(format!(
-                "the token in {} has expired, or its policy does not allow {}",
-                self.token_file.display(),
-                url.path_and_query()
-            ))),
+            // Vault gives this status both for a bad token and for a name outside the token's policy.
+            StatusCode::FORBIDDEN => {
+                self.look_up(&token).await.map_err(unavailable)?;
+                Err(KmsError::Denied(described(format!(
+                    "the token's policy does not allow {path}"
+                ))))
+            }
             status => Err(unavailable(format!("{status}: {errors:.300}"))),
         }
     }
@@ -140,5 +168,9 @@ impl KeyService for Vault {
             .call("decrypt", name, json!({ "ciphertext": wrapped }))
             .await?;
         Ok(key.plain)
+    }
+
+    async fn maintain(&self, failure: &RecentFailure) {
+        self.maintain_token(failure).await;
     }
 }

@@ -168,7 +168,12 @@ impl Gateway {
     /// Serves SSE-KMS with these keys.
     #[must_use]
     pub fn with_kms(mut self, kms: Option<Arc<Kms>>) -> Self {
-        Arc::make_mut(&mut self.state).kms = kms;
+        let state = Arc::make_mut(&mut self.state);
+        state.kms_failure = kms
+            .as_ref()
+            .map(|it| it.failure.clone())
+            .unwrap_or_default();
+        state.kms = kms;
         self
     }
 

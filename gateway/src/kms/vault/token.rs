@@ -1,0 +1,121 @@
+//! Reads, checks and renews the token for Vault.
+
+use std::time::Duration;
+
+use http::{HeaderValue, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use zeroize::Zeroizing;
+
+use super::{Reply, Vault};
+use crate::kms::RecentFailure;
+
+/// How often the file is read. A new token is checked at once, because it may be short-lived.
+const FILE_PERIOD: Duration = Duration::from_secs(1);
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
+/// A token is reported in the last twentieth of its life. An agent replaces it before that.
+const LAST_PART: u64 = 20;
+
+/// A token's life, in seconds. Both times are 0 if it never expires.
+#[derive(Deserialize)]
+pub(super) struct Lease {
+    ttl: u64,
+    creation_ttl: u64,
+    #[serde(default)]
+    renewable: bool,
+}
+
+impl Vault {
+    pub(super) async fn token(&self) -> Result<HeaderValue, String> {
+        let file = self.token_file.display();
+        let text = tokio::fs::read_to_string(&self.token_file).await;
+        let text = Zeroizing::new(
+            text.map_err(|error| format!("can't read its token in {file}: {error}"))?,
+        );
+        let token = HeaderValue::from_str(text.trim_start_matches('\u{feff}').trim());
+        token.map_err(|_| format!("{file} must hold only the token"))
+    }
+
+    /// Fails unless Vault accepts the token.
+    pub(super) async fn look_up(&self, token: &HeaderValue) -> Result<Lease, String> {
+        let reply = self
+            .token_call("auth/token/lookup-self", token, None)
+            .await?;
+        Lease::deserialize(&reply["data"])
+            .map_err(|error| format!("its description of the token can't be read: {error}"))
+    }
+
+    pub(super) async fn maintain_token(&self, failure: &RecentFailure) {
+        let mut was_failing = false;
+        loop {
+            let token = self.token().await;
+            let checked = match &token {
+                Ok(token) => self.check(token).await,
+                Err(_) if self.is_token_optional => Ok(CHECK_PERIOD),
+                Err(cause) => Err(cause.clone()),
+            };
+            let due = Instant::now() + *checked.as_ref().unwrap_or(&RETRY_PERIOD);
+            let cause = checked
+                .err()
+                .map(|cause| format!("Vault at {}: {cause}", self.server()));
+            if let (Some(cause), false) = (&cause, was_failing) {
+                tracing::warn!("{cause}");
+            }
+            was_failing = cause.is_some();
+            failure.record_check(cause);
+            sleep(FILE_PERIOD).await;
+            while Instant::now() < due && self.token().await == token {
+                sleep(FILE_PERIOD).await;
+            }
+        }
+    }
+
+    /// Renews the token after a third of its life. Returns the time until the next check.
+    async fn check(&self, token: &HeaderValue) -> Result<Duration, String> {
+        let Lease {
+            mut ttl,
+            creation_ttl,
+            renewable,
+        } = self.look_up(token).await?;
+        if creation_ttl == 0 {
+            return Ok(CHECK_PERIOD);
+        }
+        if renewable && ttl <= creation_ttl - creation_ttl / 3 {
+            let reply = self
+                .token_call(
+                    "auth/token/renew-self",
+                    token,
+                    Some(json!({ "increment": creation_ttl })),
+                )
+                .await;
+            let reply = reply.map_err(|cause| format!("can't renew the token: {cause}"))?;
+            ttl = reply["auth"]["lease_duration"].as_u64().unwrap_or(ttl);
+        }
+        if ttl < creation_ttl / LAST_PART {
+            let (file, minutes) = (self.token_file.display(), ttl / 60 + 1);
+            return Err(format!(
+                "the token in {file} expires within {minutes} min, and can't be extended"
+            ));
+        }
+        Ok(CHECK_PERIOD.min(Duration::from_secs(ttl / 4)))
+    }
+
+    async fn token_call(
+        &self,
+        path: &str,
+        token: &HeaderValue,
+        body: Option<Value>,
+    ) -> Result<Value, String> {
+        let response = self.send(path, token, body).await?;
+        match response.status() {
+            StatusCode::OK => Ok(serde_json::from_slice(response.body()).unwrap_or_default()),
+            StatusCode::FORBIDDEN => Err(format!(
+                "the token in {} has expired or was revoked, or its policy does not allow {path}",
+                self.token_file.display()
+            )),
+            status => Err(format!("{status}: {:.300}", Reply::of(&response).errors())),
+        }
+    }
+}
