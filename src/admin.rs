@@ -10,6 +10,7 @@ mod export;
 mod iam;
 mod import;
 mod link;
+mod link_conflicts;
 mod local;
 mod metadata;
 mod nodes;

@@ -25,6 +25,7 @@ topics![
     iam::explain,
     iam::sessions,
     keys,
+    links::differences,
     links::imports,
     links::registry,
     links::routes,

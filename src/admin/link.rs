@@ -7,15 +7,16 @@ use clap::{Args, Subcommand};
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::links::registry::{LinkFields, LinksView};
-use holdfast_admin::links::routes::{ConflictsView, KeyProblem, RoutesView};
+use holdfast_admin::links::routes::{KeyProblem, RoutesView};
 use holdfast_admin::units::{bytes, duration};
 
+use super::link_conflicts::ResolveArgs;
 use super::show::headed;
 use super::snapshots::text::printable;
 use super::{Admin, bandwidth, done, first_line};
-use crate::dates;
 
 const SECRET_VARIABLE: &str = "HOLDFAST_REMOTE_SECRET_KEY";
+const TOKEN_VARIABLE: &str = "HOLDFAST_REMOTE_SESSION_TOKEN";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LinkCommand {
@@ -29,7 +30,7 @@ pub(crate) enum LinkCommand {
         #[command(flatten)]
         remote: RemoteArgs,
     },
-    /// Change a link's key, limits or address. Running transfers start again with the new settings.
+    /// Change a link's key, limits or address. Running transfers start again, unless only a temporary key is renewed.
     Update {
         /// The link.
         name: String,
@@ -56,15 +57,17 @@ pub(crate) enum LinkCommand {
         /// The source bucket.
         bucket: String,
     },
-    /// Compare a bucket with its destinations now, and send what they lack.
+    /// Compare a bucket with its destinations now: send missing objects, and record other differences.
     Compare {
         /// The source bucket.
         bucket: String,
-        /// Also send replicas, to a Holdfast that has lost its own writes.
+        /// Also send replicas, for example to a site that has lost its own writes.
         #[arg(long)]
         replicas: bool,
     },
-    /// List the replicas that lost against a concurrent write to this store.
+    /// Choose a side for keys or settings that differ from another store, or accept the difference.
+    Resolve(ResolveArgs),
+    /// List the keys and settings that differ from another store, and replicas that lost against a concurrent write.
     Conflicts {
         /// The bucket.
         bucket: String,
@@ -80,6 +83,12 @@ pub(crate) struct RemoteArgs {
     /// A file with its secret; `-` is standard input [default: the variable HOLDFAST_REMOTE_SECRET_KEY].
     #[arg(long, value_name = "FILE")]
     remote_secret_file: Option<PathBuf>,
+    /// A file with the session token of a temporary key [default: the variable HOLDFAST_REMOTE_SESSION_TOKEN].
+    #[arg(long, value_name = "FILE")]
+    remote_token_file: Option<PathBuf>,
+    /// Whether the bucket goes into the path or the host name [default: path].
+    #[arg(long, value_name = "STYLE", value_parser = ["path", "virtual"])]
+    remote_addressing: Option<String>,
     /// The other store's region [default: us-east-1].
     #[arg(long, value_name = "REGION")]
     remote_region: Option<String>,
@@ -95,12 +104,12 @@ pub(crate) struct RemoteArgs {
     /// The most bytes a second for background transfers, such as `50MiB`, or `off`.
     #[arg(long, value_name = "BYTES", value_parser = limit)]
     limit: Option<u64>,
-    /// Keys that are transferred at once [default: 16].
+    /// The most keys that are transferred at once [default: 16].
     #[arg(long, value_name = "N")]
     parallel: Option<usize>,
 }
 
-fn limit(text: &str) -> Result<u64, String> {
+pub(super) fn limit(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("off") {
         Ok(0)
     } else {
@@ -120,12 +129,14 @@ impl RemoteArgs {
     }
 
     fn fields(self, url: Option<String>) -> anyhow::Result<LinkFields> {
-        let secret = match &self.remote_secret_file {
-            Some(file) => Some(first_line(file)?),
-            None => std::env::var(SECRET_VARIABLE)
+        let secret = |file: Option<&PathBuf>, variable: &str| match file {
+            Some(file) => first_line(file).map(Some),
+            None => Ok(std::env::var(variable)
                 .ok()
-                .filter(|_| self.remote_access_key.is_some()),
+                .filter(|_| self.remote_access_key.is_some())),
         };
+        let token = secret(self.remote_token_file.as_ref(), TOKEN_VARIABLE)?;
+        let secret = secret(self.remote_secret_file.as_ref(), SECRET_VARIABLE)?;
         let read = |file: PathBuf| {
             std::fs::read_to_string(&file).with_context(|| format!("can't read {}", file.display()))
         };
@@ -135,6 +146,8 @@ impl RemoteArgs {
             region: self.remote_region,
             access_key: self.remote_access_key,
             secret_key: secret.map(clean),
+            session_token: token.map(clean),
+            virtual_hosted: self.remote_addressing.map(|it| it == "virtual"),
             ca_pem: self.remote_ca_file.map(read).transpose()?.map(clean),
             allow_private: self.allow_private.then_some(true),
             allow_loopback: self.allow_loopback.then_some(true),
@@ -182,19 +195,8 @@ impl Admin {
                 )
                 .await
             }
-            LinkCommand::Conflicts { bucket } => {
-                let mut all = self
-                    .fetch(api::ListConflicts::new(&bucket).request())
-                    .await?;
-                while all.next.is_some() {
-                    let page = self
-                        .fetch(api::ListConflicts::new(&bucket).after(all.next).request())
-                        .await?;
-                    all.conflicts.extend(page.conflicts);
-                    all.next = page.next;
-                }
-                self.print_value(&all, conflicts)
-            }
+            LinkCommand::Conflicts { bucket } => self.list_conflicts(&bucket).await,
+            LinkCommand::Resolve(args) => self.resolve(args).await,
         }
     }
 }
@@ -237,6 +239,7 @@ fn routes(view: &RoutesView) -> String {
         let state = match (&route.error, route.is_comparing, route.pending) {
             (Some(_), ..) => "waiting",
             (_, true, _) => "comparing",
+            _ if route.differences > 0 => "differs",
             (_, _, 0) => "up to date",
             (_, _, pending) if pending == route.failed => "failing",
             _ => "sending",
@@ -258,6 +261,12 @@ fn routes(view: &RoutesView) -> String {
                 .map(|error| format!("{subject}: {error}\n")),
         );
         details += &problem_lines(&subject, &route.failures, route.failed);
+        if route.differences > 0 {
+            details += &format!(
+                "{subject}: list the differences with `holdfast admin link conflicts {}`, and choose with `link resolve`\n",
+                route.bucket
+            );
+        }
     }
     format!("{}\n{details}", table.trim_fmt())
 }
@@ -275,20 +284,4 @@ pub(super) fn problem_lines(subject: &str, first: &[KeyProblem], total: u64) -> 
     lines
         .chain((more > 0).then(|| format!("{subject}: {more} more are in the server's log\n")))
         .collect()
-}
-
-fn conflicts(view: &ConflictsView) -> String {
-    if view.conflicts.is_empty() {
-        return "no replica has lost against a write to this store\n".to_owned();
-    }
-    let mut table = headed(&["ARRIVED", "KEY", "LOSER", "WINNER"]);
-    for it in &view.conflicts {
-        table.add_row([
-            &dates::minute(it.at_ms),
-            &printable(&it.key),
-            &it.loser,
-            &it.winner,
-        ]);
-    }
-    format!("{}\n", table.trim_fmt())
 }

@@ -57,6 +57,9 @@ def compare(store, expected):
         check_roles(store, **expected["roles"])
     if "links" in expected:
         check_links(store, expected["links"])
+    if "differences" in expected:
+        found = json.loads(store.admin("link", "conflicts", "sent", "--json"))["differences"]
+        assert {it["key"]: it["keep"] for it in found} == expected["differences"]
     for bucket, objects in expected.get("history", {}).items():
         keys = [one["Key"] for one in store.s3.list_objects_v2(Bucket=bucket)["Contents"]]
         assert {key: store.send("GET", f"/{bucket}/{key}").decode() for key in keys} == objects

@@ -45,7 +45,7 @@ class Seaweed(Store):
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """`fault(method, path)` returns None, a status, "cut" for half of the body, or "lost" for no response."""
+    """`fault(method, path)` returns None, a status, "cut" for half of the body, "flip" for a changed byte, or "lost" for no response."""
 
     request_queue_size = 256
 
@@ -86,6 +86,8 @@ class Forward(http.server.BaseHTTPRequestHandler):
             body = response.read()
         if fault == "lost":
             return
+        if fault == "flip" and body:
+            body = bytes([body[0] ^ 1]) + body[1:]
         self.send_response_only(response.status)
         for header in {"content-length": len(body), **{name.lower(): value for name, value in response.getheaders()}}.items():
             if header[0] not in ["transfer-encoding", "connection"]:
@@ -196,6 +198,13 @@ def route(store, bucket):
 
 def settle(store, bucket):
     wait(f"replication of {bucket}", lambda: not (it := route(store, bucket))["pending"] and not it["is_comparing"])
+
+
+def differing(store, bucket):
+    """The keys with an open difference, once the bucket's route has nothing else to do."""
+    wait(f"replication of {bucket}", lambda: (it := route(store, bucket))["pending"] == it["failed"] and not it["is_comparing"])
+    found = json.loads(store.admin(f"link conflicts {bucket} --json"))["differences"]
+    return [it["key"] for it in found if it["destination"] and it["keep"] != "both"]
 
 
 def start(store, source, name, options=""):

@@ -14,6 +14,7 @@ from stores import (
     TAGS,
     Proxy,
     code,
+    differing,
     finish,
     listing,
     new_bucket,
@@ -87,7 +88,8 @@ def test_a_direct_write_over_a_mirrored_one_is_reported(store, other, name, vers
     for key in "ab":
         other.s3.put_object(Bucket=name, Key=key, Body=b"there")
     assert "directly at the source" in refused(store, f"import verify {name}")
-    assert [it["key"] for it in state(store, name)["first_problems"]] == ["a", "b"]
+    assert differing(store, name) == ["a", "b"]
+    store.admin(f"link resolve {name} --all --keep here")
     write_here()
     store.admin(f"import sync {name}")
     finish(store, name)
@@ -103,18 +105,18 @@ def test_the_mirror_leaves_a_later_direct_write_alone(store, other, name):
     with paused(store, "links"):
         store.s3.put_object(Bucket=name, Key="a", Body=b"here")
         store.s3.delete_object(Bucket=name, Key="b")
-        # Last-Modified has whole seconds.
-        time.sleep(1.1)
         for key in "abc":
             other.s3.put_object(Bucket=name, Key=key, Body=b"there")
         store.s3.put_object_tagging(Bucket=name, Key="c", Tagging=TAGS)
         other.s3.delete_object(Bucket=name, Key="d")
     wait("the conflicts", lambda: route(store, name)["failed"] == 3)
     assert "directly at the source" in refused(store, f"import verify {name}")
-    assert {it["key"]: other.read(name, it["key"]) for it in state(store, name)["first_problems"]} == dict.fromkeys("abc", b"there")
+    assert {key: other.read(name, key) for key in differing(store, name)} == dict.fromkeys("abc", b"there")
     store.s3.put_object(Bucket=name, Key="a", Body=b"decided")
     for key in "bc":
         store.s3.delete_object(Bucket=name, Key=key)
+    assert differing(store, name) == ["a", "b", "c"]
+    store.admin(f"link resolve {name} --all --keep here")
     store.admin(f"link compare {name}")
     settle(store, name)
     store.admin(f"import revert {name}")
@@ -333,6 +335,8 @@ def test_an_expiry_is_mirrored_unless_the_source_has_another_object(store, other
     assert listing(other, name) == ["overwritten"] and route(store, name)["failed"] == 1
     store.s3.delete_bucket_lifecycle(Bucket=name)
     store.s3.put_object(Bucket=name, Key="overwritten", Body=b"decided")
+    assert differing(store, name) == ["overwritten"]
+    store.admin(f"link resolve {name} --all --keep here")
     settle(store, name)
     assert other.read(name, "overwritten") == b"decided"
 
@@ -345,11 +349,10 @@ def test_a_move_takes_the_last_write_to_the_source(store, other, name):
     for source in ["a", "b?versionId=null"]:
         store.s3.copy_object(Bucket=name, Key="copy", CopySource=f"{name}/{source}")
         assert store.read(name, "copy") == b"newer"
-    part = {"Bucket": name, "Key": "parts", "PartNumber": 1, "CopySource": f"{name}/c", "CopySourceRange": "bytes=0-2"}
+    part = {"Bucket": name, "Key": "parts", "PartNumber": 1, "CopySource": f"{name}/c", "CopySourceRange": "bytes=0-4"}
     part["UploadId"] = store.s3.create_multipart_upload(Bucket=name, Key="parts")["UploadId"]
-    assert [code(store.s3.upload_part_copy, **part) for _ in "ab"] == ["InvalidRequest"] * 2, "its range is that of the old object"
-    store.admin(f"import sync {name}")
-    assert code(store.s3.upload_part_copy, **part) is None
+    assert store.s3.head_object(Bucket=name, Key="c")["ContentLength"] == 5
+    assert store.s3.upload_part_copy(**part)["CopyPartResult"]["ETag"] == other.s3.head_object(Bucket=name, Key="c")["ETag"]
 
 
 def test_a_header_in_latin_1_is_imported(store, other, name):

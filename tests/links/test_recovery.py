@@ -14,6 +14,7 @@ from stores import (
     code,
     connect,
     contents,
+    differing,
     finish,
     listing,
     new_bucket,
@@ -70,10 +71,11 @@ def test_restored_metadata_sends_nothing_until_it_is_confirmed(victim, other, na
     restore(victim)
     victim.admin("worker resume links")
     assert "metadata reconcile" in wait("the error", lambda: route(victim, name)["error"])
-    victim.s3.put_object(Bucket=name, Key="a", Body=other.read(name, "a"))
     confirm_restore(victim)
+    assert differing(victim, name) == ["a"]
+    victim.admin(f"link resolve {name} --key a --keep there")
     settle(victim, name)
-    assert other.read(name, "a") == b"new"
+    assert other.read(name, "a") == victim.read(name, "a") == b"new"
 
 
 def test_a_rebuilt_site_has_each_version_once_with_its_tags(victim, serve, name):
@@ -124,9 +126,9 @@ def test_a_site_restored_with_unsent_versions_does_not_erase_newer_tags(victim, 
     restore(victim)
     victim.admin("worker resume links")
     serve.admin(f"link compare {name} --replicas")
-    for side, reason in [(victim, "metadata was restored"), (serve, "either may be newer")]:
+    for side in [victim, serve]:
         wait("the report", lambda side=side: route(side, name)["failed"] or contents(serve, name) != before)
-        assert reason in side.admin(f"link status {name}")
+        assert "either may be newer" in side.admin(f"link status {name}")
     victim.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
     confirm_restore(victim)
     for side in [victim, serve]:
@@ -136,7 +138,7 @@ def test_a_site_restored_with_unsent_versions_does_not_erase_newer_tags(victim, 
     serve.s3.delete_bucket_replication(Bucket=name)
 
 
-def test_a_comparison_repairs_a_write_that_arrived_late(store, other, name):
+def test_a_comparison_reports_a_write_that_arrived_late(store, other, name):
     for side in [store, other]:
         new_bucket(side, name)
     connect(store, other, name)
@@ -147,6 +149,9 @@ def test_a_comparison_repairs_a_write_that_arrived_late(store, other, name):
     for key, body in [("a", b"old"), ("b", b"old"), ("c", b"another writer's")]:
         other.s3.put_object(Bucket=name, Key=key, Body=body)
     store.admin(f"link compare {name}")
+    assert differing(store, name) == ["a", "b", "c"]
+    store.admin(f"link resolve {name} --key c --keep both")
+    store.admin(f"link resolve {name} --all --keep here")
     settle(store, name)
     assert {key: other.read(name, key) for key in listing(other, name)} == {"a": b"new", "c": b"another writer's"}
 
@@ -217,13 +222,16 @@ def test_pages_of_new_keys_do_not_hide_a_wipe_and_pages_of_deleted_keys_are_remo
     other.s3.delete_object(Bucket=name, Key="z")
     keys = [f"{number:04}" for number in range(1010)]
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda key: other.s3.put_object(Bucket=name, Key=key), [*keys, "y"]))
+        list(pool.map(lambda key: other.s3.put_object(Bucket=name, Key=key), keys))
+    other.s3.put_object(Bucket=name, Key="y")
     with held_as_emptied(store, name, "sync --delete"):
         assert store.read(name, "z") == b""
         store.admin(f"import sync {name} --allow-empty")
     for deleted in [keys[:500], keys[501:]]:
         other.s3.delete_objects(Bucket=name, Delete={"Objects": [{"Key": key} for key in deleted]})
     store.admin(f"import sync {name} --delete")
+    assert listing(store, name) == ["0500", "y", "z"], "the operator has accepted z"
+    store.admin(f"link resolve {name} --key z --keep there")
     finish(store, name)
     assert listing(store, name) == ["0500", "y"]
 
@@ -265,7 +273,7 @@ def test_a_wipe_is_noticed_although_its_key_was_written_again_and_imported(store
 
 def test_old_versions_of_mirrored_keys_show_that_the_source_is_intact(store, other, name):
     new_bucket(other, name)
-    ids = {key: other.s3.put_object(Bucket=name, Key=key)["VersionId"] for key in "ab"}
+    ids = {key: other.s3.put_object(Bucket=name, Key=key)["VersionId"] for key in "ba"}
     start(store, other, name, "--mirror-back")
     store.admin(f"import sync {name}")
     store.s3.put_object(Bucket=name, Key="a", Body=b"here")
@@ -279,7 +287,7 @@ def test_old_versions_of_mirrored_keys_show_that_the_source_is_intact(store, oth
 @pytest.mark.parametrize("change", ["put_object", "delete_object"])
 def test_keys_that_were_changed_only_here_show_that_the_source_is_intact(store, other, name, change):
     new_bucket(other, name, versioned=False)
-    for key in "ab":
+    for key in "ba":
         other.s3.put_object(Bucket=name, Key=key, Body=b"x")
     start(store, other, name)
     store.admin(f"import sync {name}")

@@ -150,6 +150,12 @@ def fill_links(store: Served) -> dict[str, str]:
     sent = s3.put_object(Bucket="sent", Key="a", Body=b"kept")["VersionId"]
     while s3.head_object(Bucket="sent", Key="a")["ReplicationStatus"] != "COMPLETED":
         time.sleep(0.2)
+    for bucket in ["sent", "received"]:
+        s3.put_object(Bucket=bucket, Key="conflict", Body=bucket.encode())
+    while "conflict" not in store.admin("link", "conflicts", "sent"):
+        store.admin("link", "compare", "sent")
+        time.sleep(0.5)
+    store.admin("link", "resolve", "sent", "--key", "conflict", "--keep", "both")
     return {"imported": kept, "sent": sent, "received": sent}
 
 
@@ -249,7 +255,7 @@ def fill(store):
     return {"objects": objects, "limited_key": "reads: plain", "open_upload": {"bucket": "plain", "key": "open", "id": upload},
             "replication": replication, "open_group": group, "transitioned_to": "GLACIER",
             "glacier_drive_class": "hdd", "access": fill_access(store), "history": fill_history(store),
-            "roles": fill_roles(store), "links": fill_links(store),
+            "roles": fill_roles(store), "links": fill_links(store), "differences": {"conflict": "both"},
             "buckets": {bucket: store.listed(bucket) for bucket in buckets}}
 
 

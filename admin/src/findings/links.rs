@@ -1,5 +1,6 @@
 //! Findings about imports, and about replication to other buckets.
 
+use holdfast_metadata::links::Pair;
 use holdfast_metadata::{Metadata, MetadataError};
 
 use super::Severity::Warning;
@@ -16,44 +17,61 @@ pub(crate) struct LinkFacts {
     pub(crate) routes: Vec<RouteView>,
     /// Those that still read from their source.
     pub(crate) imports: Vec<ImportView>,
+    /// The open differences of each of these imports, by bucket.
+    pub(crate) import_differences: Vec<(String, u64)>,
 }
 
 impl LinkFacts {
     pub(super) async fn read(metadata: Metadata) -> Result<Self, MetadataError> {
-        let (routes, imports) =
+        let (routes, mut imports) =
             tokio::try_join!(metadata.route_statuses(None), metadata.imports(None))?;
-        let imports = imports.into_iter().filter(|it| it.link.is_some());
+        imports.retain(|it| it.link.is_some());
+        let mut import_differences = Vec::new();
+        for it in &imports {
+            import_differences.push((
+                it.name.clone(),
+                metadata.open_differences(Pair::import(it.bucket)).await?,
+            ));
+        }
         Ok(Self {
+            import_differences,
             routes: routes.into_iter().map(RouteView::from).collect(),
-            imports: imports.map(ImportView::new).collect(),
+            imports: imports.into_iter().map(ImportView::new).collect(),
         })
     }
 }
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let Some(LinkFacts { routes, imports }) = facts.background.as_ref().map(|it| &it.links) else {
+    let Some(LinkFacts {
+        routes,
+        imports,
+        import_differences,
+    }) = facts.background.as_ref().map(|it| &it.links)
+    else {
         return Vec::new();
     };
     let routes = summary(routes.iter().filter_map(route_trouble)).map(|cause| {
-        let risk = "The destination lacks these changes. They stay queued, and are retried.";
+        let risk = "The destination lacks these changes. Failed keys are retried, and conflicts wait for your choice.";
         Finding::new(
             Warning,
             Code::LinkFailing,
             cause,
             risk,
-            "`holdfast admin link status` shows the keys and the causes.",
+            "`holdfast admin link status` shows the keys and the causes, and `holdfast admin link resolve` chooses a side.",
         )
     });
-    let imports = summary(imports.iter().filter_map(|it| import_trouble(facts, it))).map(|cause| {
-        let risk = "Some objects are only at the source, so it must stay in service.";
-        Finding::new(
-            Warning,
-            Code::ImportFailing,
-            cause,
-            risk,
-            "`holdfast admin import status` shows the keys and the causes.",
-        )
-    });
+    let imports = imports.iter().zip(import_differences);
+    let imports =
+        summary(imports.filter_map(|(it, open)| import_trouble(facts, it, open.1))).map(|cause| {
+            let risk = "Some objects are only at the source, so it must stay in service.";
+            Finding::new(
+                Warning,
+                Code::ImportFailing,
+                cause,
+                risk,
+                "`holdfast admin import status` shows the keys and the causes.",
+            )
+        });
     routes.into_iter().chain(imports).collect()
 }
 
@@ -68,6 +86,9 @@ fn summary(mut causes: impl Iterator<Item = String>) -> Option<String> {
 fn route_trouble(route: &RouteView) -> Option<String> {
     let trouble = match &route.error {
         Some(error) => format!("is waiting: {error}"),
+        None if route.differences > 0 => {
+            format!("has {}", count(route.differences, "open difference"))
+        }
         None if route.failed > 0 => format!("has set aside {}", count(route.failed, "key")),
         None if route.lag_seconds
             > route.objective_seconds.unwrap_or(DEFAULT_OBJECTIVE_SECONDS) =>
@@ -82,7 +103,7 @@ fn route_trouble(route: &RouteView) -> Option<String> {
     ))
 }
 
-fn import_trouble(facts: &Facts, import: &ImportView) -> Option<String> {
+fn import_trouble(facts: &Facts, import: &ImportView, differences: u64) -> Option<String> {
     let regions = (&facts.region, &facts.first_region);
     let no_worker = facts
         .records
@@ -90,6 +111,7 @@ fn import_trouble(facts: &Facts, import: &ImportView) -> Option<String> {
         .find_map(|it| import.missing_worker(&it.processes, regions));
     let trouble = match no_worker.as_ref().or(import.error.as_ref()) {
         Some(error) => format!("is waiting: {error}"),
+        None if differences > 0 => format!("has {}", count(differences, "open difference")),
         None if import.problems > 0 => {
             format!("has problems with {}", count(import.problems, "key"))
         }

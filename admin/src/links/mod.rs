@@ -1,5 +1,6 @@
 //! Other stores: links, replication to other buckets, and imports.
 
+pub mod differences;
 pub mod imports;
 pub mod registry;
 pub mod routes;

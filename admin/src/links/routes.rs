@@ -50,8 +50,11 @@ pub struct RouteView {
     pub is_mirror: bool,
     /// Keys that wait, failed ones included. Counting stops at about 100,000.
     pub pending: u64,
-    /// Keys that keep failing and are set aside.
+    /// Keys that keep failing or that differ, and are set aside.
     pub failed: u64,
+    /// Keys with a difference that is neither repaired nor accepted.
+    #[serde(default)]
+    pub differences: u64,
     /// The age of the oldest change that has not been sent.
     pub lag_seconds: u64,
     /// The shortest `ReplicationTime` of its rules.
@@ -113,6 +116,7 @@ impl From<RouteStatus> for RouteView {
             is_mirror: plan.is_mirror(),
             pending: status.pending,
             failed: status.failed,
+            differences: status.differences,
             lag_seconds: status.lag_ms / 1000,
             objective_seconds: plan
                 .rules

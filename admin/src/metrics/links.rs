@@ -7,7 +7,12 @@ use crate::links::imports::ImportView;
 use crate::links::routes::RouteView;
 
 pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
-    let rows: [Row<&RouteView>; 4] = [
+    let rows: [Row<&RouteView>; 5] = [
+        gauge(
+            "holdfast_link_differences",
+            "Keys that differ at the destination and are not accepted.",
+            |it| it.differences,
+        ),
         gauge(
             "holdfast_link_pending_keys",
             "Keys that wait to be sent, including failed ones; counted up to about 100,000.",
@@ -15,7 +20,7 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
         ),
         gauge(
             "holdfast_link_failed_keys",
-            "Keys that keep failing and are set aside.",
+            "Keys that keep failing or differ, and are set aside.",
             |it| it.failed,
         ),
         gauge(
@@ -42,6 +47,16 @@ pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
                 it,
             )
         }),
+    );
+    let rows: [Row<u64>; 1] = [gauge(
+        "holdfast_import_differences",
+        "Keys and settings that differ at the source and are not accepted.",
+        |it| *it,
+    )];
+    let imports = facts.import_differences.iter().take(MAX_BUCKETS);
+    page.show_each(
+        &rows,
+        imports.map(|(bucket, open)| (label("bucket", bucket), *open)),
     );
     let rows: [Row<&ImportView>; 3] = [
         gauge(

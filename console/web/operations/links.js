@@ -2,24 +2,35 @@
 
 import { admin, may } from "../lib/api.js";
 import { holdfast } from "../lib/commands.js";
+import { ask } from "../lib/dialog.js";
 import { h, name } from "../lib/dom.js";
 import { bytes, count, duration, number } from "../lib/format.js";
-import { badge, card, commands, empty, header, live, notice, progress, prose, table } from "../lib/ui.js";
+import { badge, button, card, commands, empty, header, live, notice, progress, prose, table } from "../lib/ui.js";
+
+const SHOWN_DIFFERENCES = 50;
+const SHOWN_BUCKETS = 10;
 
 async function load() {
   const [{ imports }, { routes }] = await Promise.all([
     may("ListImports") ? admin("GET", "imports") : { imports: [] },
     admin("GET", "link-status"),
   ]);
-  return { imports, routes };
+  const troubled = [...imports, ...routes].filter((it) => it.differences || it.problems).map((it) => it.bucket);
+  const buckets = may("ListLinkDifferences") ? [...new Set(troubled)].slice(0, SHOWN_BUCKETS) : [];
+  const pages = await Promise.all(buckets.map(async (bucket) => {
+    const page = await admin("GET", `buckets/${bucket}/differences`, { query: { limit: SHOWN_DIFFERENCES } });
+    return { bucket, ...page };
+  }));
+  return { imports, routes, pages };
 }
 
 export function linksPage() {
   return [
     header("Imports and links", "Buckets that come from another store, or that are replicated to another bucket."),
-    live(3, load, ({ imports, routes }) => [
+    live(3, load, ({ imports, routes, pages }) => [
       imports.length > 0 && importsCard(imports),
       routes.length > 0 && routesCard(routes),
+      pages.filter((it) => it.differences.length).map(differencesCard),
       !imports.length && !routes.length &&
       empty(
         "replication",
@@ -66,6 +77,7 @@ function importsCard(imports) {
 
 function routesCard(routes) {
   const state = (it) => {
+    if (it.differences && !it.error) return badge("differs", "warning");
     if (it.error || it.failed) return badge(it.error ? "waiting" : "failing", "warning");
     if (it.is_comparing || it.pending) return badge(it.is_comparing ? "comparing" : "sending", "info");
     return badge("up to date", "good");
@@ -83,6 +95,47 @@ function routesCard(routes) {
     ], routes),
     routes.map((it) => trouble(`${it.bucket} to ${it.destination}`, it.error, it.failed, it.failures)),
   );
+}
+
+function differencesCard({ bucket, differences, next }) {
+  const state = (it) => {
+    if (it.keep) return it.keep === "both" ? badge("accepted") : badge(`keeping ${it.keep}`, "info");
+    return badge({ mismatch: "differs", left_out: "left out" }[it.kind] ?? it.kind, "warning");
+  };
+  return card(
+    `Differences of ${bucket}`,
+    null,
+    table([
+      ["Key or setting", (it) => it.setting ? `setting ${it.setting}` : name(it.key), "main"],
+      ["Other side", (it) => name(it.destination ?? "import source"), "wide"],
+      ["Reason", (it) => it.reason, "wide"],
+      ["State", state],
+      ["Choice", (it) => may("ResolveDifferences") && button("Resolve", () => resolve(bucket, it))],
+    ], differences),
+    next && prose(`\`holdfast admin link conflicts ${bucket}\` lists the rest.`),
+  );
+}
+
+function resolve(bucket, { key, setting, destination, kind, reason }) {
+  const sides = destination && kind === "left_out" ? [] : [["here", "This store's"], ["there", "The other store's"]];
+  ask({
+    title: "Resolve a difference",
+    text: [name(key ?? setting), `: ${reason}. Without versioning, the side that you don't keep is lost.`],
+    fields: [{
+      name: "keep",
+      label: "Keep",
+      value: "both",
+      options: [["both", "Both: accept the difference"], ...sides],
+    }],
+    submit: "Resolve",
+    danger: true,
+    command: ({ keep }) => holdfast("link", "resolve", bucket, { key, setting, destination, keep }),
+    run: async ({ keep }) => {
+      const body = { key, setting, destination, keep };
+      const { chosen } = await admin("POST", `buckets/${bucket}/differences`, { body });
+      return chosen ? "the choice is stored" : "the key has changed meanwhile: choose again";
+    },
+  });
 }
 
 function trouble(subject, error, total, keys) {

@@ -9,7 +9,7 @@ use crate::commands::write::{self, NewVersion};
 use crate::commands::{Apply, drop_bytes, locks};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
-use crate::links::queue;
+use crate::links::mirror;
 use crate::model::{BucketId, ChangeEvent, LockState, Origin};
 use crate::queries::versions;
 use crate::regions::{BytesOf, Turn};
@@ -143,7 +143,7 @@ impl Apply for FallBack {
         ));
         let writing = opened.writing(&self.key)?;
         write::replace(tx, writing, Some(lost), &new, writes).await?;
-        queue::skip_in_mirror(tx, bucket, &self.key, &uid).await?;
+        mirror::note_restored(tx, bucket, &self.key, &uid).await?;
         Ok(true)
     }
 }

@@ -120,6 +120,12 @@ impl Apply for InsertForeign {
         let slot = match &foreign.arrival {
             Arrival::Import(place) => {
                 content.attributes.provenance = Some(Provenance::Import);
+                let seen = imports::Seen {
+                    etag: foreign.etag.clone(),
+                    tags: content.attributes.tags.clone(),
+                    lock: place.lock,
+                };
+                imports::seen::refresh(tx, &writing, &foreign.version_id, &seen).await?;
                 content.lock =
                     imports::place::defer_compliance(tx, &writing, &uid, place.lock).await?;
                 imports::place::find(
@@ -142,6 +148,9 @@ impl Apply for InsertForeign {
                 links::place::find(tx, writing, foreign, origin, &own).await?
             }
         };
+        if let (Arrival::Import(place), Slot::Current { .. }) = (&foreign.arrival, &slot) {
+            links::mirror::note_imported(tx, bucket, key, foreign, &content, place.lock).await?;
+        }
         if foreign.last_modified_ms >= writing.head.last_modified_ms {
             tx.execute_statement(&heads::advance_clock(
                 bucket.id,

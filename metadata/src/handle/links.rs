@@ -1,18 +1,21 @@
 //! Links and routes. All methods can fail with `Unavailable`, `Database` and `Corrupt`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use uuid::Uuid;
 
 use super::{Metadata, Result};
+use crate::links::differences::{self, Choose, ClearDifference, RecordDifference};
+use crate::links::extra_keys::{self, QueueExtraKeys};
+use crate::links::mirror::MirrorChange;
 use crate::links::queue::{self, Feed, QueueCompared, Visit};
 use crate::links::registry::{self, PutLink, RemoveLink};
 use crate::links::routes::{self, Prune, RouteChange};
 use crate::links::{
-    Comparison, Conflict, Link, LinkSettings, MirroredKey, QueuedKey, Receipt, Route, RouteStatus,
-    place, status,
+    Choice, Comparison, Conflict, Difference, DifferenceRecord, Link, LinkSettings, Pair,
+    QueuedKey, Receipt, Route, RouteStatus, Subject, place, status,
 };
 use crate::model::{BucketId, Version};
 use crate::regions::Replication;
@@ -86,10 +89,81 @@ impl Metadata {
         query!(self.reader(Lookup), copies::has_lost(&version.uid))
     }
 
-    /// `None` while the mirror of the bucket's import may still change the key at the source.
+    /// Lets the bucket's mirror replace the source's object with this ETag, because a client has read it.
     #[boxed]
-    pub async fn mirrored_key(&self, bucket: BucketId, key: &[u8]) -> Result<Option<MirroredKey>> {
-        query!(self.snapshot, status::mirrored(bucket, key))
+    pub async fn note_seen(&self, bucket: BucketId, key: &str, etag: &str) -> Result<()> {
+        self.run(MirrorChange::Read(bucket, key.into(), etag.to_owned()))
+            .await
+    }
+
+    /// Queues a key for a comparison by the bucket's mirror, if it has one.
+    #[boxed]
+    pub async fn compare_mirrored_key(&self, bucket: BucketId, key: &str) -> Result<()> {
+        self.run(MirrorChange::Compare(bucket, key.into())).await
+    }
+
+    /// Stores a difference. Returns the operator's choice for its fingerprint.
+    #[boxed]
+    pub async fn record_difference(
+        &self,
+        pair: Pair,
+        difference: Difference,
+    ) -> Result<Option<Choice>> {
+        self.run(RecordDifference(pair, difference)).await
+    }
+
+    /// Removes the record of a difference that is repaired.
+    #[boxed]
+    pub async fn clear_difference(&self, pair: Pair, subject: Subject) -> Result<()> {
+        self.run(ClearDifference(pair, subject)).await
+    }
+
+    /// The record for one key or setting.
+    #[boxed]
+    pub async fn difference(
+        &self,
+        pair: Pair,
+        subject: &Subject,
+    ) -> Result<Option<DifferenceRecord>> {
+        query!(self.reader, differences::find(pair, subject))
+    }
+
+    /// The records for those `keys` that have one.
+    #[boxed]
+    pub async fn differences_of_keys(
+        &self,
+        pair: Pair,
+        keys: &[&str],
+    ) -> Result<BTreeMap<String, DifferenceRecord>> {
+        query!(self.reader, differences::of_keys(pair, keys))
+    }
+
+    /// A page of records, including accepted ones: keys first, then settings.
+    #[boxed]
+    pub async fn differences(
+        &self,
+        pair: Pair,
+        after: Option<&Subject>,
+        limit: usize,
+    ) -> Result<Vec<DifferenceRecord>> {
+        query!(self.reader, differences::page(pair, after, limit))
+    }
+
+    /// Counts the differences that are not accepted, up to [`crate::model::MOST_COUNTED`].
+    #[boxed]
+    pub async fn open_differences(&self, pair: Pair) -> Result<u64> {
+        query!(self.reader, differences::count_open(pair))
+    }
+
+    /// Stores a choice for those `differences` that are unchanged, and returns their number. A route queues the keys.
+    #[boxed]
+    pub async fn choose(
+        &self,
+        pair: Pair,
+        differences: Vec<Difference>,
+        choice: Choice,
+    ) -> Result<u64> {
+        self.run(Choose(pair, differences, choice)).await
     }
 
     /// The first keys that a route has set aside, each with its last error.
@@ -148,6 +222,30 @@ impl Metadata {
         self.run(QueueCompared(route)).await
     }
 
+    /// Where a comparison continues to list the destination, once all keys here are queued. Empty at first.
+    #[boxed]
+    pub async fn destination_cursor(&self, route: Uuid) -> Result<Option<Vec<u8>>> {
+        query!(self.reader, extra_keys::cursor(&route))
+    }
+
+    /// Queues those `keys` of the destination's page at `cursor` that are unknown here. Without `next` the comparison ends.
+    #[boxed]
+    pub async fn queue_extra_keys(
+        &self,
+        route: Uuid,
+        cursor: Vec<u8>,
+        keys: Vec<String>,
+        next: Option<Vec<u8>>,
+    ) -> Result<()> {
+        self.run(QueueExtraKeys {
+            route,
+            cursor,
+            keys,
+            next,
+        })
+        .await
+    }
+
     /// The keys that have waited longest. None once the route's rules have changed.
     #[boxed]
     pub async fn due_keys(&self, route: &Route, limit: usize) -> Result<Vec<QueuedKey>> {
@@ -164,21 +262,20 @@ impl Metadata {
         query!(self.reader, queue::key_state(bucket, queued))
     }
 
-    /// When a queued key was last changed.
+    /// Stores or removes receipts by uid, in one transaction.
     #[boxed]
-    pub async fn last_change_ms(&self, bucket: BucketId, queued: &QueuedKey) -> Result<u64> {
-        query!(self.reader, queue::last_change_ms(bucket, queued))
-    }
-
-    /// Stores or removes the receipt for a version.
-    #[boxed]
-    pub async fn set_receipt(
+    pub async fn set_receipts(
         &self,
         queued: &QueuedKey,
-        uid: Uuid,
-        receipt: Option<Receipt>,
+        receipts: Vec<(Uuid, Option<Receipt>)>,
     ) -> Result<()> {
-        self.run(Visit::Receipt(queued.clone(), uid, receipt)).await
+        self.run(Visit::Receipts(queued.clone(), receipts)).await
+    }
+
+    /// Sets a key with a recorded difference aside, unless it was queued again.
+    #[boxed]
+    pub async fn set_key_aside(&self, queued: &QueuedKey, reason: String) -> Result<()> {
+        self.run(Visit::Differs(queued.clone(), reason)).await
     }
 
     /// Takes a key off the queue, unless it was queued again. It was read at `as_of_ms`.

@@ -9,12 +9,13 @@ use async_trait::async_trait;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
+use super::extra_keys::LISTING;
 use super::routes::{self, RouteChange};
 use super::{Comparison, QueuedKey, Receipt, Route, RoutePlan};
 use crate::commands::change_log::{PassChanges, read_consumer};
 use crate::commands::{Apply, json, notifications};
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId, Change, ChangeCursor, Version};
+use crate::model::{BucketId, Change, ChangeCursor, Version};
 use crate::notification::ChangeConsumer;
 use crate::queries::{housekeeping, versions};
 use crate::sql::{Column, ListSql, Row, Tx, list, values};
@@ -27,6 +28,8 @@ const ROWS_AT_ONCE: usize = 500;
 /// A key is set aside after so many failures in a row.
 const ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
+/// A comparison raises a key's stamp by this much and a change by 1, so the end of a visit can tell which came meanwhile.
+const COMPARISON_STEP: u64 = 1 << 32;
 
 async fn consumer(tx: &mut Tx<'_>) -> Result<Option<ChangeConsumer>> {
     let sql = "SELECT name, transaction_id, change_number, skipped, skipped_ms FROM change_consumers \
@@ -133,6 +136,11 @@ async fn resynchronize(tx: &mut Tx<'_>) -> Result<()> {
     Ok(())
 }
 
+pub(super) async fn compare_keys(tx: &mut Tx<'_>, route: &Uuid, keys: Vec<Vec<u8>>) -> Result<()> {
+    let keys = keys.into_iter().map(|key| (key, None)).collect();
+    enqueue(tx, route, keys, Comparison::Own as u64).await
+}
+
 /// Each key comes with the time of its change, or with none to be compared.
 async fn enqueue(
     tx: &mut Tx<'_>,
@@ -148,7 +156,8 @@ async fn enqueue(
         ],
         "INSERT INTO link_queue (route_id, key, stamp, changed_ms, comparison, due_ms, attempts) \
          SELECT $2, wanted, $3, at_ms, compares, $3, 0 FROM listed WHERE true \
-         ON CONFLICT (route_id, key) DO UPDATE SET stamp = link_queue.stamp + 1, \
+         ON CONFLICT (route_id, key) DO UPDATE SET stamp = link_queue.stamp + $4, \
+         error = CASE WHEN link_queue.attempts > 0 THEN link_queue.error END, \
          changed_ms = COALESCE(link_queue.changed_ms, excluded.changed_ms), \
          comparison = link_queue.comparison | excluded.comparison, \
          due_ms = CASE WHEN link_queue.due_ms < $3 THEN link_queue.due_ms ELSE $3 END",
@@ -161,7 +170,8 @@ async fn enqueue(
             .map(|(key, at_ms)| (hex::encode(key), at_ms, comparison)),
     )?;
     let now_ms = tx.now_ms();
-    tx.execute(SQL.text(tx.dialect()), values![&keys, route, now_ms])
+    let step = if comparison == 0 { 1 } else { COMPARISON_STEP };
+    tx.execute(SQL.text(tx.dialect()), values![&keys, route, now_ms, step])
         .await
         .map(drop)
 }
@@ -206,8 +216,8 @@ impl Apply for QueueCompared {
         enqueue(tx, &self.0, keys, comparison).await?;
         let Some(last) = rows.get(ROWS_AT_ONCE - 1) else {
             tx.execute(
-                "UPDATE link_routes SET compare_after = NULL, comparison = 0 WHERE route_id = $1",
-                values![&self.0],
+                "UPDATE link_routes SET compare_after = $2, comparison = 0 WHERE route_id = $1 AND compare_after < $2",
+                values![&self.0, LISTING],
             )
             .await?;
             return Ok(false);
@@ -267,69 +277,7 @@ pub(crate) async fn key_state(
     Ok((versions, receipts))
 }
 
-/// The time of a key's last change, or of its first unsent one if the log has been trimmed.
-pub(crate) async fn last_change_ms(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    queued: &QueuedKey,
-) -> Result<u64> {
-    let sql = "SELECT COALESCE((SELECT at_ms FROM changes WHERE bucket_id = $1 AND key = $2 ORDER BY sequence DESC LIMIT 1), changed_ms, 0) \
-               FROM link_queue WHERE route_id = $3 AND key = $2";
-    let row = tx
-        .fetch_one(sql, values![bucket.0, &queued.key, &queued.route])
-        .await?;
-    row.map_or(Ok(0), |row| row.number(0))
-}
-
-/// Keeps the bucket's mirror from sending a version with old bytes over another object.
-pub(crate) async fn skip_in_mirror(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    key: &[u8],
-    uid: &Uuid,
-) -> Result<()> {
-    let skipped = Receipt {
-        is_skipped: true,
-        ..Receipt::default()
-    };
-    store_mirror_receipt(tx, bucket, key, uid, &skipped).await
-}
-
-/// Records for the bucket's mirror that a lifecycle rule has changed the key's version with this ETag.
-pub(crate) async fn note_lifecycle(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    key: &[u8],
-    etag: &str,
-) -> Result<()> {
-    let affected = Receipt {
-        // No version at the source has this id, also without versioning.
-        id: Some(String::new()),
-        etag: etag.to_owned(),
-        ..Receipt::default()
-    };
-    store_mirror_receipt(tx, bucket, key, &Receipt::LIFECYCLE, &affected).await
-}
-
-async fn store_mirror_receipt(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    key: &[u8],
-    uid: &Uuid,
-    receipt: &Receipt,
-) -> Result<()> {
-    if !bucket.history.has_routes {
-        return Ok(());
-    }
-    for route in routes::list(tx, Some(bucket.id)).await? {
-        if route.plan.is_mirror() {
-            store_receipt(tx, &route.id, key, uid, receipt).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn store_receipt(
+pub(super) async fn store_receipt(
     tx: &mut Tx<'_>,
     route: &Uuid,
     key: &[u8],
@@ -345,10 +293,12 @@ async fn store_receipt(
 
 /// Records a step of the visit to a key.
 pub(crate) enum Visit {
-    /// Stores or removes the receipt for a version.
-    Receipt(QueuedKey, Uuid, Option<Receipt>),
+    /// Stores or removes receipts.
+    Receipts(QueuedKey, Vec<(Uuid, Option<Receipt>)>),
     /// The key, as it was at this time, is at the destination.
     Done(QueuedKey, u64),
+    /// The key has a recorded difference, with this reason. It is set aside without counting an attempt.
+    Differs(QueuedKey, String),
     Failed(QueuedKey, String),
 }
 
@@ -358,15 +308,41 @@ impl Apply for Visit {
     const MAY_CHANGE_SETTINGS: bool = false;
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
-        let (Self::Receipt(queued, ..) | Self::Done(queued, _) | Self::Failed(queued, _)) = self;
+        let (Self::Receipts(queued, _)
+        | Self::Differs(queued, _)
+        | Self::Done(queued, _)
+        | Self::Failed(queued, _)) = self;
         let (route, key, now_ms) = (&queued.route, &queued.key, tx.now_ms());
+        let compared_again = queued.stamp + COMPARISON_STEP;
         match self {
-            Self::Receipt(_, uid, Some(receipt)) => {
-                store_receipt(tx, route, key, uid, receipt).await?;
+            Self::Receipts(_, receipts) => {
+                let remove =
+                    "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";
+                for (uid, receipt) in receipts {
+                    match receipt {
+                        Some(receipt) => store_receipt(tx, route, key, uid, receipt).await?,
+                        None => drop(tx.execute(remove, values![route, key, uid]).await?),
+                    }
+                }
             }
-            Self::Receipt(_, uid, None) => {
-                let sql = "DELETE FROM link_receipts WHERE route_id = $1 AND key = $2 AND uid = $3";
-                tx.execute(sql, values![route, key, uid]).await?;
+            Self::Differs(_, reason) => {
+                let sql = "UPDATE link_queue SET attempts = 0, error = CASE WHEN stamp = $3 THEN $4 END, \
+                           due_ms = CASE WHEN stamp = $3 THEN $5 ELSE $6 END, \
+                           comparison = CASE WHEN stamp < $7 THEN 0 ELSE comparison END WHERE route_id = $1 AND key = $2";
+                let later_ms = now_ms + LONGEST_PAUSE_MS;
+                tx.execute(
+                    sql,
+                    values![
+                        route,
+                        key,
+                        queued.stamp,
+                        reason,
+                        later_ms,
+                        now_ms,
+                        compared_again
+                    ],
+                )
+                .await?;
             }
             Self::Done(_, as_of_ms) => {
                 let stamp = queued.stamp + u64::from(mutant::active(Mutant::LinkDropsChange));
@@ -374,8 +350,9 @@ impl Apply for Visit {
                 if tx.execute(sql, values![route, key, stamp]).await? == 0 {
                     // It changed during the visit, and goes to the end of the queue.
                     let sql = "UPDATE link_queue SET due_ms = $3, attempts = 0, error = NULL, \
+                               comparison = CASE WHEN stamp < $5 THEN 0 ELSE comparison END, \
                                changed_ms = CASE WHEN changed_ms < $4 THEN $4 ELSE changed_ms END WHERE route_id = $1 AND key = $2";
-                    tx.execute(sql, values![route, key, now_ms, *as_of_ms])
+                    tx.execute(sql, values![route, key, now_ms, *as_of_ms, compared_again])
                         .await?;
                 }
             }

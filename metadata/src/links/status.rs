@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use super::queue::{self, CONSUMER};
-use super::{Conflict, MirroredKey, Receipt, RouteStatus, routes};
+use super::{Conflict, Pair, Receipt, RouteStatus, Subject, differences, routes};
 use crate::error::MetadataError;
 use crate::model::{BucketId, MOST_COUNTED, Version};
 use crate::queries::versions;
@@ -49,6 +49,7 @@ pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result
         }
         route.is_comparing |= is_unknown;
         statuses.push(RouteStatus {
+            differences: differences::count_open(tx, route.pair()).await?,
             route,
             pending,
             failed: row.number(1)?,
@@ -60,7 +61,7 @@ pub(crate) async fn of_routes(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result
 
 /// For each route of a bucket: its plan, its receipt for a version, and the error of that version's key.
 const OF_VERSION: &str = "SELECT plan, (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
-     (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
+     (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2), route_id \
      FROM link_routes AS routes WHERE bucket_id = $1";
 
 /// Whether a rule still has to send the version.
@@ -84,50 +85,6 @@ pub(crate) async fn is_unsent(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
     Ok(false)
 }
 
-/// `None` while the mirror may still change the key at the source. The transaction must see one snapshot.
-pub(crate) async fn mirrored(
-    tx: &mut Tx<'_>,
-    bucket: BucketId,
-    key: &[u8],
-) -> Result<Option<MirroredKey>> {
-    let current = versions::next_older(tx, bucket, key, u64::MAX, u64::MAX)
-        .await?
-        .filter(|it| !it.is_delete_marker);
-    // The mirror is the only route of a bucket that is being imported.
-    let sql = "SELECT (SELECT receipt FROM link_receipts WHERE route_id = routes.route_id AND key = $2 AND uid = $3), \
-               (SELECT last_sequence FROM heads WHERE bucket_id = $1 AND key = $2), \
-               (SELECT error FROM link_queue WHERE route_id = routes.route_id AND key = $2) \
-               FROM link_routes AS routes WHERE bucket_id = $1 \
-               AND NOT EXISTS (SELECT 1 FROM link_queue WHERE route_id = routes.route_id AND key = $2 AND error IS NULL) \
-               AND NOT EXISTS (SELECT 1 FROM changes WHERE bucket_id = $1 AND key = $2 AND (transaction_id, change_number) > \
-               (SELECT transaction_id, change_number FROM change_consumers WHERE name = $4))";
-    let uid = current.as_ref().map_or(Uuid::nil(), |it| it.uid);
-    let Some(row) = tx
-        .fetch_one(sql, values![bucket.0, key, &uid, CONSUMER])
-        .await?
-    else {
-        return Ok(None);
-    };
-    let (receipt, error) = (row.optional_json::<Receipt>(0)?, row.optional_text(2)?);
-    let problem = match &receipt {
-        Some(receipt) if receipt.is_skipped => MirroredKey::RESTORED,
-        None if error.as_deref() == Some(MirroredKey::RESTORED) => MirroredKey::RESTORED,
-        _ => MirroredKey::CONFLICT,
-    };
-    let etag = match (receipt, current) {
-        _ if error.as_deref() == Some(problem) => None,
-        (Some(receipt), _) => Some(receipt.etag),
-        (None, Some(current)) if current.is_imported() => Some(current.etag),
-        (None, None) if error.is_none() => None,
-        (None, _) => return Ok(None),
-    };
-    Ok(Some(MirroredKey {
-        etag,
-        problem,
-        sequence: row.optional_number(1)?,
-    }))
-}
-
 /// The version's state on each route that sends it.
 pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec<Replication>> {
     let mut states = Vec::new();
@@ -146,12 +103,23 @@ pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec
                     (Some(receipt), _) if receipt.is_skipped => Replication::Failed,
                     (Some(receipt), _) if receipt.is_up_to_date(version) => Replication::Completed,
                     (_, Some(_)) => Replication::Failed,
+                    (_, None) if differs(tx, row.uuid(3)?, version).await? => Replication::Failed,
                     (_, None) => Replication::Pending,
                 },
             );
         }
     }
     Ok(states)
+}
+
+/// A key whose difference is accepted has left the queue.
+async fn differs(tx: &mut Tx<'_>, route: Uuid, version: &Version) -> Result<bool> {
+    let pair = Pair {
+        bucket: version.bucket,
+        route: Some(route),
+    };
+    let key = Subject::Key(String::from_utf8_lossy(&version.key).into_owned());
+    Ok(differences::find(tx, pair, &key).await?.is_some())
 }
 
 /// The first keys that are set aside, each with its last error.

@@ -72,7 +72,7 @@ const BACK_TO_SCHEMA_11: &str = "\
     DROP TABLE histories, cuts, snapshots, history, kept_versions, dropped_cuts, cut_ranges, restores, forks, \
     fork_keys, snapshot_copies; ALTER TABLE buckets DROP COLUMN history_flags; \
     DROP TABLE console_records, iam_sessions; \
-    DROP TABLE links, link_routes, link_queue, link_receipts, link_conflicts, imports, import_overrides, import_locks; \
+    DROP TABLE links, link_routes, link_queue, link_receipts, link_conflicts, link_differences, imports, import_overrides, import_seen, import_settings, import_locks; \
     DROP TABLE demand_copies, demand_totals, read_reports, deleted_keys, head_floor, head_backfill; \
     DROP TABLE placement_sets, set_members, changed_blobs, placement_index, move_tasks; \
     DROP FUNCTION holdfast_note_changed_blob CASCADE; \

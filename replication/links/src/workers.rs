@@ -54,17 +54,29 @@ fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// The first comparison after an upgrade waits for all workers, because an older one would overwrite conflicts.
+async fn is_upgraded(metadata: &Metadata) -> Result<bool, MetadataError> {
+    let processes = metadata.processes().await?;
+    let mut workers = processes
+        .iter()
+        .filter(|it| it.may_serve() && it.process.role == ProcessRole::Worker);
+    Ok(workers.all(|it| it.process.version == env!("CARGO_PKG_VERSION")))
+}
+
 async fn pause(is_in_use: bool) {
     tokio::time::sleep(Duration::from_millis(if is_in_use { 200 } else { 1000 })).await;
 }
 
-async fn links_by_name(metadata: &Metadata) -> Result<HashMap<Option<String>, Link>, WorkError> {
-    Ok(metadata
-        .links(None)
-        .await?
-        .into_iter()
-        .map(|it| (Some(it.name.clone()), it))
-        .collect())
+/// The settings whose change restarts a job. A renewed temporary key is passed to the running jobs instead.
+async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>, WorkError> {
+    let mut links = HashMap::new();
+    for link in engine.metadata.links(None).await? {
+        links.insert(Some(link.name.clone()), link.without_temporary_key());
+        if link.settings.is_temporary {
+            let _reported_by_its_jobs = engine.open_link(link).await;
+        }
+    }
+    Ok(links)
 }
 
 /// Copies and verifies the buckets that are imported into its region.
@@ -114,7 +126,7 @@ impl Worker for ImportWorker {
             self.jobs.cancel_all();
             return Ok(Progress::Idle);
         }
-        let links = links_by_name(&self.metadata).await?;
+        let links = links_by_name(&self.engine).await?;
         let settings = |import: &Import| (import.revision, links.get(&import.link).cloned());
         self.jobs.keep_only(
             &self
@@ -227,7 +239,7 @@ impl Worker for LinkWorker {
         let links = if routes.is_empty() {
             HashMap::new()
         } else {
-            links_by_name(&self.metadata).await?
+            links_by_name(&self.engine).await?
         };
         let settings = |route: &Route| {
             (
@@ -242,7 +254,8 @@ impl Worker for LinkWorker {
             // Not a mirror: its source may be in use again.
             if !route.is_comparing
                 && !route.plan.is_mirror()
-                && route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS
+                && (route.compared_ms.abs_diff(now_ms) > COMPARE_EVERY_MS
+                    || route.first_compared_ms.is_none() && is_upgraded(&self.metadata).await?)
             {
                 self.metadata
                     .compare_route(route.id, Comparison::Own)

@@ -16,7 +16,6 @@ use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
 use crate::foreign::Provenance;
 use crate::lifecycle::{LifecycleTurn, Standing, Subject, Verdict};
-use crate::links::queue::note_lifecycle;
 use crate::links::status::is_unsent;
 use crate::model::{
     Attributes, BucketId, Bypass, ChangeEvent, LockState, Logged, VersionId, Versioning,
@@ -192,7 +191,6 @@ impl ExamineVersion {
         let expires = existing.is_current && !existing.is_marker;
         if expires && writing.bucket.versioning != Versioning::Unversioned {
             put_marker(tx, writing, existing).await?;
-            note_lifecycle(tx, writing.bucket, writing.key, &existing.etag).await?;
             return Ok(LifecycleTurn::MarkerPut);
         }
         // As at AWS, a version stays until it is replicated.
@@ -207,7 +205,6 @@ impl ExamineVersion {
             },
         };
         write::remove(tx, writing, existing, how, Writes::new()).await?;
-        note_lifecycle(tx, writing.bucket, writing.key, &existing.etag).await?;
         Ok(match (existing.is_current, existing.is_marker) {
             (true, false) => LifecycleTurn::Expired,
             (true, true) => LifecycleTurn::MarkerRemoved,

@@ -6,7 +6,6 @@
 use crate::commands::write::{Changed, Existing, Writing};
 use crate::destinations::Candidate;
 use crate::error::MetadataError;
-use crate::links::queue::note_lifecycle;
 use crate::model::{Attributes, ChangeEvent, Logged};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
@@ -53,6 +52,5 @@ pub(super) async fn transition(
     writes.extend(classes.check_blobs_of(&version.uid));
     // As a backfill: a day's transitions come at once, and must not delay the copies of new writes.
     writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
-    tx.execute_all(&writes).await?;
-    note_lifecycle(tx, writing.bucket, writing.key, &existing.etag).await
+    tx.execute_all(&writes).await
 }

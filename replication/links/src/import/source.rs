@@ -10,7 +10,7 @@ use holdfast_gateway::s3::error::{ErrorCode, S3Error};
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_gateway::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
 use holdfast_gateway::s3::time::Timestamp;
-use holdfast_metadata::imports::Import;
+use holdfast_metadata::imports::{Import, ImportPhase, SourceFacts};
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
 use holdfast_s3_client::{
     Body, Client, Error, ListRequest, Listed, Marker, Page, Request, Response,
@@ -19,7 +19,9 @@ use http::Method;
 use uuid::Uuid;
 
 use crate::Engine;
-use crate::remote::{Description, PARTS_AT_ONCE, Remote, Result, TransferError, is_ambiguous};
+use crate::remote::{
+    Description, PARTS_AT_ONCE, Remote, Result, Transfer, TransferError, is_ambiguous,
+};
 
 pub(super) const PAGE_LEN: usize = 1000;
 
@@ -28,8 +30,16 @@ pub(super) const PAGE_LEN: usize = 1000;
 pub(crate) struct Source {
     pub(super) remote: Arc<Remote>,
     pub(super) client: Client,
-    /// On both sides.
+    /// The bucket's name here.
     pub(super) name: BucketName,
+    pub(super) remote_name: String,
+    pub(super) facts: SourceFacts,
+    /// The last pass is running, so no later one would fetch a key that a client reads.
+    pub(super) is_finishing: bool,
+    /// Whether an ETag that looks like an MD5 has to be that of the received bytes.
+    pub(super) checks_etags: bool,
+    /// See [`Self::has_later_version_than`].
+    pub(super) witness: Arc<tokio::sync::OnceCell<Option<Version>>>,
     pub(super) bucket: BucketId,
     pub(super) is_versioned: bool,
     /// Its listings are not in the order of their keys.
@@ -51,7 +61,7 @@ impl Engine {
         self.source_of(&import.ok_or(TransferError::Changed)?).await
     }
 
-    pub(super) async fn source_of(&self, import: &Import) -> Result<Source> {
+    pub(crate) async fn source_of(&self, import: &Import) -> Result<Source> {
         let remote = self
             .remote(import.link.as_ref().ok_or(TransferError::Changed)?)
             .await?;
@@ -59,6 +69,11 @@ impl Engine {
             client: self.import_client(&remote.client).await?,
             remote,
             name: BucketName::parse(&import.name)?,
+            remote_name: import.source_bucket().to_owned(),
+            facts: import.job.source.clone(),
+            is_finishing: import.job.phase == ImportPhase::Finishing,
+            checks_etags: true,
+            witness: Arc::default(),
             bucket: import.bucket,
             is_versioned: import.job.is_versioned,
             is_unsorted: import.job.is_unsorted,
@@ -71,18 +86,32 @@ impl Engine {
 }
 
 impl Source {
+    /// For a pass: its requests wait for the line, the bandwidth limit and the source's throttling.
+    pub(super) fn in_background(self) -> Self {
+        Self {
+            client: self.client.in_background(),
+            is_throttled: true,
+            ..self
+        }
+    }
+
+    async fn admit(&self, len: u64) -> Transfer {
+        let counted = if self.is_throttled { len } else { 0 };
+        self.remote.line.admit_download(counted).await
+    }
+
     pub(super) fn request(&self, method: Method, key: &str) -> Request {
-        self.client.request(method, self.name.as_str(), key)
+        self.client.request(method, &self.remote_name, key)
     }
 
     pub(super) async fn is_minio(&self) -> Result<bool> {
-        self.remote.is_minio(&self.client, self.name.as_str()).await
+        self.remote.is_minio(&self.client, &self.remote_name).await
     }
 
     /// A listing of all versions.
     pub(super) fn everything(&self) -> ListRequest<'_> {
         ListRequest {
-            bucket: self.name.as_str(),
+            bucket: &self.remote_name,
             versions: self.is_versioned,
             prefix: "",
             delimiter: None,
@@ -228,6 +257,7 @@ impl Source {
         let version = self.version(key, listed);
         let description = self.description(&version, &response.headers).await?;
         let mut attributes = description.stored();
+        attributes.restore_at_source = response.header("x-amz-restore").map(str::to_owned);
         attributes.encryption = description
             .is_encrypted
             .then_some(holdfast_metadata::model::Encryption::ServerKey);
@@ -267,13 +297,20 @@ impl Source {
         method: Method,
         version: &Version,
     ) -> Result<(Description, ByteStream)> {
+        let transfer = self
+            .admit(if method == Method::GET {
+                version.size
+            } else {
+                0
+            })
+            .await;
         let request = self
             .of_version(method, version)
             .header("x-amz-checksum-mode", "ENABLED");
         let Response { headers, body } = Self::send(version, request).await?;
         Ok((
             self.description(version, &headers).await?,
-            self.exactly(body, version.size),
+            self.exactly(body, version.size, transfer),
         ))
     }
 
@@ -281,6 +318,7 @@ impl Source {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
+        let transfer = self.admit(range.end - range.start).await;
         let is_whole = range == (0..version.size);
         let header = (!is_whole).then(|| {
             (
@@ -299,11 +337,11 @@ impl Source {
             )
             .into());
         }
-        Ok(self.exactly(response.body, range.end - range.start))
+        Ok(self.exactly(response.body, range.end - range.start, transfer))
     }
 
     /// Ends with an error unless the body has `len` bytes.
-    fn exactly(&self, body: Body, len: u64) -> ByteStream {
+    fn exactly(&self, body: Body, len: u64, transfer: Transfer) -> ByteStream {
         let broken = |cause: &dyn std::fmt::Display| {
             S3Error::message(
                 ErrorCode::IncompleteBody,
@@ -321,16 +359,27 @@ impl Source {
                 received.fetch_add(piece.len() as u64, Ordering::Relaxed);
             }
         });
-        stream::try_unfold((body, len), move |(mut body, left)| async move {
-            match body.try_next().await.map_err(|error| broken(&error))? {
-                Some(piece) if piece.len() as u64 <= left => {
-                    let left = left - piece.len() as u64;
-                    Ok(Some((piece, (body, left))))
+        stream::try_unfold(
+            (body, len, transfer),
+            move |(mut body, left, transfer)| async move {
+                let piece = body
+                    .try_next()
+                    .await
+                    .inspect_err(|error| transfer.failed(error));
+                match piece.map_err(|error| broken(&error))? {
+                    Some(piece) if piece.len() as u64 <= left => {
+                        let left = left - piece.len() as u64;
+                        transfer.moved(piece.len());
+                        if left == 0 {
+                            transfer.arrived();
+                        }
+                        Ok(Some((piece, (body, left, transfer))))
+                    }
+                    None if left == 0 => Ok(None),
+                    _ => Err(broken(&"its length is not the listed one")),
                 }
-                None if left == 0 => Ok(None),
-                _ => Err(broken(&"its length is not the listed one")),
-            }
-        })
+            },
+        )
         .boxed()
     }
 
@@ -410,12 +459,26 @@ fn is_invalid_name(error: &Error) -> bool {
     .contains(&error.code())
 }
 
+fn needs_customer_key(error: &Error) -> bool {
+    let text = error.to_string().to_ascii_lowercase();
+    !text.contains("kms")
+        && ["server side encryption", "customer", "sse-c"]
+            .iter()
+            .any(|it| text.contains(it))
+}
+
 /// The failure to read a version that the source has listed.
 fn unreadable(error: Error) -> TransferError {
     match error.status() {
         Some(404) => TransferError::Changed,
-        Some(400) => TransferError::Refused(format!(
-            "the source refuses to read it, as it does for SSE-C ({error}): copy it with a client that has its key, and with versioning then delete that version at the source"
+        Some(403) if error.code() == "InvalidObjectState" => {
+            TransferError::Local(S3Error::message(
+                ErrorCode::InvalidObjectState,
+                "The object is archived at the store from which this bucket is being imported. Restore it there.",
+            ))
+        }
+        Some(400) if needs_customer_key(&error) => TransferError::Refused(format!(
+            "it is encrypted with a customer's key (SSE-C): copy it with a client that has the key ({error})"
         )),
         _ => error.into(),
     }

@@ -1,152 +1,160 @@
-//! Makes a key's current object at the source of an import the same as here.
-//!
-//! Some clients may still write to the source. An object there that this store does not know, and that is newer than the
-//! change here, is left alone and reported.
+//! Makes a key's current object at the source of an import the same as here. Clients may still write to the source.
 
 use futures::FutureExt;
-use holdfast_gateway::s3::time::Timestamp;
-use holdfast_metadata::foreign::Provenance;
-use holdfast_metadata::links::{MirroredKey, Receipt};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Version, Versioning};
-use holdfast_s3_client::Response;
-use uuid::Uuid;
 
-use super::visit::{Receipts, Visit};
+use super::current::Dispute;
+use super::observe::{Lookup, Observed};
+use super::route::OpenRoute;
+use super::visit::{Reconciler, Visit};
 use crate::remote::{Result, TransferError};
 
-/// A receipt of this uid exists while a write may have reached the source without a receipt of its own.
-const IN_FLIGHT: Uuid = Uuid::max();
-
-/// The source's current object.
-struct SourceObject {
-    receipt: Receipt,
-    /// To about a second, and corrected if the source's clock is ahead.
-    written_ms: u64,
-}
-
-impl SourceObject {
-    /// Whether `replication restore` has set the key back to another object, and no client has written it since.
-    fn may_be_only_copy(&self, current: Option<&Version>, receipts: &Receipts) -> bool {
-        match current {
-            Some(current) => {
-                current.etag != self.receipt.etag
-                    && receipts.get(&current.uid).is_some_and(|it| it.is_skipped)
-            }
-            // The restored object may have been renamed, or have expired.
-            None => receipts.values().any(|it| it.is_skipped),
-        }
-    }
-}
-
 impl Visit<'_> {
-    /// Reads `versions` and `receipts` again if it may have imported some.
-    pub(super) async fn mirror(
-        &self,
-        versions: &mut Vec<Version>,
-        receipts: &mut Receipts,
-    ) -> Result<()> {
+    /// Ends the import of the key if a client has changed it. Returns false if the import still decides about it.
+    pub(super) async fn take_over_from_import(&self) -> Result<bool> {
         let bucket = &self.bucket.bucket;
-        if versions.last().is_some_and(|it| !it.is_delete_marker) {
-            self.check_hides_no_folder().await?;
+        if !bucket.history.is_importing {
+            return Ok(true);
         }
-        if bucket.history.is_importing {
-            self.to.engine.detach_key(bucket, self.key).boxed().await?;
-            (*versions, *receipts) = self.read_state().await?;
-        }
-        let there = match self.may_hit_another_key() {
-            true => None,
-            false => self.head(None).await?.map(|it| self.source_object(&it)),
-        };
-        if there
-            .as_ref()
-            .is_some_and(|it| it.may_be_only_copy(versions.last(), receipts))
-        {
-            return Err(TransferError::Refused(MirroredKey::RESTORED.to_owned()));
-        }
-        if let Some(there) = &there
-            && self
-                .is_later_direct_write(there, versions, receipts)
-                .await?
-        {
-            return Err(TransferError::Refused(MirroredKey::CONFLICT.to_owned()));
-        }
-        let Some(object) = versions.last().filter(|it| !it.is_delete_marker) else {
-            if there.is_some() {
-                self.delete(None).await?;
+        if !self.queued.is_changed {
+            let state = match self.metadata().import_states(bucket.id, &[self.key]).await {
+                Err(MetadataError::SourceChanged) => return Ok(true),
+                states => states?.pop_first().unwrap_or_default().1,
+            };
+            if !state.is_detached() && state.versions.first().is_none_or(Version::is_imported) {
+                return Ok(false);
             }
+        }
+        self.to.engine.detach_key(bucket, self.key).boxed().await?;
+        Ok(true)
+    }
+}
+
+impl<'a> Reconciler<'a> {
+    pub(super) async fn mirror(&mut self) -> Result<()> {
+        let current = self.versions.last();
+        let is_untouched =
+            !self.visit.queued.is_changed && current.is_none_or(Version::is_imported);
+        if is_untouched && self.visit.may_hit_another_key() {
             return Ok(());
-        };
-        // Without version ids, another write with the same bytes may have replaced it.
-        let is_current = |sent: &&Receipt| {
-            there
-                .as_ref()
-                .map(|it| &it.receipt)
-                .is_some_and(|it| it.id == sent.id && it.etag == sent.etag)
-                && !receipts.contains_key(&IN_FLIGHT)
-                && receipts.values().filter(|it| it.id == sent.id).count() == 1
-        };
-        let sent = receipts.get(&object.uid).filter(is_current).cloned();
-        let receipt = match sent {
-            Some(receipt) => receipt,
-            None => {
-                self.store(IN_FLIGHT, Some(Receipt::default())).await?;
-                receipts.insert(IN_FLIGHT, Receipt::default());
-                self.deliver(object, None, &Receipts::new()).await?
-            }
-        };
-        self.store(object.uid, Some(self.update(object, receipt).await?))
-            .await
+        }
+        let there = self.observe_current().await?;
+        self.adopt_in_flight(current, &there).await?;
+        if let Some(object) = &there.object {
+            self.recognise(current, object).await?;
+        }
+        match (
+            current.filter(|it| self.sent(it).is_some()),
+            self.obstacle(current, &there, is_untouched),
+        ) {
+            (Some(sent), _) => self.confirm(sent, there).await?,
+            (None, Some(dispute)) => drop(self.dispute(dispute, current, &there).await?),
+            (None, None) => drop(self.advance(current, &there).await?),
+        }
+        self.update_all(current.as_slice()).await
     }
 
-    async fn is_later_direct_write(
+    /// Why the state here may be older than the source's, although the mirror has not sent it.
+    fn obstacle(
         &self,
-        there: &SourceObject,
-        versions: &[Version],
-        receipts: &Receipts,
-    ) -> Result<bool> {
-        let etag = there.receipt.etag.as_str();
-        if receipts.contains_key(&IN_FLIGHT)
-            || receipts.values().any(|it| it.etag == etag)
-            || versions.iter().any(|it| it.etag == etag)
+        current: Option<&Version>,
+        there: &Lookup,
+        is_untouched: bool,
+    ) -> Option<Dispute> {
+        if there.object.is_none() {
+            current.filter(|it| it.is_imported() && !it.is_delete_marker)?;
+            let was_there = self
+                .receipts
+                .get(&Receipt::SEEN)
+                .is_some_and(|it| !it.etag.is_empty());
+            return (is_untouched || was_there).then_some(Dispute::DeletedThere);
+        }
+        let is_restored = match current {
+            Some(current) => self
+                .receipts
+                .get(&current.uid)
+                .is_some_and(|it| it.is_skipped),
+            // The restored object may have been renamed, or have expired.
+            None => self.receipts.values().any(|it| it.is_skipped),
+        };
+        is_restored
+            .then_some(Dispute::RestoredHere)
+            .or(is_untouched.then_some(Dispute::WrittenThere))
+    }
+
+    /// Stores a receipt for the source's object if it equals the current one, or if clients could see it here.
+    async fn recognise(&mut self, current: Option<&'a Version>, there: &Observed) -> Result<()> {
+        let mut base = self.base_of(there);
+        // An import of only current objects does not know their ids.
+        if base.is_none() && self.visit.bucket.bucket.versioning == Versioning::Unversioned {
+            let seen = self
+                .receipts
+                .get(&Receipt::SEEN)
+                .filter(|it| it.id.is_none() && it.etag == there.receipt.etag);
+            if let Some(seen) = seen.filter(|it| {
+                there.receipt.id.is_some() && it.modified_seconds >= there.receipt.modified_seconds
+            }) {
+                base = Some(there.adopted(Some(seen)));
+                self.save(vec![(Receipt::SEEN, base.clone())]).await?;
+            }
+        }
+        if let Some(current) = current.filter(|it| self.sent(it).is_none())
+            && (base.is_none() || current.is_imported())
+            && self.visit.is_same(current, there).await?
         {
+            return self.adopt_current(current, there, base.as_ref()).await;
+        }
+        if base.is_none() && self.was_visible(there).await? {
+            self.save(vec![(Receipt::SEEN, Some(there.receipt.clone()))])
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a client has read the object here, or the import has shown it from its start.
+    async fn was_visible(&self, there: &Observed) -> Result<bool> {
+        if self
+            .receipts
+            .get(&Receipt::READ)
+            .is_some_and(|it| it.etag == there.receipt.etag)
+        {
+            // An imported version is no client's answer to that read, and may be older.
+            return Ok(self.versions.last().is_none_or(|it| !it.is_imported()));
+        }
+        if self.receipts.keys().any(|uid| *uid != Receipt::IN_FLIGHT) {
             return Ok(false);
         }
-        let (bucket, metadata) = (&self.bucket.bucket, &self.to.engine.metadata);
-        let changed_ms = match versions.last() {
-            // The source had this object, and only its tags or its lock were changed here.
-            Some(current)
-                if receipts.contains_key(&current.uid)
-                    || current.is_imported()
-                        && current.version_id.is_null()
-                        && (there.receipt.id.is_none()
-                            || bucket.versioning == Versioning::Unversioned) =>
-            {
-                return Ok(true);
-            }
-            Some(current)
-                if !current.is_imported()
-                    && current.attributes.provenance != Some(Provenance::Lifecycle) =>
-            {
-                current.last_modified_ms
-            }
-            // A lifecycle rule here decides nothing about an object that only the source has.
-            _ if receipts.contains_key(&Receipt::LIFECYCLE) => return Ok(true),
-            _ => metadata.last_change_ms(bucket.id, self.queued).await?,
-        };
-        Ok(there.written_ms > changed_ms)
-    }
-
-    fn source_object(&self, response: &Response) -> SourceObject {
-        let ms_of = |name| {
-            response
-                .header(name)
-                .and_then(Timestamp::from_http_date)
-                .map_or(0, Timestamp::as_ms)
-        };
-        let ahead_ms = ms_of("date").saturating_sub(self.to.engine.metadata.now_ms());
-        SourceObject {
-            receipt: Self::receipt_of(response),
-            written_ms: ms_of("last-modified").saturating_sub(ahead_ms),
+        let to = self.visit.to;
+        match to
+            .shown_until_ms
+            .get_or_try_init(|| to.read_shown_until_ms())
+            .await?
+        {
+            Some(at_ms) => self.visit.is_from_before(there, *at_ms).await,
+            None => Ok(false),
         }
+    }
+}
+
+impl OpenRoute {
+    async fn read_shown_until_ms(&self) -> Result<Option<u64>> {
+        let import = self
+            .engine
+            .metadata
+            .imports(Some(self.route.bucket))
+            .await?
+            .pop();
+        let mut import = import.ok_or(TransferError::Changed)?;
+        // A finished import no longer names its link.
+        import.link.clone_from(&self.route.plan.destination.link);
+        let is_same_bucket = !self
+            .engine
+            .source_of(&import)
+            .await?
+            .may_be_another()
+            .await?;
+        Ok(is_same_bucket.then_some(import.job.source_began_ms))
     }
 }

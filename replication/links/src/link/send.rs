@@ -1,21 +1,21 @@
 //! The writes to a destination. Each body has a `Content-MD5`, so the destination verifies what it stores.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use holdfast_gateway::ops::transfer::{self, context_json, replica_header, shown_lock};
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_gateway::ops::transfer::{context_json, replica_header, shown_lock};
 use holdfast_gateway::s3::header;
-use holdfast_gateway::s3::op::ObjectLock;
-use holdfast_gateway::s3::xml::{self, XmlWriter};
+use holdfast_gateway::s3::xml::XmlWriter;
 use holdfast_metadata::links::Receipt;
-use holdfast_metadata::model::{Encryption, LockState, RetentionMode, Version, VersionLock};
+use holdfast_metadata::model::{Attributes, Encryption, LockState, Version, VersionLock};
 use holdfast_s3_client::{Error, Request, Response, encode, xml::texts};
 use http::Method;
 use md5::{Digest, Md5};
 
-use super::visit::Visit;
+use super::visit::{Visit, Write};
 use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
 /// A larger object is sent in parts even if it was written whole, so that a broken connection repeats only one.
@@ -42,17 +42,24 @@ impl Visit<'_> {
             tags: version.attributes.tags.clone(),
             lock: known_lock(version),
             is_uncertain: false,
+            attempted: None,
+            kept_retention: None,
             ..receipt
         }
     }
 
     /// The request that creates `version` at the destination.
     fn publish(&self, method: Method, version: Option<&Version>) -> Request {
-        let replica = version.zip(self.to.origin.as_deref());
-        self.request(method, None)
-            .headers(replica.map(|(version, origin)| {
-                replica_header(version, version.replica_origin().unwrap_or(origin))
-            }))
+        let request = self.request(method, None);
+        match self.write {
+            Write::Replica => request.headers(version.zip(self.to.origin.as_deref()).map(
+                |(version, origin)| {
+                    replica_header(version, version.replica_origin().unwrap_or(origin))
+                },
+            )),
+            Write::Over(etag) => conditional(request, etag),
+            Write::Unconditional => request,
+        }
     }
 
     pub(super) async fn delete(&self, marker: Option<&Version>) -> Result<Receipt> {
@@ -61,10 +68,42 @@ impl Visit<'_> {
         ))
     }
 
+    /// Adapts to a destination without tags, or one that needs even parts. The receipt has the tags that were stored.
     pub(super) async fn put(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
-        let mut headers = self.object_headers(version, class);
+        let (limitations, mut sent) = (&self.to.remote.limitations, version.clone());
+        // One retry for each limitation.
+        let mut retries = 0..2;
+        loop {
+            if limitations.lacks_tags() {
+                sent.attributes.tags.clear();
+            }
+            let error = match self.put_once(&sent, class).await {
+                Ok(receipt) => return Ok(receipt),
+                Err(error) => error,
+            };
+            let is_limitation = limitations.learn(&error)
+                || !sent.attributes.tags.is_empty() && self.is_about_tags(&error).await;
+            if !is_limitation || retries.next().is_none() {
+                return Err(error);
+            }
+        }
+    }
+
+    /// A 501 may name no header, and an early refusal of a large body may arrive as a broken connection.
+    async fn is_about_tags(&self, error: &TransferError) -> bool {
+        matches!(error, TransferError::Remote(it) if it.status() == Some(501) || matches!(it, Error::Connection(_)))
+            && self
+                .request(Method::GET, None)
+                .query("tagging", "")
+                .send()
+                .await
+                .is_err_and(|it| self.to.remote.limitations.learn_from_tagging(&it.into()))
+    }
+
+    async fn put_once(&self, version: &Version, class: Option<&str>) -> Result<Receipt> {
+        let mut headers = self.object_headers(&version.attributes, known_lock(version), class);
         headers.extend(self.encryption_headers(version).await?);
-        let parts = match version.parts {
+        let mut parts: Vec<_> = match version.parts {
             Some(count) => {
                 let parts = self
                     .to
@@ -89,6 +128,9 @@ impl Visit<'_> {
                 ));
             }
         };
+        if self.to.remote.limitations.refuses(&parts) {
+            parts = even_parts(version.size);
+        }
         let begun = self
             .request(Method::POST, None)
             .query("uploads", "")
@@ -131,31 +173,12 @@ impl Visit<'_> {
             })
         });
         let sent: Vec<Receipt> = sent.buffered(PARTS_AT_ONCE).boxed().try_collect().await?;
-        let document = XmlWriter::document("CompleteMultipartUpload", |xml| {
-            for (number, part) in (1_u32..).zip(&sent) {
-                xml.element("Part", |xml| {
-                    xml.leaf("PartNumber", &number.to_string());
-                    xml.leaf("ETag", &format!("\"{}\"", part.etag));
-                });
-            }
-        });
-        let response = send_document(
+        complete(
             self.publish(Method::POST, Some(version))
                 .query("uploadId", upload),
-            document,
+            &sent,
         )
-        .await?;
-        let receipt = Self::receipt_of(&response);
-        let etag = texts(
-            &response.text().await?,
-            "CompleteMultipartUploadResult",
-            "ETag",
-        )?
-        .concat();
-        Ok(Receipt {
-            etag: etag.trim_matches('"').to_owned(),
-            ..receipt
-        })
+        .await
     }
 
     async fn send_bytes(
@@ -178,51 +201,51 @@ impl Visit<'_> {
                 md5.finalize().to_vec()
             }
         };
+        let len = range.end - range.start;
+        let transfer = Arc::new(self.to.remote.line.admit_upload(len).await);
+        // The connection may keep the body after the request has failed.
+        let meter = Arc::downgrade(&transfer);
         let body = self
             .to
             .remote
             .throttle(read().await?)
+            .inspect_ok(move |piece| {
+                if let Some(transfer) = meter.upgrade() {
+                    transfer.moved(piece.len());
+                }
+            })
             .map_err(|error| Error::connection(&error))
             .boxed();
         let request = request.header("content-md5", STANDARD.encode(md5));
-        Ok(Self::receipt_of(
-            &request.send_body(range.end - range.start, body).await?,
-        ))
+        let result = request.send_body(len, body).await;
+        match &result {
+            Ok(_) => transfer.arrived(),
+            Err(error) if error.is_transient() => transfer.failed(error),
+            Err(_) => {}
+        }
+        Ok(Self::receipt_of(&result?))
     }
 
-    /// Without a retention that has expired, which a destination would refuse.
-    fn lock_of(&self, version: &Version) -> ObjectLock {
-        let mut lock = shown_lock(&version.lock);
-        lock.retention
-            .take_if(|it| it.until <= self.to.engine.now());
-        lock
-    }
-
-    /// The destination's default KMS key comes first, then within this store the version's own, then SSE-S3.
     async fn encryption_headers(&self, version: &Version) -> Result<Vec<(String, String)>> {
-        let method = |name: &str| (header::ENCRYPTION.to_string(), name.to_owned());
+        // The destination's default KMS key comes first, then within this store the version's own, then SSE-S3.
         Ok(match &version.attributes.encryption {
             None => Vec::new(),
             Some(_) if self.to.has_default_kms().await? => Vec::new(),
-            Some(Encryption::Kms(kms)) if self.to.route.plan.destination.link.is_none() => {
-                let mut headers = vec![
-                    method("aws:kms"),
-                    (header::KMS_KEY_ID.to_string(), kms.key_id.clone()),
-                ];
-                if !kms.context.is_empty() {
-                    headers.push((
-                        header::ENCRYPTION_CONTEXT.to_string(),
-                        STANDARD.encode(context_json(&kms.context)),
-                    ));
-                }
-                headers
-            }
-            Some(_) => vec![method("AES256")],
+            own if self.to.route.plan.destination.link.is_none() => encrypted_like(own.as_ref()),
+            Some(_) => encrypted_like(None),
         })
     }
 
-    fn object_headers(&self, version: &Version, class: Option<&str>) -> Vec<(String, String)> {
-        let (attributes, lock) = (&version.attributes, self.lock_of(version));
+    pub(super) fn object_headers(
+        &self,
+        attributes: &Attributes,
+        lock: LockState,
+        class: Option<&str>,
+    ) -> Vec<(String, String)> {
+        let mut lock = shown_lock(&VersionLock::Known(lock));
+        // A store refuses a retention that has expired.
+        lock.retention
+            .take_if(|it| it.until <= self.to.engine.now());
         let tags: Vec<_> = attributes
             .tags
             .iter()
@@ -252,101 +275,58 @@ impl Visit<'_> {
         );
         headers
     }
+}
 
-    /// Unlike versions, tags and legal holds carry no time by which the destination could keep the newer ones.
-    async fn check_update_after_restore(&self, version: &Version, receipt: &Receipt) -> Result<()> {
-        let is_same_store = self.to.route.plan.destination.link.is_none();
-        if is_same_store || self.to.engine.metadata.reconcile_pending().await?.is_none() {
-            return Ok(());
-        }
-        let there = self.adopt(version, receipt.id.as_deref()).await?;
-        if there.is_none_or(|it| {
-            it.tags == version.attributes.tags
-                && it.lock.legal_hold == known_lock(version).legal_hold
-        }) {
-            return Ok(());
-        }
-        Err(TransferError::Refused(
-            "this store's metadata was restored, so the destination may have newer tags or a newer legal hold. Set the \
-             right ones here, run `holdfast admin metadata reconcile` and confirm it, then run `holdfast admin link retry BUCKET`".to_owned(),
-        ))
-    }
+/// The headers for the KMS key of `own`, or for SSE-S3 if it has none.
+pub(super) fn encrypted_like(own: Option<&Encryption>) -> Vec<(String, String)> {
+    let method = |name: &str| (header::ENCRYPTION.to_string(), name.to_owned());
+    let Some(Encryption::Kms(kms)) = own else {
+        return vec![method("AES256")];
+    };
+    let mut headers = vec![
+        method("aws:kms"),
+        (header::KMS_KEY_ID.to_string(), kms.key_id.clone()),
+    ];
+    let context = (!kms.context.is_empty()).then(|| STANDARD.encode(context_json(&kms.context)));
+    headers.extend(context.map(|it| (header::ENCRYPTION_CONTEXT.to_string(), it)));
+    headers
+}
 
-    /// Sends the tags and the lock where they differ from the receipt's. A retention is never made weaker.
-    pub(super) async fn update(&self, version: &Version, mut receipt: Receipt) -> Result<Receipt> {
-        let (stored, lock) = (known_lock(version), self.lock_of(version));
-        let put = |name| {
-            self.request(Method::PUT, receipt.id.as_deref())
-                .query(name, "")
-        };
-        if receipt.is_skipped {
-            return Ok(receipt);
-        }
-        let sends_tags = receipt.is_uncertain || receipt.tags != version.attributes.tags;
-        let hold = lock
-            .legal_hold
-            .filter(|_| receipt.is_uncertain || stored.legal_hold != receipt.lock.legal_hold);
-        if sends_tags || hold.is_some() {
-            self.check_update_after_restore(version, &receipt)
-                .boxed()
-                .await?;
-        }
-        // If the response is lost and a client undoes the change, the old receipt would look up to date.
-        if (sends_tags || hold.is_some()) && version.replica_origin().is_none() {
-            self.store(
-                version.uid,
-                Some(Receipt {
-                    is_uncertain: true,
-                    ..receipt.clone()
-                }),
-            )
-            .await?;
-        }
-        if sends_tags {
-            send_document(
-                put("tagging"),
-                xml::tags::tagging_document(&transfer::tags(&version.attributes)?),
-            )
-            .await?;
-        }
-        if let Some(hold) = hold {
-            send_document(
-                put("legal-hold"),
-                xml::object_lock::legal_hold_document(hold),
-            )
-            .await?;
-        }
-        let there = receipt.kept_retention.or(receipt.lock.retention);
-        let is_stronger = match (stored.retention, there) {
-            (Some(new), Some(old)) => {
-                new != old
-                    && new.until_ms >= old.until_ms
-                    && (new.mode == old.mode || new.mode == RetentionMode::Compliance)
-            }
-            _ => true,
-        };
-        if let Some(retention) = lock.retention.filter(|_| is_stronger) {
-            send_document(
-                put("retention"),
-                xml::object_lock::retention_document(&retention),
-            )
-            .await?;
-        }
-        receipt.kept_retention = there
-            .filter(|_| !is_stronger || lock.retention.is_none())
-            .filter(|it| Some(*it) != stored.retention);
-        Ok(Self::with_state_of(version, receipt))
+/// Lets a write succeed only if the current object has this ETag, or with `None` only if there is none.
+pub(super) fn conditional(request: Request, etag: Option<&str>) -> Request {
+    match etag {
+        Some(etag) => request.header("if-match", format!("\"{etag}\"")),
+        None => request.header("if-none-match", "*"),
     }
 }
 
-async fn send_document(request: Request, document: String) -> Result<Response> {
+/// Sends `request` as the CompleteMultipartUpload of these parts.
+pub(super) async fn complete(request: Request, parts: &[Receipt]) -> Result<Receipt> {
+    let document = XmlWriter::document("CompleteMultipartUpload", |xml| {
+        for (number, part) in (1_u32..).zip(parts) {
+            xml.element("Part", |xml| {
+                xml.leaf("PartNumber", &number.to_string());
+                xml.leaf("ETag", &format!("\"{}\"", part.etag));
+            });
+        }
+    });
+    let response = send_document(request, document).await?;
+    let receipt = Visit::receipt_of(&response);
+    let etag = texts(
+        &response.text().await?,
+        "CompleteMultipartUploadResult",
+        "ETag",
+    )?
+    .concat();
+    Ok(Receipt {
+        etag: etag.trim_matches('"').to_owned(),
+        ..receipt
+    })
+}
+
+pub(super) async fn send_document(request: Request, document: String) -> Result<Response> {
     let request = request.header("content-md5", STANDARD.encode(Md5::digest(&document)));
-    Ok(request
-        .send_body(
-            document.len() as u64,
-            stream::iter([Ok(document.into())]).boxed(),
-        )
-        .await?)
+    Ok(request.send_document(document.into()).await?)
 }
 
 fn known_md5(version: &Version) -> Option<Vec<u8>> {

@@ -1,0 +1,258 @@
+//! The keys and settings that differ from another store, and the choice of a side.
+
+use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair, Subject};
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::endpoints;
+use crate::error::AdminError;
+use crate::route::{Call, Reply, page_limit};
+use crate::snapshots::{end_page, find_bucket};
+use crate::{Catalog, api};
+
+const MAX_PAGE: usize = 500;
+
+endpoints! {
+    on Catalog;
+    /// Lists the keys and settings that differ from a bucket's import source or destinations, 500 a page.
+    ListLinkDifferences(name; after, limit): GET "/admin/v1/buckets/{name}/differences",
+        () => DifferencesView, list;
+    /// Chooses a side for one difference or for a page of open ones, or accepts them.
+    ResolveDifferences(name): POST "/admin/v1/buckets/{name}/differences",
+        Resolution => ResolvedView, resolve, accepted(), all_rights();
+}
+
+/// A page of differences.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DifferencesView {
+    /// Those of the import first, then by destination.
+    pub differences: Vec<LinkDifferenceView>,
+    /// The value of `after` for the next page; `null` on the last.
+    pub next: Option<String>,
+}
+
+/// A key or a setting that differs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LinkDifferenceView {
+    /// `LINK/BUCKET`, or a bucket of this store; `null` for the source of an import.
+    pub destination: Option<String>,
+    /// The key; `null` for a setting.
+    pub key: Option<String>,
+    /// The bucket setting; `null` for a key.
+    pub setting: Option<String>,
+    /// `conflict`, `mismatch` or `left_out`.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub kind: DifferenceKind,
+    /// How the sides differ.
+    pub reason: String,
+    /// `both` if it is accepted; `here` or `there` until that choice is carried out.
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
+    pub keep: Option<Choice>,
+    /// When it was first found.
+    pub at_ms: u64,
+}
+
+/// A choice. It needs exactly one of `key`, `setting` and `all`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Resolution {
+    /// `here`, `there`, or `both` to accept the difference.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub keep: Choice,
+    /// One key.
+    pub key: Option<String>,
+    /// One bucket setting.
+    pub setting: Option<String>,
+    /// All differences that are not accepted.
+    #[serde(default)]
+    pub all: bool,
+    /// Only differences from this destination.
+    pub destination: Option<String>,
+    /// With `all`: the `next` of the response before.
+    pub after: Option<String>,
+}
+
+/// The choices that were stored. Workers carry them out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ResolvedView {
+    /// Differences that got the choice.
+    pub chosen: u64,
+    /// Differences that changed meanwhile, or objects that can't be sent and can only be accepted.
+    pub skipped: u64,
+    /// The value of `after` for the next request; `null` after the last.
+    pub next: Option<String>,
+}
+
+/// The source of a bucket's import, or one of its destinations.
+struct Side {
+    pair: Pair,
+    destination: Option<String>,
+}
+
+type Entry<'a> = (&'a Side, DifferenceRecord);
+
+/// In the order of their routes' ids.
+async fn sides(catalog: &Catalog, name: &str) -> Reply<Vec<Side>> {
+    let bucket = find_bucket(catalog, name).await?.id;
+    let mut sides = vec![Side {
+        pair: Pair::import(bucket),
+        destination: None,
+    }];
+    let routes = catalog.metadata.routes(Some(bucket)).await?;
+    sides.extend(routes.iter().map(|it| Side {
+        pair: it.pair(),
+        destination: Some(it.plan.destination.to_string()),
+    }));
+    Ok(sides)
+}
+
+impl Side {
+    fn position(&self) -> String {
+        self.pair.route.unwrap_or_default().to_string()
+    }
+}
+
+async fn page<'a>(
+    catalog: &Catalog,
+    sides: &'a [Side],
+    after: Option<&str>,
+    limit: usize,
+) -> Reply<(Vec<Entry<'a>>, Option<String>)> {
+    let after = after
+        .map(serde_json::from_str::<(String, Subject)>)
+        .transpose();
+    let (first, subject) = after
+        .map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?
+        .unzip();
+    let mut found = Vec::new();
+    for side in sides {
+        let position = Some(side.position());
+        if position >= first && found.len() <= limit {
+            let after = subject.as_ref().filter(|_| position == first);
+            let records = catalog
+                .metadata
+                .differences(side.pair, after, limit + 1 - found.len())
+                .await?;
+            found.extend(records.into_iter().map(|it| (side, it)));
+        }
+    }
+    let next = end_page(&mut found, limit, |(side, last)| {
+        serde_json::json!([side.position(), last.difference.subject]).to_string()
+    });
+    Ok((found, next))
+}
+
+async fn list(catalog: &Catalog, call: &Call<api::ListLinkDifferences>) -> Reply<DifferencesView> {
+    let sides = sides(catalog, &call.params.name).await?;
+    let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
+    let (found, next) = page(catalog, &sides, call.params.after.as_deref(), limit).await?;
+    Ok(DifferencesView {
+        differences: found.into_iter().map(view).collect(),
+        next,
+    })
+}
+
+fn view((side, record): Entry<'_>) -> LinkDifferenceView {
+    let (key, setting) = match record.difference.subject {
+        Subject::Key(key) => (Some(key), None),
+        Subject::Setting(name) => (None, Some(name)),
+    };
+    LinkDifferenceView {
+        destination: side.destination.clone(),
+        key,
+        setting,
+        kind: record.difference.kind,
+        reason: record.difference.reason,
+        keep: record.choice,
+        at_ms: record.at_ms,
+    }
+}
+
+async fn resolve(catalog: &Catalog, call: &Call<api::ResolveDifferences>) -> Reply<ResolvedView> {
+    let (name, request) = (&call.params.name, call.body()?);
+    call.note_body();
+    let mut sides = sides(catalog, name).await?;
+    sides.retain(|it| request.destination.is_none() || it.destination == request.destination);
+    if sides.is_empty() {
+        return Err(AdminError::not_found(format!(
+            "bucket {name} has no such destination: see `holdfast admin link status {name}`"
+        )));
+    }
+    if request.keep == Choice::There
+        && sides.iter().filter(|it| it.destination.is_some()).count() > 1
+    {
+        return Err(AdminError::invalid(format!(
+            "bucket {name} has several destinations: name the one to keep with --destination"
+        )));
+    }
+    let (mut found, next) = select(catalog, name, &sides, &request).await?;
+    let (total, mut chosen) = (found.len() as u64, 0);
+    found.retain(|(side, it)| {
+        request.keep == Choice::Both
+            || request.keep == Choice::There && side.destination.is_none()
+            || it.difference.kind != DifferenceKind::LeftOut
+    });
+    for entries in found
+        .chunk_by(|a, b| a.0.pair == b.0.pair)
+        .collect::<Vec<_>>()
+    {
+        let (pair, differences) = (
+            entries[0].0.pair,
+            entries.iter().map(|it| it.1.difference.clone()).collect(),
+        );
+        chosen += catalog
+            .metadata
+            .choose(pair, differences, request.keep)
+            .await?;
+        if pair.route.is_none() {
+            catalog.metadata.apply_import_choices(pair.bucket).await?;
+        }
+    }
+    Ok(ResolvedView {
+        chosen,
+        skipped: total - chosen,
+        next,
+    })
+}
+
+async fn select<'a>(
+    catalog: &Catalog,
+    name: &str,
+    sides: &'a [Side],
+    request: &Resolution,
+) -> Reply<(Vec<Entry<'a>>, Option<String>)> {
+    let subject = match (request.key.clone(), request.setting.clone(), request.all) {
+        (Some(key), None, false) => Subject::Key(key),
+        (None, Some(setting), false) => Subject::Setting(setting),
+        (None, None, true) => {
+            let (mut found, next) =
+                page(catalog, sides, request.after.as_deref(), MAX_PAGE).await?;
+            found.retain(|it| it.1.choice != Some(Choice::Both));
+            return Ok((found, next));
+        }
+        _ => {
+            return Err(AdminError::invalid(
+                "give exactly one of `key`, `setting` and `all`",
+            ));
+        }
+    };
+    let mut found = Vec::new();
+    for side in sides {
+        found.extend(
+            catalog
+                .metadata
+                .difference(side.pair, &subject)
+                .await?
+                .map(|it| (side, it)),
+        );
+    }
+    if found.is_empty() {
+        return Err(AdminError::not_found(format!(
+            "bucket {name} has no such difference: see `holdfast admin link conflicts {name}`"
+        )));
+    }
+    Ok((found, None))
+}

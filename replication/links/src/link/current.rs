@@ -1,0 +1,325 @@
+//! The only code that replaces or deletes a destination's current object.
+//!
+//! It replaces only an object that this store last saw or put there, or one that an operator has given up. Writes are
+//! conditional where the destination supports that, because an upload can take hours.
+
+use std::sync::atomic::Ordering;
+
+use futures::FutureExt;
+use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};
+use holdfast_metadata::model::Version;
+use holdfast_types::mutant::{self, Mutant};
+use http::Method;
+use serde_json::json;
+
+use super::observe::{Lookup, Observed};
+use super::visit::{Reconciler, Visit, Write};
+use crate::remote::{Result, TransferError};
+
+/// Why the current objects stay different until an operator chooses one.
+#[derive(Clone, Copy)]
+pub(super) enum Dispute {
+    WrittenThere,
+    DeletedThere,
+    /// Deletes of versions are not sent.
+    VersionDeletedHere,
+    MarkerRemovedThere,
+    RestoredHere,
+    /// The object may be another writer's, so no choice deletes it.
+    OnlyThere,
+}
+
+impl<'a> Reconciler<'a> {
+    pub(super) async fn observe_current(&self) -> Result<Lookup> {
+        let mut there = self.visit.observe(None).await?;
+        if let Some(object) = &mut there.object
+            && self
+                .receipts
+                .values()
+                .any(|it| it.etag == object.receipt.etag && !it.tags.is_empty())
+        {
+            self.visit.complete_tags(&mut object.receipt).await?;
+        }
+        Ok(there)
+    }
+
+    /// The receipt that shows that this store last saw or put this object there.
+    pub(super) fn base_of(&self, there: &Observed) -> Option<Receipt> {
+        let seen = self.receipts.get(&Receipt::SEEN);
+        let mut candidates = Vec::from_iter(seen.cloned());
+        // Without an id, an earlier receipt would also match a later write of the same bytes.
+        // Releases before 0.13 stored no `SEEN`.
+        if there.receipt.id.is_some() || seen.is_none() {
+            let count = if there.receipt.id.is_some() {
+                usize::MAX
+            } else {
+                1
+            };
+            candidates.extend(self.deleted().into_iter().map(|it| it.1));
+            candidates.extend(
+                self.versions
+                    .iter()
+                    .rev()
+                    .filter_map(|it| self.sent(it))
+                    .take(count)
+                    .cloned(),
+            );
+        }
+        candidates.into_iter().find(|it| there.has_receipt(it))
+    }
+
+    /// A version with an id keeps its tags beneath a new one. An object without one loses them.
+    pub(super) fn may_replace(&self, there: &Observed) -> bool {
+        let Receipt { id, tags, .. } = &there.receipt;
+        self.base_of(there).is_some_and(|base| {
+            id.is_some()
+                || tags.is_empty()
+                || base.tags == *tags
+                || base.attempted.is_some_and(|it| it.0 == *tags)
+        })
+    }
+
+    /// Sends a new version; `None` deletes the key. Returns false after a conflict.
+    pub(super) async fn advance(
+        &mut self,
+        version: Option<&'a Version>,
+        there: &Lookup,
+    ) -> Result<bool> {
+        if there
+            .object
+            .as_ref()
+            .is_some_and(|it| !self.may_replace(it))
+            && !mutant::active(Mutant::LinkReplacesUnseen)
+        {
+            return self.dispute(Dispute::WrittenThere, version, there).await;
+        }
+        self.replace(version, there).await.map(|()| true)
+    }
+
+    /// Checks that a version that has arrived is current there, and repairs that where it loses nothing.
+    pub(super) async fn confirm(&mut self, version: &'a Version, mut there: Lookup) -> Result<()> {
+        let is_undeleted = there.object.is_none() && self.remove_own_markers().await?;
+        if is_undeleted {
+            there = self.observe_current().await?;
+        }
+        let sent = self.sent(version).cloned().unwrap_or_default();
+        let is_mirror = self.visit.to.route.plan.is_mirror();
+        let dispute = match &there.object {
+            None if version.is_delete_marker => return Ok(()),
+            // This store deleted it there, and a client has undone the delete here.
+            None if is_undeleted && !self.receipts.contains_key(&Receipt::SEEN) => None,
+            None => {
+                let is_hidden = there.is_marker
+                    || sent.id.is_some()
+                        && self
+                            .visit
+                            .observe(sent.id.as_deref())
+                            .await?
+                            .object
+                            .is_some();
+                (is_hidden || is_mirror && version.is_imported()).then_some(Dispute::DeletedThere)
+            }
+            Some(object)
+                if object.has_receipt(&sent) || self.visit.is_same(version, object).await? =>
+            {
+                let known = self.base_of(object).unwrap_or(sent);
+                return self.adopt_current(version, object, Some(&known)).await;
+            }
+            Some(object) if !self.may_replace(object) => Some(Dispute::WrittenThere),
+            Some(object) => {
+                let is_last_write = self
+                    .receipts
+                    .get(&Receipt::SEEN)
+                    .is_some_and(|it| object.has_receipt(it));
+                match (
+                    object.receipt.id.is_some(),
+                    version.is_delete_marker && !is_last_write,
+                ) {
+                    (true, true) => Some(Dispute::MarkerRemovedThere),
+                    (true, false) if !is_mirror => Some(Dispute::VersionDeletedHere),
+                    _ => None,
+                }
+            }
+        };
+        match dispute {
+            None => self.replace(Some(version), &there).await,
+            Some(dispute) if self.is_newest(version) => {
+                self.dispute(dispute, Some(version), &there).await.map(drop)
+            }
+            // No rule sends the current version, so the destination's may be any.
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Removes the delete markers that this store sent, if a client has brought the key back here by removing them.
+    /// Returns whether there were any.
+    pub(super) async fn remove_own_markers(&self) -> Result<bool> {
+        if self.versions.last().is_none_or(|it| it.is_delete_marker) {
+            return Ok(false);
+        }
+        let mut markers = self.deleted();
+        markers.retain(|(_, it)| it.etag.is_empty() && !it.is_skipped);
+        for (_, marker) in &markers {
+            let id = marker.id.as_deref().filter(|it| !it.is_empty());
+            if id.is_some() && self.visit.observe(id).await?.is_marker {
+                match self.visit.request(Method::DELETE, id).send().await {
+                    // The link's key need not have the right to delete versions.
+                    Err(error) if !error.is_transient() => {}
+                    removed => drop(removed?),
+                }
+            }
+        }
+        Ok(!markers.is_empty())
+    }
+
+    /// Carries out the operator's choice, or reports the difference. Returns whether `version` was sent.
+    pub(super) async fn dispute(
+        &mut self,
+        dispute: Dispute,
+        version: Option<&'a Version>,
+        there: &Lookup,
+    ) -> Result<bool> {
+        let theirs = json!(there.object.as_ref().map(|it| &it.receipt)).to_string();
+        let ours = json!(
+            self.versions
+                .last()
+                .map(|it| (it.uid.to_string(), &it.attributes.tags))
+        )
+        .to_string();
+        match self.report.choice(&theirs, &ours) {
+            Choice::Here if !matches!(dispute, Dispute::OnlyThere) => {
+                let given_up = there
+                    .object
+                    .as_ref()
+                    .filter(|_| self.visit.to.origin.is_none());
+                self.save(vec![(Receipt::SEEN, given_up.map(|it| it.receipt.clone()))])
+                    .await?;
+                return self.replace(version, there).await.map(|()| true);
+            }
+            Choice::There => self.fetch_current(there.object.as_ref()).boxed().await?,
+            Choice::Here | Choice::Both => {
+                let (kind, reason) = dispute.describe(self.visit.to.other_side());
+                self.report.add(kind, reason, &theirs, &ours);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn replace(&mut self, version: Option<&'a Version>, there: &Lookup) -> Result<()> {
+        let result = self
+            .try_replace(version, there.object.as_ref())
+            .boxed()
+            .await;
+        match version {
+            Some(version) => self.leave_out_if_refused(version, result),
+            None => result,
+        }
+    }
+
+    async fn try_replace(
+        &mut self,
+        version: Option<&'a Version>,
+        there: Option<&Observed>,
+    ) -> Result<()> {
+        let object = version.filter(|it| !it.is_delete_marker);
+        if let Some(object) = object {
+            self.visit.check_sendable(object, there.is_none()).await?;
+            self.announce(object).await?;
+        }
+        let class = object.and_then(|it| self.rule_for(it)?.class.as_deref());
+        let mut receipt = match (object, there) {
+            (None, None) => Receipt::default(),
+            _ => self.visit.write_over(object, class, there).await?,
+        };
+        // At a Holdfast this is an extra copy, and the version's receipt stays that of its replica.
+        if self.visit.to.origin.is_some() {
+            return Ok(());
+        }
+        if object.is_some()
+            && receipt.id.is_none()
+            && let Some(written) = self.visit.observe(None).await?.object
+            && written.receipt.etag == receipt.etag
+        {
+            receipt = written.adopted(Some(&receipt));
+        }
+        let mut changes = vec![
+            (Receipt::IN_FLIGHT, None),
+            (Receipt::READ, None),
+            (Receipt::SEEN, object.map(|_| receipt.clone())),
+        ];
+        changes.extend(version.map(|it| (it.uid, Some(receipt))));
+        self.save(changes).await
+    }
+}
+
+impl Visit<'_> {
+    /// Puts `object` over `there`; `None` deletes it. `Changed` if another write came first.
+    async fn write_over(
+        &self,
+        object: Option<&Version>,
+        class: Option<&str>,
+        there: Option<&Observed>,
+    ) -> Result<Receipt> {
+        let attempt = |write| async move {
+            let visit = Visit { write, ..*self };
+            match object {
+                Some(object) => visit.put(object, class).boxed().await,
+                None => visit.delete(None).await,
+            }
+        };
+        let expected = there.map(|it| it.receipt.etag.as_str());
+        let lacks_conditions = &self.to.lacks_conditions[usize::from(object.is_some())];
+        if !lacks_conditions.load(Ordering::Relaxed) {
+            match attempt(Write::Over(expected)).await {
+                Err(TransferError::Remote(error))
+                    if matches!(error.status(), Some(400 | 412 | 501)) => {}
+                result => return result,
+            }
+            let now = self.observe(None).await?.object;
+            if now.map(|it| it.adopted(None)) != there.map(|it| it.adopted(None)) {
+                return Err(TransferError::Changed);
+            }
+        }
+        let receipt = attempt(Write::Unconditional).await?;
+        lacks_conditions.store(true, Ordering::Relaxed);
+        Ok(receipt)
+    }
+}
+
+impl Dispute {
+    fn describe(self, side: &str) -> (DifferenceKind, String) {
+        use DifferenceKind::{Conflict, Mismatch};
+        match self {
+            Self::WrittenThere => (
+                Conflict,
+                format!(
+                    "it was changed directly at the {side}, or one store has gone back in time"
+                ),
+            ),
+            Self::DeletedThere => (
+                Conflict,
+                format!("it exists here, but is deleted at the {side}"),
+            ),
+            Self::MarkerRemovedThere => (
+                Conflict,
+                format!("it is deleted here, but the {side} no longer has the delete marker"),
+            ),
+            Self::VersionDeletedHere => (
+                Mismatch,
+                format!("the {side}'s current version was deleted here"),
+            ),
+            Self::OnlyThere => (
+                Mismatch,
+                format!(
+                    "only the {side} has it, and a rule never deletes such a key: keep `there` or `both`"
+                ),
+            ),
+            Self::RestoredHere => (
+                Conflict,
+                format!(
+                    "an older version was restored here after the loss of a region, and the {side} may have the only copy of a newer one"
+                ),
+            ),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Finds the keys that only the destination has: those written there, or lost by a restore here.
+
+use holdfast_metadata::model::Bucket;
+use holdfast_s3_client::{ListRequest, Marker, Page};
+
+use super::current::Dispute;
+use super::route::OpenRoute;
+use super::visit::Reconciler;
+use crate::remote::Result;
+
+impl OpenRoute {
+    /// Queues the unknown keys of the destination's next page. Returns whether the comparison may continue.
+    pub(super) async fn queue_extra_keys(&self) -> Result<bool> {
+        let (metadata, plan) = (&self.engine.metadata, &self.route.plan);
+        let Some(cursor) = metadata.destination_cursor(self.route.id).await? else {
+            return Ok(false);
+        };
+        let (key, token) = serde_json::from_slice(&cursor).unwrap_or_default();
+        let prefix = match &plan.rules[..] {
+            [only] => only.prefix.as_str(),
+            _ => "",
+        };
+        let list = ListRequest {
+            bucket: &plan.destination.bucket,
+            versions: false,
+            prefix,
+            delimiter: None,
+            limit: 500,
+        };
+        let bucket = self.engine.gateway.existing_bucket(&self.name).await?;
+        let listed = match bucket.bucket.history.is_importing {
+            // The import brings these keys.
+            true => Ok(Page::default()),
+            false => self.client.list(list, &Marker { key, token }).await,
+        };
+        let mut page = match listed {
+            // The token may have expired.
+            Err(error) if error.status() == Some(400) && !cursor.is_empty() => {
+                metadata
+                    .queue_extra_keys(self.route.id, cursor, Vec::new(), Some(Vec::new()))
+                    .await?;
+                return Err(error.into());
+            }
+            page => page?,
+        };
+        let since_ms = self.extra_since_ms(&bucket.bucket);
+        page.keys.retain(|key, found| {
+            plan.covers(key.as_bytes()) && found.iter().any(|it| it.last_modified_ms > since_ms)
+        });
+        let next = page.next.map(|it| {
+            serde_json::json!([it.key, it.token])
+                .to_string()
+                .into_bytes()
+        });
+        metadata
+            .queue_extra_keys(self.route.id, cursor, page.keys.into_keys().collect(), next)
+            .await?;
+        Ok(true)
+    }
+
+    /// A rule ignores what its destination had before, unless that may be the source of this bucket's import.
+    fn extra_since_ms(&self, bucket: &Bucket) -> u64 {
+        self.route
+            .first_compared_ms
+            .filter(|_| !bucket.history.has_foreign_ids)
+            .unwrap_or(0)
+    }
+}
+
+impl Reconciler<'_> {
+    /// For a rule's key without any version here.
+    pub(super) async fn check_extra_key(&mut self) -> Result<()> {
+        let (visit, there) = (self.visit, self.observe_current().await?);
+        // A Holdfast's replica was deleted here, and its pending write is on the way.
+        let Some(object) = there.object.as_ref().filter(|it| {
+            self.base_of(it).is_none() && !matches!(&*it.replication_status, "REPLICA" | "PENDING")
+        }) else {
+            return Ok(());
+        };
+        if !visit
+            .is_from_before(object, visit.to.extra_since_ms(&visit.bucket.bucket))
+            .await?
+        {
+            self.dispute(Dispute::OnlyThere, None, &there).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,182 @@
+//! Carries out the choice of the destination's side, by an ordinary conditional write to the bucket here.
+
+use std::ops::Range;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_gateway::s3::op::MAX_SINGLE_BODY_LEN;
+use holdfast_metadata::links::Receipt;
+use holdfast_metadata::model::{Encryption, Version};
+use holdfast_s3_client::{Body, Request, xml::texts};
+use http::Method;
+
+use super::observe::Observed;
+use super::send::{complete, conditional, encrypted_like};
+use super::visit::{Reconciler, Visit};
+use crate::remote::{Result, TransferError, even_parts};
+
+impl Reconciler<'_> {
+    /// Makes the destination's object current here; `None` deletes the key. The write queues the key again.
+    pub(super) async fn fetch_current(&mut self, there: Option<&Observed>) -> Result<()> {
+        let (visit, ours) = (
+            self.visit,
+            self.versions.last().filter(|it| !it.is_delete_marker),
+        );
+        let written = match there {
+            Some(there) => visit.write_here(there, ours).await,
+            None => visit.delete_here(ours).await,
+        };
+        let written = written.map_err(|error| {
+            TransferError::Refused(format!(
+                "the chosen state could not be written here: {error}"
+            ))
+        })?;
+        if visit.to.origin.is_some() {
+            return Ok(());
+        }
+        let (versions, _) = visit
+            .metadata()
+            .queued_key_state(visit.to.route.bucket, visit.queued)
+            .await?;
+        let id = written.id.as_deref().unwrap_or("null");
+        let new = versions
+            .iter()
+            .find(|it| it.version_id.0 == id && it.etag == written.etag);
+        let receipt = there.map(|it| it.receipt.clone());
+        let waived = Receipt {
+            is_waived: true,
+            ..Receipt::skipped()
+        };
+        let unsent = self
+            .wanted()
+            .into_iter()
+            .rev()
+            .take_while(|it| self.sent(it).is_none());
+        let mut changes: Vec<_> = unsent.map(|it| (it.uid, Some(waived.clone()))).collect();
+        changes.push((Receipt::SEEN, receipt.clone()));
+        changes.extend(new.map(|it| (it.uid, Some(receipt.unwrap_or_default()))));
+        self.save(changes).await?;
+        // This visit does not know the new version, and would remove its receipt as that of a deleted one.
+        self.receipts
+            .retain(|uid, _| new.is_none_or(|it| it.uid != *uid));
+        Ok(())
+    }
+}
+
+impl Visit<'_> {
+    pub(super) fn request_here(&self, method: Method) -> Request {
+        let here = self.to.engine.local_remote(self.bucket.bucket.owner);
+        here.client.request(method, self.to.name.as_str(), self.key)
+    }
+
+    /// `Changed` if the object has been replaced.
+    pub(super) async fn download(
+        &self,
+        there: &Observed,
+        range: Option<&Range<u64>>,
+    ) -> Result<Body> {
+        let range = range.map(|it| {
+            (
+                "range".to_owned(),
+                format!("bytes={}-{}", it.start, it.end - 1),
+            )
+        });
+        let response = self
+            .request(Method::GET, there.receipt.id.as_deref())
+            .headers(range)
+            .send()
+            .await?;
+        if Self::receipt_of(&response).etag != there.receipt.etag {
+            return Err(TransferError::Changed);
+        }
+        Ok(self.to.remote.throttle(response.body))
+    }
+
+    async fn delete_here(&self, ours: Option<&Version>) -> Result<Receipt> {
+        let request = conditional(self.request_here(Method::DELETE), ours.map(|it| &*it.etag));
+        Ok(Self::receipt_of(&request.send().await?))
+    }
+
+    async fn write_here(&self, there: &Observed, ours: Option<&Version>) -> Result<Receipt> {
+        let publish = |method| conditional(self.request_here(method), ours.map(|it| &*it.etag));
+        let mut headers =
+            self.object_headers(&there.description.stored(), there.receipt.lock, None);
+        headers.extend(self.encryption_here(there, ours).await?);
+        if there.size <= MAX_SINGLE_BODY_LEN {
+            let md5 = hex::decode(&there.receipt.etag)
+                .ok()
+                .filter(|it| it.len() == 16 && !there.description.is_encrypted);
+            headers.extend(md5.map(|it| ("content-md5".to_owned(), STANDARD.encode(it))));
+            let body = self.download(there, None).await?;
+            return Ok(Self::receipt_of(
+                &publish(Method::PUT)
+                    .headers(headers)
+                    .send_body(there.size, body)
+                    .await?,
+            ));
+        }
+        let begun = self
+            .request_here(Method::POST)
+            .query("uploads", "")
+            .headers(headers)
+            .send()
+            .await?;
+        let upload = texts(
+            &begun.text().await?,
+            "InitiateMultipartUploadResult",
+            "UploadId",
+        )?
+        .concat();
+        let copy = async {
+            let mut parts = Vec::new();
+            for (number, range) in (1_u32..).zip(even_parts(there.size)) {
+                let body = self.download(there, Some(&range)).await?;
+                let request = self
+                    .request_here(Method::PUT)
+                    .query("partNumber", &number.to_string())
+                    .query("uploadId", &upload);
+                parts.push(Self::receipt_of(
+                    &request.send_body(range.end - range.start, body).await?,
+                ));
+            }
+            complete(publish(Method::POST).query("uploadId", &upload), &parts).await
+        };
+        let completed = copy.await;
+        if completed.is_err() {
+            self.request_here(Method::DELETE)
+                .query("uploadId", &upload)
+                .send()
+                .await?;
+        }
+        completed
+    }
+
+    /// The KMS key of the object that it replaces comes first, then the bucket's default, then SSE-S3.
+    async fn encryption_here(
+        &self,
+        there: &Observed,
+        ours: Option<&Version>,
+    ) -> Result<Vec<(String, String)>> {
+        let encryption = ours.and_then(|it| it.attributes.encryption.as_ref());
+        if matches!(encryption, Some(Encryption::Kms(_))) {
+            return Ok(encrypted_like(encryption));
+        }
+        let here = self.to.engine.local_remote(self.bucket.bucket.owner);
+        let has_default = match here
+            .client
+            .request(Method::GET, self.to.name.as_str(), "")
+            .query("encryption", "")
+            .send()
+            .await
+        {
+            Err(error) if error.status() == Some(404) => false,
+            response => response?.text().await?.contains(">aws:kms"),
+        };
+        let needs_header = !has_default && (encryption.is_some() || there.description.is_encrypted);
+        Ok(if needs_header {
+            encrypted_like(None)
+        } else {
+            Vec::new()
+        })
+    }
+}

@@ -1,0 +1,224 @@
+//! Sends a key's versions to a destination at which each write becomes current, so they must go oldest first.
+
+use std::collections::HashSet;
+
+use holdfast_metadata::links::Receipt;
+use holdfast_metadata::model::Version;
+
+use super::observe::{Lookup, Observed};
+use super::visit::{Reconciler, Visit};
+use crate::remote::Result;
+
+impl<'a> Reconciler<'a> {
+    pub(super) async fn send_in_order(&mut self) -> Result<()> {
+        let wanted = self.wanted();
+        let Some(&last) = wanted.last() else {
+            return self.keep_base().await;
+        };
+        if self.visit.queued.is_compared {
+            self.forget_lost(&wanted).await?;
+        }
+        let mut there = self.observe_current().await?;
+        self.adopt(&wanted, &there).await?;
+        let (passed, unsent) = wanted.split_at(self.first_unsent(&wanted));
+        if unsent.is_empty() {
+            self.confirm(last, std::mem::take(&mut there)).await?;
+        }
+        for (index, version) in unsent.iter().enumerate() {
+            if index > 0 {
+                there = self.observe_current().await?;
+            }
+            if !self.advance(Some(version), &there).await? {
+                break;
+            }
+        }
+        self.skip_missing(passed).await?;
+        self.update_all(&wanted).await
+    }
+
+    /// Releases before 0.13 stored no `SEEN`, so the last receipt must outlive its version.
+    async fn keep_base(&mut self) -> Result<()> {
+        if !self.receipts.contains_key(&Receipt::SEEN)
+            && !self.deleted().is_empty()
+            && let Some(there) = self.observe_current().await?.object
+        {
+            self.save(vec![(Receipt::SEEN, self.base_of(&there))])
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn first_unsent(&self, wanted: &[&Version]) -> usize {
+        wanted
+            .iter()
+            .rposition(|it| self.sent(it).is_some())
+            .map_or(0, |index| index + 1)
+    }
+
+    /// Compares the versions that have an id there, and removes the receipts of those that are missing.
+    async fn forget_lost(&mut self, wanted: &[&'a Version]) -> Result<()> {
+        let (mut lost, mut has_object) = (Vec::new(), false);
+        for &version in wanted {
+            if !version.is_delete_marker && self.sent(version).is_some_and(|it| it.id.is_some()) {
+                match self.compare(version).await? {
+                    true => has_object = true,
+                    false => lost.push(version),
+                }
+            }
+        }
+        // If all its objects are gone, the key's whole history can be sent in order.
+        let forgotten = if has_object || lost.is_empty() {
+            &lost[..]
+        } else {
+            wanted
+        };
+        self.save(forgotten.iter().map(|it| (it.uid, None)).collect())
+            .await
+    }
+
+    /// Gives receipts to the versions that the destination already has.
+    async fn adopt(&mut self, wanted: &[&'a Version], there: &Lookup) -> Result<()> {
+        let next = wanted.get(self.first_unsent(wanted)).copied();
+        self.adopt_in_flight(next, there).await?;
+        let has_unknown_versions = match &there.object {
+            Some(object) => object.receipt.id.is_some() && !self.may_replace(object),
+            None if there.is_marker => {
+                self.first_unsent(wanted) == 0 || self.receipts.contains_key(&Receipt::SEEN)
+            }
+            None => next.is_some_and(Version::is_imported),
+        };
+        if has_unknown_versions && next.is_some() {
+            self.adopt_listed(&wanted[self.first_unsent(wanted)..])
+                .await?;
+        }
+        let Some(object) = there.object.as_ref().filter(|it| !self.may_replace(it)) else {
+            return Ok(());
+        };
+        for &version in wanted[self.first_unsent(wanted)..].iter().rev() {
+            if self.visit.is_same(version, object).await? {
+                return self.adopt_current(version, object, None).await;
+            }
+            // An object that was written after this version is no outdated copy of an earlier one.
+            if object.modified_ms() > version.last_modified_ms {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Recognises an upload whose response was lost. It was of `next`, unless that has been replaced here since.
+    pub(super) async fn adopt_in_flight(
+        &mut self,
+        next: Option<&'a Version>,
+        there: &Lookup,
+    ) -> Result<()> {
+        let unknown = there.object.as_ref().filter(|it| !self.may_replace(it));
+        let (Some(object), Some(sent)) = (unknown, self.receipts.get(&Receipt::IN_FLIGHT)) else {
+            return Ok(());
+        };
+        let receipt = Some(object.adopted(Some(sent)));
+        let mut changes = vec![(Receipt::IN_FLIGHT, None), (Receipt::SEEN, receipt.clone())];
+        match next {
+            Some(next) if next.etag == sent.etag && self.visit.is_same(next, object).await? => {
+                changes.push((next.uid, receipt))
+            }
+            _ if object.receipt.etag == sent.etag => {}
+            _ => return Ok(()),
+        }
+        self.save(changes).await
+    }
+
+    /// Matches versions with the destination's in their order: by id if they were imported from it, or as later copies.
+    async fn adopt_listed(&mut self, unsent: &[&'a Version]) -> Result<()> {
+        let mut listed = self.visit.listed(true).await?;
+        let claimed: HashSet<_> = self
+            .receipts
+            .values()
+            .filter_map(|it| it.id.clone())
+            .collect();
+        listed.truncate(
+            listed
+                .iter()
+                .take_while(|it| !claimed.contains(&it.version_id))
+                .count(),
+        );
+        let mut changes = Vec::new();
+        for (count, &version) in unsent.iter().enumerate() {
+            let found = listed.iter().rposition(|it| {
+                it.is_marker == version.is_delete_marker
+                    && (it.is_marker || it.etag == version.etag)
+                    && (it.version_id == version.version_id.0
+                        || it.last_modified_ms >= version.last_modified_ms)
+            });
+            let Some(index) = found else { continue };
+            let id = &listed[index].version_id;
+            let receipt = match self.visit.observe(Some(id)).await?.object {
+                // A later delete there is no copy of a marker whose object has not arrived.
+                None if version.is_delete_marker
+                    && (changes.len() == count || *id == version.version_id.0) =>
+                {
+                    Receipt {
+                        id: Some(id.clone()),
+                        ..Receipt::default()
+                    }
+                }
+                Some(object) if self.visit.is_same(version, &object).await? => {
+                    object.adopted(None).unconfirmed()
+                }
+                _ => continue,
+            };
+            changes.push((version.uid, Some(receipt)));
+            listed.truncate(index);
+        }
+        self.save(changes).await
+    }
+
+    /// Records that the destination's current object is this version.
+    pub(super) async fn adopt_current(
+        &mut self,
+        version: &Version,
+        there: &Observed,
+        known: Option<&Receipt>,
+    ) -> Result<()> {
+        let mut receipt = there.adopted(known);
+        if (&receipt.tags, receipt.lock_there()) != (&there.receipt.tags, there.receipt.lock) {
+            receipt = receipt.unconfirmed();
+        }
+        self.save(vec![
+            (version.uid, Some(receipt.clone())),
+            (Receipt::SEEN, Some(receipt)),
+        ])
+        .await
+    }
+
+    /// Reports the versions beneath the newest that has arrived, if the destination keeps versions and lacks them.
+    async fn skip_missing(&mut self, passed: &[&Version]) -> Result<()> {
+        let keeps_versions = self.receipts.values().any(|it| it.id.is_some());
+        let mut changes = Vec::new();
+        for &version in passed {
+            if self
+                .receipts
+                .get(&version.uid)
+                .is_some_and(|it| !it.is_skipped || it.is_waived)
+            {
+                continue;
+            }
+            if keeps_versions {
+                self.leave_out(
+                    version,
+                    "the destination lacks it, and sending it would hide a newer version",
+                );
+            }
+            let replaced = Visit::with_state_of(version, Receipt::default());
+            changes.push((
+                version.uid,
+                Some(if keeps_versions {
+                    Receipt::skipped()
+                } else {
+                    replaced
+                }),
+            ));
+        }
+        self.save(changes).await
+    }
+}

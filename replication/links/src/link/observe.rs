@@ -1,0 +1,294 @@
+//! Reads the state of a key at the destination.
+
+use bytes::{Buf, Bytes};
+use futures::TryStreamExt;
+use holdfast_gateway::s3::header::REPLICATION_STATUS;
+use holdfast_gateway::s3::time::Timestamp;
+use holdfast_metadata::links::Receipt;
+use holdfast_metadata::model::{Encryption, Version, Versioning};
+use holdfast_s3_client::{ListRequest, Listed, Marker, Request, xml};
+use http::Method;
+
+use super::report::digest;
+use super::visit::Visit;
+use crate::remote::{Description, Result, TransferError, is_ambiguous};
+
+/// An object at the destination.
+pub(super) struct Observed {
+    /// With its actual tags and lock.
+    pub(super) receipt: Receipt,
+    pub(super) size: u64,
+    pub(super) description: Description,
+    pub(super) replication_status: String,
+}
+
+/// The response to a HEAD.
+#[derive(Default)]
+pub(super) struct Lookup {
+    pub(super) object: Option<Observed>,
+    /// Not every store reports this.
+    pub(super) is_marker: bool,
+}
+
+impl Observed {
+    /// Whether the receipt is for this very write, whatever its tags and lock are by now.
+    pub(super) fn has_receipt(&self, other: &Receipt) -> bool {
+        let own = &self.receipt;
+        let is_rewritten = other.modified_seconds.is_some()
+            && own.modified_seconds > other.modified_seconds
+            || other.metadata_digest.is_some() && own.metadata_digest != other.metadata_digest;
+        !other.is_skipped
+            && own.id == other.id
+            && own.etag == other.etag
+            && (own.id.is_some() || !is_rewritten)
+    }
+
+    /// A receipt for this object. It claims only the tags and lock of `known`, so others count as changed there.
+    pub(super) fn adopted(&self, known: Option<&Receipt>) -> Receipt {
+        let Receipt {
+            id,
+            etag,
+            modified_seconds,
+            metadata_digest,
+            ..
+        } = self.receipt.clone();
+        Receipt {
+            id,
+            etag,
+            modified_seconds,
+            metadata_digest,
+            ..known.cloned().unwrap_or_default()
+        }
+    }
+
+    pub(super) fn modified_ms(&self) -> u64 {
+        self.receipt
+            .modified_seconds
+            .map_or(u64::MAX, |it| it * 1000)
+    }
+}
+
+impl Visit<'_> {
+    pub(super) fn request(&self, method: Method, id: Option<&str>) -> Request {
+        self.to
+            .request(method, self.key)
+            .optional_query("versionId", id)
+    }
+
+    /// The current object, or the version of an id.
+    pub(super) async fn observe(&self, id: Option<&str>) -> Result<Lookup> {
+        if self.may_hit_another_key() {
+            return Ok(Lookup::default());
+        }
+        let response = match self.request(Method::HEAD, id).send().await {
+            // An id can be that of the link's previous address, which this store finds invalid.
+            Err(error)
+                if matches!(
+                    (error.status(), id),
+                    (Some(404 | 405), _) | (Some(400), Some(_))
+                ) =>
+            {
+                if error.may_be_from_proxy() {
+                    self.to.probe().await?;
+                }
+                let is_marker = error.status() == Some(405)
+                    || error.header("x-amz-delete-marker") == Some("true");
+                return Ok(Lookup {
+                    object: None,
+                    is_marker,
+                });
+            }
+            response => response?,
+        };
+        let mut receipt = Self::receipt_of(&response);
+        receipt.id = id.map(str::to_owned).or(receipt.id);
+        let modified = response
+            .header("last-modified")
+            .and_then(Timestamp::from_http_date);
+        receipt.modified_seconds = modified.map(|it| it.as_ms() / 1000);
+        let size = response.number("content-length").unwrap_or_default();
+        let replication_status = response
+            .header(REPLICATION_STATUS.as_str())
+            .unwrap_or_default()
+            .to_owned();
+        let description = Description::read(
+            &response.headers,
+            self.request(Method::GET, receipt.id.as_deref()),
+        )
+        .await?;
+        let attributes = description.stored();
+        let headers = Description::metadata_headers(&attributes);
+        receipt.metadata_digest = receipt
+            .id
+            .is_none()
+            .then(|| digest(&serde_json::json!(headers).to_string()));
+        (receipt.tags, receipt.lock) = (attributes.tags, description.lock);
+        Ok(Lookup {
+            object: Some(Observed {
+                receipt,
+                size,
+                description,
+                replication_status,
+            }),
+            is_marker: false,
+        })
+    }
+
+    /// For an object that should have tags: not every store counts them in its response to a HEAD.
+    pub(super) async fn complete_tags(&self, found: &mut Receipt) -> Result<()> {
+        if found.tags.is_empty() {
+            match self
+                .request(Method::GET, found.id.as_deref())
+                .query("tagging", "")
+                .send()
+                .await
+            {
+                Err(error) if matches!(error.status(), Some(400 | 405 | 501)) => {}
+                response => found.tags.extend(xml::tags(&response?.text().await?)?),
+            }
+        }
+        Ok(())
+    }
+
+    /// The key's entries in a listing, the newest first. None if the link's key may not list them.
+    pub(super) async fn listed(&self, versions: bool) -> Result<Vec<Listed>> {
+        let bucket = &self.to.route.plan.destination.bucket;
+        let mut list = ListRequest {
+            bucket,
+            versions,
+            prefix: self.key,
+            delimiter: None,
+            limit: 20,
+        };
+        let (mut listed, mut from) = (Vec::new(), Marker::default());
+        loop {
+            let mut page = match self.to.client.list(list, &from).await {
+                Err(error) if matches!(error.status(), Some(400 | 403 | 501)) => {
+                    return Ok(Vec::new());
+                }
+                page => page?,
+            };
+            listed.extend(page.keys.remove(self.key).unwrap_or_default());
+            match page.next {
+                Some(next) if page.keys.is_empty() => (from, list.limit) = (next, 1000),
+                _ => return Ok(listed),
+            }
+        }
+    }
+
+    /// Whether the current object was written at or before this time.
+    pub(super) async fn is_from_before(&self, there: &Observed, at_ms: u64) -> Result<bool> {
+        if there.modified_ms() / 1000 != at_ms / 1000 {
+            return Ok(there.modified_ms() < at_ms);
+        }
+        // Only a listing has milliseconds.
+        let listed = self.listed(false).await?;
+        Ok(listed
+            .first()
+            .is_some_and(|it| it.last_modified_ms <= at_ms))
+    }
+
+    /// Whether the object has the version's bytes and metadata. Tags and locks are not compared.
+    pub(super) async fn is_same(&self, version: &Version, there: &Observed) -> Result<bool> {
+        let (ours, theirs) = (&version.attributes, &there.description);
+        let lacks_encryption =
+            ours.encryption.is_some() && !theirs.is_encrypted && !version.is_imported();
+        if version.is_delete_marker
+            || version.size != there.size
+            || lacks_encryption
+            || !theirs.has_metadata(ours)
+        {
+            return Ok(false);
+        }
+        if version.etag == there.receipt.etag {
+            return Ok(true);
+        }
+        // With parts or encryption, the same bytes can have different ETags.
+        let is_undecided = theirs.is_encrypted
+            || ours.has_foreign_etag
+            || version.parts.is_some()
+            || there.receipt.etag.contains('-');
+        if !is_undecided || has_customer_key(version) {
+            return Ok(false);
+        }
+        match self.has_same_bytes(version, there).await {
+            Err(error) if error.is_permanent() => Ok(false),
+            compared => compared,
+        }
+    }
+
+    /// Stops reading at the first difference.
+    async fn has_same_bytes(&self, version: &Version, there: &Observed) -> Result<bool> {
+        let mut theirs = self.download(there, None).await?;
+        let ours = self
+            .owner
+            .read(&self.to.name, version, 0..version.size)
+            .await?;
+        let (mut ours, mut left) = (ours.ok_or(TransferError::Changed)?, Bytes::new());
+        while let Some(mut piece) = ours.try_next().await? {
+            while !piece.is_empty() {
+                if left.is_empty() {
+                    left = theirs.try_next().await?.ok_or(TransferError::Changed)?;
+                }
+                let len = left.len().min(piece.len());
+                if left[..len] != piece[..len] {
+                    return Ok(false);
+                }
+                left.advance(len);
+                piece.advance(len);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Refuses an object that the destination must not get. `is_new` means that it has no object of this key.
+    pub(super) async fn check_sendable(&self, version: &Version, is_new: bool) -> Result<()> {
+        let reason = if self.bucket.is_backup(&version.key) {
+            "it is a metadata backup, which holds secrets and is not replicated"
+        } else if has_customer_key(version) {
+            "it is encrypted with a customer's key (SSE-C), which the server does not have"
+        } else if self.may_hit_another_key() {
+            "the destination may take it for another key: it has a backslash, or an empty, `.` or `..` segment"
+        } else if is_new && (self.to.route.plan.is_mirror() || self.to.is_minio().await?) {
+            return self.check_hides_no_folder().await;
+        } else {
+            return Ok(());
+        };
+        Err(TransferError::Refused(reason.to_owned()))
+    }
+
+    pub(super) fn may_hit_another_key(&self) -> bool {
+        !self.to.has_literal_keys && is_ambiguous(self.key)
+    }
+
+    /// MinIO no longer lists `a/b` once it has an object `a`.
+    async fn check_hides_no_folder(&self) -> Result<()> {
+        if self.to.has_literal_keys || self.may_hit_another_key() || self.key.ends_with('/') {
+            return Ok(());
+        }
+        let (bucket, prefix) = (&self.bucket.bucket, &format!("{}/", self.key));
+        let below = ListRequest {
+            bucket: &self.to.route.plan.destination.bucket,
+            // The import also needs the versions of deleted keys.
+            versions: bucket.history.is_importing && bucket.versioning != Versioning::Unversioned,
+            prefix,
+            delimiter: None,
+            limit: 2,
+        };
+        let page = self.to.client.list(below, &Marker::default()).await?;
+        if page.keys.keys().any(|key| key.starts_with(prefix)) {
+            return Err(TransferError::Refused(
+                "it would hide the other store's folder of the same name: rename the object here"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+const fn has_customer_key(version: &Version) -> bool {
+    matches!(
+        version.attributes.encryption,
+        Some(Encryption::CustomerKey { .. })
+    )
+}

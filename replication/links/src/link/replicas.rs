@@ -1,0 +1,166 @@
+//! Sends a key's versions to a Holdfast, which puts each into its place and refuses an id that it has.
+
+use futures::FutureExt;
+use holdfast_gateway::ops::transfer::replica_id;
+use holdfast_metadata::links::Receipt;
+use holdfast_metadata::model::Version;
+
+use super::current::Dispute;
+use super::observe::Observed;
+use super::visit::{Reconciler, Visit};
+use crate::remote::{Result, TransferError};
+
+/// Sending a smaller replica twice costs less than a HEAD before each.
+const LOOK_FIRST_FROM: u64 = 1 << 20;
+
+impl<'a> Reconciler<'a> {
+    pub(super) async fn send_replicas(&mut self) -> Result<()> {
+        let (wanted, is_compared) = (self.wanted(), self.visit.queued.is_compared);
+        let is_new_write = self
+            .versions
+            .last()
+            .is_some_and(|it| self.sent(it).is_none());
+        if is_compared {
+            self.forget_lost_replicas(&wanted).await?;
+        }
+        for &version in &wanted {
+            if self.sent(version).is_none() {
+                let sent = self.send_replica(version).boxed().await;
+                self.leave_out_if_refused(version, sent)?;
+            }
+        }
+        self.update_all(&wanted).await?;
+        if !self.deleted().is_empty() && self.visit.observe(None).await?.is_marker {
+            self.remove_own_markers().await?;
+        }
+        match wanted
+            .last()
+            .filter(|it| self.is_newest(it) && self.sent(it).is_some())
+        {
+            Some(current) if is_compared || !is_new_write || self.report.has_record() => {
+                self.check_current(current).boxed().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn forget_lost_replicas(&mut self, wanted: &[&Version]) -> Result<()> {
+        let mut lost = Vec::new();
+        let mut is_older_there = false;
+        for &version in wanted {
+            if self.sent(version).is_none() {
+                continue;
+            }
+            is_older_there = match version.is_delete_marker {
+                // Markers are sent again. But a client there may have removed the current one to get its object back.
+                true => {
+                    is_older_there && self.is_newest(version) && !self.visit.queued.sends_replicas
+                }
+                false => self.compare(version).await?,
+            };
+            if !is_older_there {
+                lost.push((version.uid, None));
+            }
+        }
+        self.save(lost).await
+    }
+
+    async fn send_replica(&mut self, version: &'a Version) -> Result<()> {
+        self.visit.check_sendable(version, false).await?;
+        let id = replica_id(version);
+        let looks_first = version.size >= LOOK_FIRST_FROM
+            || self.report.sends_replicas
+            || self.receipts.contains_key(&Receipt::IN_FLIGHT);
+        // An imported version may be going back to its source.
+        if looks_first && self.adopt_replica(version, &id).await?
+            || version.is_imported() && self.adopt_replica(version, &version.version_id.0).await?
+        {
+            return Ok(());
+        }
+        if !Receipt::default().is_up_to_date(version) {
+            self.announce(version).await?;
+        }
+        let class = self.rule_for(version).and_then(|it| it.class.as_deref());
+        let sent = match version.is_delete_marker {
+            true => self.visit.delete(Some(version)).await,
+            false => self.visit.put(version, class).boxed().await,
+        };
+        let receipt = match sent {
+            Ok(receipt) => Receipt {
+                etag: version.etag.clone(),
+                ..receipt
+            },
+            Err(TransferError::Remote(error)) if error.status() == Some(412) => {
+                if !version.is_delete_marker {
+                    // A replica's origin can have it under the id `null` or an imported id.
+                    let is_there = self.adopt_replica(version, &id).await?
+                        || version.replica_origin().is_some();
+                    return if is_there { Ok(()) } else { Err(error.into()) };
+                }
+                Receipt {
+                    id: Some(id),
+                    ..Receipt::default()
+                }
+            }
+            Err(error) => return Err(error),
+        };
+        self.save(vec![
+            (version.uid, Some(receipt)),
+            (Receipt::IN_FLIGHT, None),
+        ])
+        .await
+    }
+
+    /// Returns whether the destination has the version under this id.
+    async fn adopt_replica(&mut self, version: &Version, id: &str) -> Result<bool> {
+        let found = self.visit.observe(Some(id)).await?.object;
+        let Some(there) =
+            found.filter(|it| it.receipt.etag == version.etag && it.size == version.size)
+        else {
+            return Ok(false);
+        };
+        if self.visit.has_lost_data(version, &there) {
+            return Err(TransferError::Refused("the destination has lost its data: delete that version there, so that it can be sent again".to_owned()));
+        }
+        let announced = self
+            .receipts
+            .get(&Receipt::IN_FLIGHT)
+            .filter(|it| it.etag == version.etag);
+        let receipt = there.adopted(announced).unconfirmed();
+        self.save(vec![(version.uid, Some(receipt))])
+            .await
+            .map(|()| true)
+    }
+
+    async fn check_current(&mut self, version: &'a Version) -> Result<()> {
+        let there = self.observe_current().await?;
+        let dispute = match &there.object {
+            None if version.is_delete_marker => return Ok(()),
+            None => Dispute::DeletedThere,
+            Some(object)
+                if self.sent(version).is_some_and(|it| object.has_receipt(it))
+                    || self.visit.is_same(version, object).await? =>
+            {
+                return Ok(());
+            }
+            Some(object) if self.deleted().iter().any(|it| object.has_receipt(&it.1)) => {
+                Dispute::VersionDeletedHere
+            }
+            Some(object) if version.is_delete_marker && self.base_of(object).is_some() => {
+                Dispute::MarkerRemovedThere
+            }
+            // If the other site replicates it here, its arrival clears the record.
+            Some(_) => Dispute::WrittenThere,
+        };
+        self.dispute(dispute, Some(version), &there).await.map(drop)
+    }
+}
+
+impl Visit<'_> {
+    /// A Holdfast does not send a replica on, so it is `FAILED` there only if it was lost with a region.
+    pub(super) fn has_lost_data(&self, version: &Version, there: &Observed) -> bool {
+        self.to.origin.is_some()
+            && version.replica_origin().is_none()
+            && there.replication_status == "FAILED"
+    }
+}

@@ -1,0 +1,120 @@
+//! The differences that one visit finds, and the operator's choice for them.
+//!
+//! A key has one record. Its fingerprint has a word `THERE:HERE` for each finding, with a digest of each side's state.
+//! A choice holds while the state that it gives up is unchanged, so it also works for a key that is written often.
+
+use std::collections::{BTreeSet, HashSet};
+
+use holdfast_metadata::Metadata;
+use holdfast_metadata::links::{
+    Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
+};
+use md5::{Digest, Md5};
+
+use crate::remote::Result;
+
+/// The first word of a fingerprint if the comparison included replicas. Later visits must include them too.
+const WITH_REPLICAS: &str = "replicas ";
+
+pub(super) struct Report {
+    pub(super) sends_replicas: bool,
+    record: Option<DifferenceRecord>,
+    recorded_digests: HashSet<String>,
+    /// The kind, the reason and the word of the fingerprint.
+    findings: BTreeSet<(DifferenceKind, String, String)>,
+}
+
+impl Report {
+    pub(super) fn new(record: Option<DifferenceRecord>, sends_replicas: bool) -> Self {
+        let fingerprint = record.as_ref().map_or("", |it| &it.difference.fingerprint);
+        Self {
+            sends_replicas: sends_replicas || fingerprint.starts_with(WITH_REPLICAS),
+            recorded_digests: fingerprint.split([' ', ':']).map(str::to_owned).collect(),
+            record,
+            findings: BTreeSet::new(),
+        }
+    }
+
+    pub(super) const fn has_record(&self) -> bool {
+        self.record.is_some()
+    }
+
+    pub(super) fn has_conflict(&self) -> bool {
+        self.findings
+            .iter()
+            .any(|it| it.0 != DifferenceKind::LeftOut)
+    }
+
+    /// The side that the operator chose for these states. Without one, both are kept.
+    pub(super) fn choice(&self, there: &str, here: &str) -> Choice {
+        let [there, here] = digests(there, here);
+        match self.record.as_ref().and_then(|it| it.choice) {
+            Some(Choice::Here) if self.recorded_digests.contains(&there) => Choice::Here,
+            Some(Choice::There) if self.recorded_digests.contains(&here) => Choice::There,
+            _ => Choice::Both,
+        }
+    }
+
+    pub(super) fn add(&mut self, kind: DifferenceKind, reason: String, there: &str, here: &str) {
+        self.findings
+            .insert((kind, reason, digests(there, here).join(":")));
+    }
+
+    /// Returns the reason, unless nothing differs or all findings are accepted.
+    pub(super) async fn store(
+        &self,
+        metadata: &Metadata,
+        pair: Pair,
+        subject: Subject,
+    ) -> Result<Option<String>> {
+        let Some((kind, first, _)) = self.findings.first() else {
+            if self.has_record() {
+                metadata.clear_difference(pair, subject).await?;
+            }
+            return Ok(None);
+        };
+        let words: Vec<_> = self.findings.iter().map(|it| it.2.as_str()).collect();
+        let is_recorded = words
+            .iter()
+            .flat_map(|it| it.split(':'))
+            .all(|it| self.recorded_digests.contains(it));
+        if is_recorded
+            && self
+                .record
+                .as_ref()
+                .is_some_and(|it| it.choice == Some(Choice::Both))
+        {
+            return Ok(None);
+        }
+        let reason = match words.len() - 1 {
+            0 => first.clone(),
+            more => format!("{first} (and {more} more for this key)"),
+        };
+        let scope = if self.sends_replicas {
+            WITH_REPLICAS
+        } else {
+            ""
+        };
+        let found = Difference {
+            subject,
+            kind: *kind,
+            reason: reason.clone(),
+            fingerprint: format!("{scope}{}", words.join(" ")),
+        };
+        if self.record.as_ref().is_none_or(|it| it.difference != found) {
+            metadata.record_difference(pair, found).await?;
+        }
+        Ok(Some(reason))
+    }
+}
+
+fn digests(there: &str, here: &str) -> [String; 2] {
+    [
+        digest(&format!("there {there}")),
+        digest(&format!("here {here}")),
+    ]
+}
+
+pub(super) fn digest(text: &str) -> String {
+    hex::encode(&Md5::digest(text)[..8])
+}

@@ -1,0 +1,313 @@
+//! Updates the tags, the legal hold and the retention of versions that have arrived.
+//!
+//! Each of the three is replaced only if the destination still has the value in the receipt. S3 has no conditional
+//! request for them, so they are read just before. A retention is never weakened.
+
+use holdfast_gateway::ops::transfer::{self, shown_lock};
+use holdfast_gateway::s3::xml::{object_lock, tags};
+use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};
+use holdfast_metadata::model::{
+    Attributes, LockState, Retention, RetentionMode, Version, VersionLock,
+};
+use holdfast_s3_client::Request;
+use http::Method;
+use serde_json::json;
+
+use super::observe::Observed;
+use super::send::send_document;
+use super::visit::{Reconciler, Visit, of_version};
+use crate::remote::Result;
+
+const NO_TAGS: &str = "it was sent without its tags, which the other store does not support";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Tags,
+    LegalHold,
+    Retention,
+}
+
+impl Reconciler<'_> {
+    /// Returns whether the destination still has the version. Marks its receipt if its tags or lock have changed there.
+    pub(super) async fn compare(&mut self, version: &Version) -> Result<bool> {
+        let Some((sent, there)) = self.find_sent(version).await? else {
+            return Ok(false);
+        };
+        if (&sent.tags, sent.lock_there()) != (&there.receipt.tags, there.receipt.lock) {
+            self.save_update(version, &there, sent.unconfirmed())
+                .await?;
+        }
+        Ok(!self.visit.has_lost_data(version, &there))
+    }
+
+    async fn find_sent(&self, version: &Version) -> Result<Option<(Receipt, Observed)>> {
+        let Some(sent) = self.sent(version) else {
+            return Ok(None);
+        };
+        let found = self.visit.observe(sent.id.as_deref()).await?.object;
+        Ok(found
+            .filter(|it| it.has_receipt(sent) && it.size == version.size)
+            .map(|it| (sent.clone(), it)))
+    }
+
+    /// Updates those of `wanted` whose receipts are outdated.
+    pub(super) async fn update_all(&mut self, wanted: &[&Version]) -> Result<()> {
+        let mut is_replaced = false;
+        for &version in wanted.iter().rev() {
+            let Some(sent) = self.sent(version).cloned() else {
+                continue;
+            };
+            // Without an id, only the newest can be addressed.
+            if is_replaced && sent.id.is_none() {
+                self.save(vec![(
+                    version.uid,
+                    Some(Visit::with_state_of(version, sent)),
+                )])
+                .await?;
+            } else if self.leaves_out_tags(version) && VersionLock::Known(sent.lock) == version.lock
+            {
+                self.leave_out(version, NO_TAGS);
+            } else if !version.is_delete_marker && !sent.is_up_to_date(version) {
+                let updated = Box::pin(self.update(version)).await;
+                self.leave_out_if_refused(version, updated)?;
+            }
+            is_replaced = true;
+        }
+        Ok(())
+    }
+
+    fn leaves_out_tags(&self, version: &Version) -> bool {
+        self.visit.to.lacks_tags() && !version.attributes.tags.is_empty()
+    }
+
+    async fn update(&mut self, version: &Version) -> Result<()> {
+        let Some((mut sent, mut there)) = self.find_sent(version).await? else {
+            if !self.report.has_conflict() {
+                self.leave_out(version, "its tags or lock can't be updated, because the other store no longer has it: run `holdfast admin link compare BUCKET`");
+            }
+            return Ok(());
+        };
+        if !(sent.tags.is_empty() && version.attributes.tags.is_empty()) {
+            self.visit.complete_tags(&mut there.receipt).await?;
+        }
+        if self.may_be_outdated(version, &there).await? {
+            (sent.is_uncertain, sent.attempted) = (true, None);
+        }
+        let (mut ours, theirs) = (Visit::with_state_of(version, sent.clone()), &there.receipt);
+        let (mut pushed, mut disputed) = (Vec::new(), Vec::new());
+        for field in [Field::Tags, Field::LegalHold, Field::Retention] {
+            match self.decide(field, version, &sent, theirs) {
+                None => {}
+                Some(Choice::Here) => pushed.push(field),
+                Some(Choice::There) => {
+                    let request = self
+                        .visit
+                        .request_here(Method::PUT)
+                        .query("versionId", &version.version_id.0);
+                    field.send(request, theirs).await?;
+                    field.copy(theirs, &mut ours);
+                }
+                Some(Choice::Both) => disputed.push(field),
+            }
+        }
+        if !pushed.is_empty() {
+            // If the response is lost, either state there is this store's own.
+            let (mut before, mut after) = (sent.clone(), sent.clone());
+            for field in &pushed {
+                field.copy(theirs, &mut before);
+                field.copy(&ours, &mut after);
+            }
+            before.attempted = (!sent.is_unknown()).then_some((after.tags, after.lock));
+            before.is_uncertain = true;
+            self.save_update(version, &there, before).await?;
+        }
+        for &field in &pushed {
+            match field
+                .send(self.visit.request(Method::PUT, sent.id.as_deref()), &ours)
+                .await
+            {
+                Err(error)
+                    if field == Field::Tags
+                        && self.visit.to.remote.limitations.learn_from_tagging(&error) =>
+                {
+                    self.leave_out(version, NO_TAGS);
+                    ours.tags.clear();
+                }
+                result => result?,
+            }
+        }
+        ours.kept_retention = theirs
+            .lock
+            .retention
+            .filter(|it| !pushed.contains(&Field::Retention) && Some(*it) != ours.lock.retention);
+        for field in &disputed {
+            field.copy(&sent, &mut ours);
+        }
+        if !disputed.is_empty() {
+            ours.is_uncertain = sent.is_unknown();
+            ours = ours.unconfirmed();
+        }
+        self.save_update(version, &there, ours).await
+    }
+
+    /// Whether the state here may be the older one, even if the destination has the state in the receipt.
+    async fn may_be_outdated(&self, version: &Version, there: &Observed) -> Result<bool> {
+        let is_unsent_there = version.replica_origin().is_some()
+            && matches!(&*there.replication_status, "PENDING" | "FAILED");
+        let is_other_store = self.visit.to.route.plan.destination.link.is_some();
+        Ok(is_unsent_there
+            || is_other_store && self.visit.metadata().reconcile_pending().await?.is_some())
+    }
+
+    /// The side whose value is kept. `None` if nothing is to be done.
+    fn decide(
+        &mut self,
+        field: Field,
+        version: &Version,
+        sent: &Receipt,
+        theirs: &Receipt,
+    ) -> Option<Choice> {
+        let now_ms = self.visit.metadata().now_ms();
+        let state = |receipt: &Receipt| format!("{} {}", version.uid, field.state(receipt, now_ms));
+        let ours = Visit::with_state_of(version, Receipt::default());
+        let (here, there, unset) = (state(&ours), state(theirs), state(&Receipt::default()));
+        let attempted = sent.attempted.clone().map(|(tags, lock)| {
+            state(&Receipt {
+                tags,
+                lock,
+                ..Receipt::default()
+            })
+        });
+        let is_own = there == state(sent) || Some(&there) == attempted.as_ref();
+        let is_free = match field {
+            Field::Tags => there == unset && self.visit.queued.sends_replicas,
+            // A client can turn a hold off, but not remove it.
+            Field::LegalHold => theirs.lock.legal_hold.is_none(),
+            // The destination may have applied its default retention.
+            Field::Retention => state(sent) == unset && !self.visit.to.route.plan.is_mirror(),
+        };
+        let would_weaken = field == Field::Retention
+            && !is_stronger(active(&ours, now_ms), active(theirs, now_ms));
+        if here == there || would_weaken && (is_own || is_free) {
+            return None;
+        }
+        if (is_own || is_free) && !sent.is_unknown() {
+            return Some(Choice::Here);
+        }
+        match self.report.choice(&there, &here) {
+            Choice::Here if !would_weaken => Some(Choice::Here),
+            Choice::There if would_weaken || field != Field::Retention => Some(Choice::There),
+            _ => {
+                let reason = field.describe(self.visit.to.other_side());
+                self.report.add(
+                    DifferenceKind::Conflict,
+                    of_version(version, &reason),
+                    &there,
+                    &here,
+                );
+                Some(Choice::Both)
+            }
+        }
+    }
+
+    async fn save_update(
+        &mut self,
+        version: &Version,
+        there: &Observed,
+        receipt: Receipt,
+    ) -> Result<()> {
+        let mut changes = vec![(version.uid, Some(receipt.clone()))];
+        if self
+            .receipts
+            .get(&Receipt::SEEN)
+            .is_some_and(|it| there.has_receipt(it))
+        {
+            changes.push((Receipt::SEEN, Some(receipt)));
+        }
+        self.save(changes).await
+    }
+}
+
+impl Field {
+    /// Equal for values with the same effect.
+    fn state(self, of: &Receipt, now_ms: u64) -> serde_json::Value {
+        match self {
+            Self::Tags => json!(of.tags),
+            Self::LegalHold => json!(of.lock.legal_hold == Some(true)),
+            Self::Retention => json!(active(of, now_ms)),
+        }
+    }
+
+    fn copy(self, from: &Receipt, to: &mut Receipt) {
+        match self {
+            Self::Tags => to.tags.clone_from(&from.tags),
+            Self::LegalHold => to.lock.legal_hold = from.lock.legal_hold,
+            Self::Retention => {
+                (to.lock.retention, to.kept_retention) = (from.lock.retention, from.kept_retention)
+            }
+        }
+    }
+
+    async fn send(self, put: Request, state: &Receipt) -> Result<()> {
+        let legal_hold = state.lock.legal_hold.or(Some(false));
+        let lock = shown_lock(&VersionLock::Known(LockState {
+            legal_hold,
+            ..state.lock
+        }));
+        let (name, document) = match self {
+            Self::Tags => {
+                let attributes = Attributes {
+                    tags: state.tags.clone(),
+                    ..Attributes::default()
+                };
+                (
+                    "tagging",
+                    Some(tags::tagging_document(&transfer::tags(&attributes)?)),
+                )
+            }
+            Self::LegalHold => (
+                "legal-hold",
+                lock.legal_hold.map(object_lock::legal_hold_document),
+            ),
+            Self::Retention => (
+                "retention",
+                lock.retention.as_ref().map(object_lock::retention_document),
+            ),
+        };
+        if let Some(document) = document {
+            send_document(put.query(name, ""), document).await?;
+        }
+        Ok(())
+    }
+
+    fn describe(self, side: &str) -> String {
+        match self {
+            Self::Tags => format!("its tags differ at the {side}, and either may be newer"),
+            Self::LegalHold => {
+                format!("its legal hold differs at the {side}, and either may be newer")
+            }
+            Self::Retention => format!(
+                "its retention differs at the {side}, and only the stronger one can be chosen"
+            ),
+        }
+    }
+}
+
+/// The retention unless it has expired, in whole seconds as some stores keep it.
+fn active(receipt: &Receipt, now_ms: u64) -> Option<Retention> {
+    let retention = receipt.lock_there().retention?;
+    let until_ms = retention.until_ms / 1000 * 1000;
+    (until_ms > now_ms).then_some(Retention {
+        until_ms,
+        ..retention
+    })
+}
+
+fn is_stronger(new: Option<Retention>, old: Option<Retention>) -> bool {
+    new.is_some_and(|new| {
+        old.is_none_or(|old| {
+            new.until_ms >= old.until_ms
+                && (new.mode == old.mode || new.mode == RetentionMode::Compliance)
+        })
+    })
+}

@@ -1,0 +1,268 @@
+"""Links and mirrors replace only what this store last saw or put there, and report every other difference."""
+
+import json
+
+import pytest
+from lab import fetch, wait
+from stores import (
+    CUSTOMER_KEY,
+    OFF,
+    ON,
+    TAGS,
+    connect,
+    contents,
+    differing,
+    finish,
+    listing,
+    new_bucket,
+    paused,
+    put_parts,
+    refused,
+    rules,
+    settle,
+    start,
+    versions,
+    with_key,
+)
+
+
+@pytest.fixture(autouse=True)
+def without_leftovers(store, name):
+    yield
+    store.s3.delete_bucket_replication(Bucket=name)
+
+
+def write(side, bucket, keys, body, **options):
+    for key in keys:
+        side.s3.put_object(Bucket=bucket, Key=key, Body=body, ContentType="text/plain", **options)
+
+
+def current(side, bucket):
+    return {key: side.read(bucket, key) for key in listing(side, bucket)}
+
+
+def compare(store, bucket, options=""):
+    store.admin(f"link compare {bucket} {options}")
+    return differing(store, bucket)
+
+
+def resolve(store, bucket, **sides):
+    for key, side in sides.items():
+        store.admin(f"link resolve {bucket} --key {key} --keep {side}")
+    return differing(store, bucket)
+
+
+def link(store, other, name, keys, versioned=True, via=None, **options):
+    new_bucket(store, name, **options)
+    new_bucket(other, name, versioned, **options)
+    connect(store, via or other, name)
+    write(store, name, keys, b"old")
+    settle(store, name)
+
+
+@pytest.mark.parametrize(("store", "other", "versioned"), [("serve", "minio", False), ("cluster", "minio", True), ("serve", "cluster", True)],
+                         indirect=["store", "other"])
+def test_writes_during_a_failover_survive_until_a_side_is_chosen(store, other, name, versioned):
+    link(store, other, name, "abcd", versioned)
+    write(other, name, "abc", b"newer", Tagging="by=them")
+    assert compare(store, name) == ["a", "b", "c"]
+    assert current(other, name) == dict.fromkeys("abc", b"newer") | {"d": b"old"}
+    assert "up to date" not in store.admin(f"link status {name}")
+    assert resolve(store, name, a="here", b="there", c="both") == compare(store, name) == []
+    assert current(store, name) == dict.fromkeys("acd", b"old") | {"b": b"newer"}
+    assert current(other, name) == current(store, name) | {"c": b"newer"}
+    assert contents(store, name)["b"][0] == contents(other, name)["b"][0]
+    assert "up to date" in store.admin(f"link status {name}")
+    write(other, name, "c", b"newest")
+    assert compare(store, name) == ["c"]
+
+
+@pytest.mark.parametrize(("store", "other"), [("cluster", "minio"), ("serve", "cluster")], indirect=True)
+def test_a_key_that_only_the_destination_has_is_reported_and_never_deleted(store, other, name):
+    for side in [store, other]:
+        new_bucket(side, name)
+    write(other, name, ["earlier"], b"x")
+    connect(store, other, name)
+    purged = store.s3.put_object(Bucket=name, Key="purged")["VersionId"]
+    settle(store, name)
+    store.s3.delete_object(Bucket=name, Key="purged", VersionId=purged)
+    write(other, name, "a", b"there")
+    assert compare(store, name) == resolve(store, name, a="here") == ["a"]
+    assert resolve(store, name, a="there") == compare(store, name) == []
+    assert current(store, name) == {"a": b"there"} and listing(other, name) == ["a", "earlier", "purged"]
+
+
+def test_new_writes_and_deletes_do_not_replace_an_unseen_change(store, other, name):
+    link(store, other, name, "abcde", versioned=False)
+    write(other, name, "ab", b"newer")
+    write(other, name, "c", b"old", Metadata={"by": "them"})
+    other.s3.put_object_tagging(Bucket=name, Key="d", Tagging=TAGS)
+    before = contents(other, name)
+    write(store, name, "acde", b"here")
+    store.s3.delete_object(Bucket=name, Key="b")
+    assert differing(store, name) == ["a", "b", "c", "d"]
+    assert contents(other, name) == before | {"e": contents(store, name)["e"][:1]}
+    metric = f'holdfast_link_differences{{bucket="{name}",destination="{name}/{name}"}} 4'.encode()
+    wait("the metric", lambda: metric in fetch(f"{store.admin_url}/metrics")[2])
+    with paused(store, "links"):
+        store.admin(f"link resolve {name} --all --keep here")
+        write(other, name, "a", b"after the choice")
+        write(store, name, "c", b"after the choice")
+    assert differing(store, name) == ["a"]
+    assert resolve(store, name, a="there") == []
+    assert current(other, name) == current(store, name) == dict.fromkeys("ac", b"after the choice") | dict.fromkeys("de", b"here")
+
+
+@pytest.mark.parametrize("key", ["known", "new"])
+def test_a_write_there_during_an_upload_is_kept(store, other, proxy, name, key):
+    link(store, other, name, ["known"], versioned=False, via=proxy)
+    proxy.fault = lambda method, _: write(other, name, [key], b"there") if method == "PUT" else None
+    write(store, name, [key], b"here")
+    assert differing(store, name) == [key] and other.read(name, key) == b"there"
+
+
+@pytest.mark.parametrize("other", ["minio", "cluster"], indirect=True)
+def test_tags_and_locks_that_were_changed_there_are_kept(store, other, name):
+    def lock(side, key):
+        head = side.s3.head_object(Bucket=name, Key=key)
+        return head.get("ObjectLockLegalHoldStatus"), head["ObjectLockRetainUntilDate"].year
+
+    link(store, other, name, "", ObjectLockEnabledForBucket=True)
+    write(store, name, "abcd", b"x", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate="2080-01-01T00:00:00.123Z")
+    settle(store, name)
+    other.s3.put_object_tagging(Bucket=name, Key="a", Tagging={"TagSet": [{"Key": "by", "Value": "them"}]})
+    other.s3.put_object_legal_hold(Bucket=name, Key="b", LegalHold={"Status": "ON"})
+    other.s3.put_object_retention(Bucket=name, Key="c", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": "2090-01-01T00:00:00Z"})
+    store.s3.put_object_legal_hold(Bucket=name, Key="b", LegalHold={"Status": "OFF"})
+    for key in "abd":
+        store.s3.put_object_tagging(Bucket=name, Key=key, Tagging=TAGS)
+    assert differing(store, name) == ["a", "b"] and compare(store, name) == ["a", "b", "c"]
+    store.admin(f"link retry {name}")
+    assert differing(store, name) == ["a", "b", "c"] and contents(other, name)["a"][0][-1] == {"by": "them"}
+    assert resolve(store, name, a="here", b="there", c="there") == compare(store, name) == []
+    assert contents(store, name) == contents(other, name)
+    assert [lock(side, key) for side in [store, other] for key in "bc"] == [("ON", 2080), (None, 2090)] * 2
+
+
+@pytest.mark.parametrize("other", ["minio", "cluster"], indirect=True)
+def test_a_removed_delete_marker_is_removed_there_and_other_removals_are_reported(store, other, name):
+    def remove_newest(side, key):
+        [newest] = [it[0] for it in versions(side, name)[key] if it[1]]
+        side.s3.delete_object(Bucket=name, Key=key, VersionId=newest)
+
+    link(store, other, name, "abcde")
+    for key in "abe":
+        store.s3.delete_object(Bucket=name, Key=key)
+    write(store, name, "c", b"mistake")
+    settle(store, name)
+    for side, key in [(store, "a"), (other, "b"), (store, "c")]:
+        remove_newest(side, key)
+    other.s3.delete_object(Bucket=name, Key="d")
+    assert differing(store, name) == ["c"] and contents(other, name)["a"] == contents(store, name)["a"]
+    assert compare(store, name) == ["b", "c", "d"]
+    assert current(other, name) == {"a": b"old", "b": b"old", "c": b"mistake"}
+    assert resolve(store, name, b="here", c="here", d="there") == compare(store, name) == []
+    assert current(other, name) == current(store, name) == dict.fromkeys("ac", b"old")
+
+
+def test_a_key_whose_versions_were_all_removed_here_can_be_written_again(store, other, name):
+    link(store, other, name, "a")
+    store.s3.delete_object(Bucket=name, Key="a", VersionId=versions(store, name)["a"][0][0])
+    settle(store, name)
+    write(store, name, "a", b"new")
+    assert differing(store, name) == [] and other.read(name, "a") == b"new"
+
+
+def test_a_new_rule_adopts_equal_objects_and_reports_the_rest(store, other, name):
+    link(store, other, name, "aab")
+    store.s3.delete_object(Bucket=name, Key="b")
+    settle(store, name)
+    store.s3.delete_bucket_replication(Bucket=name)
+    for key in "cd":
+        put_parts(other, name, key, [1000], ContentType="text/plain")
+    write(store, name, "cd", other.read(name, "c"))
+    before = versions(other, name)
+    connect(store, other, name, ExistingObjectReplication=ON)
+    assert differing(store, name) == ["d"] and versions(other, name) == before
+
+
+def test_another_store_at_the_links_address_keeps_its_objects(store, other, cluster, name):
+    link(store, other, name, "ab", versioned=False)
+    new_bucket(cluster, name, versioned=False)
+    write(cluster, name, "a", b"its own")
+    with_key(store, f"link update {name} --url {cluster.s3_url} KEY")
+    assert differing(store, name) == ["a"] and current(cluster, name) == {"a": b"its own", "b": b"old"}
+
+
+def test_replicas_reach_minio_on_request(store, other, name):
+    link(store, other, name, "")
+    new_bucket(store, origin := f"{name}-origin")
+    store.s3.put_bucket_replication(Bucket=origin, ReplicationConfiguration=rules(name))
+    write(store, origin, "aab", b"replica")
+    store.s3.delete_object(Bucket=origin, Key="b")
+    settle(store, origin)
+    assert compare(store, name) == listing(other, name) == []
+    for _ in range(2):
+        assert compare(store, name, "--replicas") == [] and contents(other, name) == contents(store, name)
+
+
+def test_a_left_out_version_is_reported_until_it_is_accepted(store, other, name):
+    link(store, other, name, "aa")
+    other.s3.delete_object(Bucket=name, Key="a", VersionId=versions(other, name)["a"][-1][0])
+    write(store, name, "b", b"x", **CUSTOMER_KEY)
+    assert compare(store, name) == ["a", "b"]
+    write(store, name, "ab", b"new")
+    assert differing(store, name) == ["a", "b"] and current(other, name) == dict.fromkeys("ab", b"new")
+    assert "--keep both" in refused(store, f"link resolve {name} --all --keep here")
+    assert "no such difference" in refused(store, f"link resolve {name} --key c --keep both")
+    assert json.loads(store.admin(f"link resolve {name} --all --keep both --json"))["chosen"] == 2
+    assert compare(store, name) == []
+
+
+@pytest.mark.parametrize("deletes", [ON, OFF], ids=["with deletes", "without deletes"])
+def test_the_way_back_without_a_mirror_adds_only_new_versions(store, other, name, deletes):
+    new_bucket(other, name, versioned=False)
+    write(other, name, "an", b"null")
+    other.s3.put_bucket_versioning(Bucket=name, VersioningConfiguration=ON)
+    for body in [b"1", b"2"]:
+        write(other, name, "abc", body, Tagging="a=b")
+    other.s3.delete_object(Bucket=name, Key="b")
+    start(store, other, name)
+    finish(store, name)
+    write(store, name, "adn", b"new")
+    if deletes == ON:
+        store.s3.delete_object(Bucket=name, Key="c")
+    connect(store, other, name, ExistingObjectReplication=ON, DeleteMarkerReplication=deletes)
+    assert differing(store, name) == compare(store, name) == []
+    assert contents(other, name) == contents(store, name) and current(other, name) == current(store, name)
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_the_mirror_keeps_an_earlier_write_that_was_never_seen_here(store, other, name, versioned):
+    new_bucket(other, name, versioned)
+    write(other, name, ["index", "seen"], b"1")
+    start(store, other, name, "--mirror-back")
+    finish(store, name)
+    write(other, name, ["index"], b"1,2")
+    write(store, name, ["index", "seen"], store.read(name, "index") + b",3")
+    assert differing(store, name) == ["index"] and current(other, name) == {"index": b"1,2", "seen": b"1,3"}
+    refused(store, f"import revert {name}")
+    assert resolve(store, name, index="there") == compare(store, name) == []
+    assert current(store, name) == current(other, name) == {"index": b"1,2", "seen": b"1,3"}
+    store.admin(f"import revert {name}")
+
+
+def test_the_mirror_keeps_a_legal_hold_and_a_delete_at_the_source(store, other, name):
+    new_bucket(other, name, ObjectLockEnabledForBucket=True)
+    write(other, name, "abc", b"x", ObjectLockLegalHoldStatus="OFF")
+    start(store, other, name, "--mirror-back")
+    finish(store, name)
+    other.s3.put_object_legal_hold(Bucket=name, Key="a", LegalHold={"Status": "ON"})
+    other.s3.delete_object(Bucket=name, Key="b")
+    for key in "abc":
+        store.s3.put_object_tagging(Bucket=name, Key=key, Tagging=TAGS)
+    assert differing(store, name) == ["a", "b"]
+    assert resolve(store, name, a="there", b="there") == []
+    for side in [store, other]:
+        assert listing(side, name) == ["a", "c"] and side.s3.head_object(Bucket=name, Key="a")["ObjectLockLegalHoldStatus"] == "ON"
+    store.admin(f"import revert {name}")
