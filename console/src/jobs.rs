@@ -112,8 +112,11 @@ struct JobView {
 }
 
 impl Console {
-    pub(crate) async fn start_job(&self, user: &User, body: Body) -> Reply {
+    pub(crate) async fn start_job(&self, user: &User, request: &ApiRequest, body: Body) -> Reply {
         let NewJob { folder, as_of_ms } = read_json(body).await?;
+        request
+            .trail()
+            .target(Some(&folder.bucket), Some(&folder.prefix), None);
         if !folder.prefix.is_empty() && !folder.prefix.ends_with('/') {
             return Err(ConsoleError::invalid(
                 "The name of a folder ends with a slash.",

@@ -3,13 +3,13 @@
 use axum::body::Body;
 use holdfast_gateway::iam::{Connection, IamError};
 use holdfast_gateway::oidc::{AuthorizationCode, OidcError};
+use holdfast_metadata::console::SESSION_SECONDS;
 use holdfast_net::server::Scheme;
 use serde::Deserialize;
 
 use crate::Console;
 use crate::error::{ConsoleError, Reply, json};
 use crate::request::{ApiRequest, read_json};
-use crate::session::SESSION_SECONDS;
 use crate::user::User;
 
 #[derive(Deserialize)]

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use crate::Console;
 use crate::error::{ConsoleError, Reply, json, to_json};
 use crate::request::{ApiRequest, read_json};
+use crate::session::Session;
 use crate::user::{User, s3_head, s3_path};
 
 const PAGE: usize = 100;
@@ -74,7 +75,8 @@ impl Console {
         origin(is_tls, &host, port)
     }
 
-    pub(crate) async fn share(&self, user: &User, request: &ApiRequest, body: Body) -> Reply {
+    pub(crate) async fn share(&self, session: &Session, request: &ApiRequest, body: Body) -> Reply {
+        let user = &session.user;
         let NewShare {
             bucket,
             key,
@@ -114,7 +116,7 @@ impl Console {
             expires_ms: (created_ms + seconds * 1000).min(user.key.expires_ms.unwrap_or(u64::MAX)),
             detail: to_json(&share),
         };
-        self.metadata().add_console_record(record.clone()).await?;
+        self.add_record(session, &record).await?;
         tracing::info!(
             id = record.id,
             bucket = share.bucket,

@@ -3,6 +3,12 @@
 //! Backups and the journal leave them out. A restore therefore ends all sessions and share links, instead of reviving
 //! those that were revoked.
 
+/// How long a sign-in lasts, unless its key expires first.
+pub const SESSION_SECONDS: u32 = 12 * 3600;
+
+/// How long a sign-in link can be used.
+pub const SIGN_IN_LINK_MINUTES: u64 = 15;
+
 /// The kind of a [`ConsoleRecord`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordKind {
@@ -38,6 +44,6 @@ pub struct ConsoleRecord {
     pub owner: String,
     /// When it expires, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// JSON that only the console reads.
+    /// The console's own data. That of a share link is JSON with `created_ms`.
     pub detail: String,
 }

@@ -1,6 +1,7 @@
-//! Lists and revokes temporary credentials.
+//! Lists and revokes temporary credentials, and the console's sign-ins and links.
 
-use holdfast_gateway::iam::{PageRequest, SessionSelector};
+use holdfast_gateway::iam::{ListedSession, PageRequest, SessionSelector};
+use holdfast_metadata::console::RecordKind;
 use holdfast_metadata::identity::{SessionRecord, SessionSource};
 use serde::{Deserialize, Serialize};
 
@@ -33,8 +34,10 @@ pub struct SessionsView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionView {
-    /// Its access key.
+    /// Its access key, or the id of a sign-in or link. Either selects it for a revocation.
     pub access_key: String,
+    /// `console sign-in`, `share link` or `sign-in link`; `null` for temporary credentials.
+    pub kind: Option<String>,
     /// Whom it acts as.
     pub arn: String,
     /// The permanent key that it was obtained with.
@@ -72,6 +75,30 @@ pub struct RevokedView {
     pub revoked: u64,
 }
 
+impl From<ListedSession> for SessionView {
+    fn from(listed: ListedSession) -> Self {
+        let (credential, arn) = match listed {
+            ListedSession::Temporary(record) => return (*record).into(),
+            ListedSession::Console(credential, arn) => (credential, arn),
+        };
+        let kind = match credential.kind {
+            RecordKind::Share => "share link",
+            RecordKind::SignInLink => "sign-in link",
+            _ => "console sign-in",
+        };
+        Self {
+            access_key: credential.name,
+            kind: Some(kind.to_owned()),
+            arn,
+            source_key: Some(credential.access_key),
+            provider: None,
+            subject: None,
+            created_ms: credential.created_ms,
+            expires_ms: credential.expires_ms,
+        }
+    }
+}
+
 impl From<SessionRecord> for SessionView {
     fn from(record: SessionRecord) -> Self {
         let (source_key, provider, subject) = match record.source {
@@ -82,6 +109,7 @@ impl From<SessionRecord> for SessionView {
         };
         Self {
             access_key: record.access_key,
+            kind: None,
             arn: record.arn,
             source_key,
             provider,

@@ -62,6 +62,7 @@ export function sessionsCard({ role, after }) {
         (it) => [name(it.arn.split(":").slice(5).join(":")), h("div", h("small.muted", it.access_key))],
         "main",
       ],
+      ["Kind", (it) => it.kind ?? "temporary key", "wide"],
       ["Obtained with", (it) => name(it.source_key ?? `${it.subject} of ${it.provider}`), "wide"],
       ["Expires", (it) => date(it.expires_ms)],
       [
@@ -82,8 +83,9 @@ export function sessionsCard({ role, after }) {
 function revoke({ access_key, ...others }) {
   ask({
     title: access_key ? "Revoke a session" : "Revoke all sessions",
-    text:
-      "Their requests and share links fail at once. Whoever still has the key or token that obtained a session can get a new one.",
+    text: `${
+      others.all ? "All sign-ins and share links of the account end at once, yours too." : "Access ends at once."
+    } Anyone who still has the key or token that obtained a session can get a new one.`,
     submit: "Revoke",
     danger: true,
     command: () => holdfast("iam", "session", "revoke", others, ...(access_key ? [access_key] : [])),

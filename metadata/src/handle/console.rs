@@ -4,6 +4,7 @@ use async_recursion::async_recursion as boxed;
 
 use super::{MAX_ROWS, Metadata, Result};
 use crate::console::{ConsoleRecord, RecordKind};
+use crate::identity::{ConsoleCredential, SessionFilter, console_credentials};
 use crate::tables::console::{self, AddRecord, SwapRecord};
 
 /// Sorts after every id.
@@ -53,6 +54,23 @@ impl Metadata {
             limit.min(MAX_ROWS),
         );
         query!(self.reader, console::of_owner(kind, owner, before, limit))
+    }
+
+    /// A page of the selected sign-ins and links of permanent keys, by name.
+    ///
+    /// # Errors
+    /// See above.
+    #[boxed]
+    pub async fn console_credentials(
+        &self,
+        filter: &SessionFilter,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<ConsoleCredential>> {
+        query!(
+            self.reader,
+            console_credentials::page(filter, after, limit.min(MAX_ROWS))
+        )
     }
 
     /// Replaces the detail of a record. Returns false, without a change, if the record is no longer as it was `read`.

@@ -146,7 +146,8 @@ pub(crate) async fn insert(
     secret: &StoredSecret,
 ) -> Result<(), MetadataError> {
     insert_row(tx, key, secret).await?;
-    // A use may have been recorded while an earlier key of this name was deleted.
+    // An earlier key of this name may have left sign-ins, links or a use.
+    super::console_credentials::end_of_key(tx, &key.access_key).await?;
     forget_use(tx, &key.access_key).await
 }
 
@@ -210,7 +211,8 @@ pub(crate) async fn set_disabled(
     let KeyRow { key, secret } = key.ok_or(MetadataError::NotFound("access key"))?;
     // The row may need the other form now.
     delete_row(tx, access_key).await?;
-    if disabled {
+    // Also when it is enabled again: an older release, or a request in flight, may have left some.
+    if disabled || key.disabled {
         sessions::end_of_key(tx, access_key).await?;
     }
     insert_row(tx, &AccessKey { disabled, ..key }, &secret).await

@@ -4,17 +4,19 @@
 //! itself. Backups and the journal leave the table out: a restore ends all sessions instead of reviving revoked ones.
 //! No worker cleans it. Each insert removes more expired rows than it adds.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use holdfast_identity::{AccountId, SessionOrigin};
+use holdfast_identity::{AccountId, SessionFacts, SessionOrigin, TokenClaims};
 use holdfast_sealing::SessionSalt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::keys::key_is_enabled;
-use super::writes;
+use super::{console_credentials, writes};
 use crate::commands::{Apply, json, oldest_binary};
 use crate::error::MetadataError;
-use crate::schema::OLDEST_WITH_SESSIONS;
+use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
 type Result<T = ()> = std::result::Result<T, MetadataError>;
@@ -44,6 +46,38 @@ pub struct SessionRecord {
     pub created_ms: u64,
     /// When it expires.
     pub expires_ms: u64,
+    /// Its claims and tags.
+    #[serde(default)]
+    pub attributes: SessionAttributes,
+}
+
+/// The values of a session that policies can test.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SessionAttributes {
+    /// Those of its source token. `None` without a token, and before 0.13.0.
+    pub claims: Option<TokenClaims>,
+    /// They replace the role's tags of the same names.
+    pub tags: BTreeMap<String, String>,
+    /// The names of the tags that chained sessions inherit.
+    pub transitive_tags: Vec<String>,
+}
+
+impl SessionRecord {
+    /// The session as policies see it.
+    pub(super) fn facts(&self) -> SessionFacts {
+        let from_source = || match &self.source {
+            SessionSource::Key(_) => None,
+            SessionSource::WebIdentity {
+                provider, subject, ..
+            } => Some(TokenClaims::only_subject(self.account, provider, subject)),
+        };
+        SessionFacts {
+            origin: self.source.origin(),
+            issued_ms: self.created_ms,
+            claims: self.attributes.claims.clone().or_else(from_source),
+        }
+    }
 }
 
 /// Whose rights a session has.
@@ -167,6 +201,9 @@ impl Apply for CreateSession {
         let (Self(new, salt), now_ms) = (self, tx.now_ms());
         let source = new.source.text();
         oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+        if !new.attributes.tags.is_empty() {
+            oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
+        }
         let excess =
             "SELECT 1 FROM iam_sessions WHERE source = $1 AND ends_ms > $2 LIMIT 1 OFFSET $3";
         let is_full = values![&source, now_ms, MAX_SESSIONS_PER_SOURCE - 1];
@@ -265,12 +302,13 @@ impl Apply for RevokeSessions {
             tx.execute(sql, values![&Uuid::new_v4().simple().to_string()])
                 .await?;
         }
-        Ok(ended)
+        Ok(ended + console_credentials::revoke(tx, filter).await?)
     }
 }
 
-/// Ends the sessions of a key that is deleted or disabled, so that they don't come back with it.
+/// Ends the sessions, sign-ins and links of a key that is deleted or disabled, so that they don't come back with it.
 pub(super) async fn end_of_key(tx: &mut Tx<'_>, access_key: &str) -> Result {
+    console_credentials::end_of_key(tx, access_key).await?;
     // Chained sessions have the same source.
     let sql = "DELETE FROM iam_sessions WHERE source = $1";
     tx.execute(sql, values![access_key]).await.map(drop)

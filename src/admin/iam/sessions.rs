@@ -12,13 +12,13 @@ use crate::dates::minute;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SessionCommand {
-    /// List the sessions that have not expired.
+    /// List the temporary credentials, console sign-ins and share links that are valid.
     List(Selector),
     /// End sessions at once. Whoever still has the key or token that obtained them can get new ones.
     Revoke {
         #[command(flatten)]
         selector: Selector,
-        /// All sessions of the account.
+        /// All sessions of the account, with its console sign-ins and share links.
         #[arg(
             long,
             conflicts_with = "Selector",
@@ -30,7 +30,7 @@ pub(super) enum SessionCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct Selector {
-    /// The access key of a session, or the permanent key that sessions were obtained with.
+    /// The first column of `list`, or the permanent key that sessions were obtained with.
     access_key: Option<String>,
     /// The sessions of a role.
     #[arg(long, value_name = "ROLE")]
@@ -103,6 +103,7 @@ fn table(view: &SessionsView) -> String {
         "OBTAINED WITH",
         "CREATED",
         "EXPIRES",
+        "KIND",
     ]);
     for it in &view.sessions {
         let source = match (&it.provider, &it.subject) {
@@ -116,6 +117,7 @@ fn table(view: &SessionsView) -> String {
             printable(&source),
             minute(it.created_ms),
             minute(it.expires_ms),
+            it.kind.as_deref().unwrap_or("temporary key").to_owned(),
         ]);
     }
     format!("{table}\n")
