@@ -4,6 +4,8 @@
 //! `holdfast_gateway=debug,info`). Secrets are never given to the log: the types that hold them
 //! don't show them.
 
+mod escape;
+
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,21 +15,27 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
 
+use self::escape::{EscapedFields, JsonStderr};
+
 /// Begins to log. To be called once, before anything logs.
 pub(crate) fn start() -> anyhow::Result<()> {
     let filter = filter(std::env::var("HOLDFAST_LOG").ok().as_deref())?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
         // It would tell standard error that standard error is gone, and panic: in requests, and in the
         // task that waits for signals.
         .log_internal_errors(false)
         .with_span_events(FmtSpan::NONE);
     match std::env::var("HOLDFAST_LOG_FORMAT").as_deref() {
-        Ok("json") => builder.json().flatten_event(true).init(),
+        Ok("json") => builder
+            .json()
+            .flatten_event(true)
+            .with_writer(|| JsonStderr)
+            .init(),
         Ok("text" | "") | Err(_) => builder
             .with_ansi(std::io::stderr().is_terminal())
             .with_target(false)
+            .fmt_fields(EscapedFields)
             .with_writer(std::io::stderr.with_filter(is_shown))
             .init(),
         Ok(other) => anyhow::bail!("HOLDFAST_LOG_FORMAT is `text` or `json`, not `{other}`"),

@@ -50,6 +50,7 @@ pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) action: &'static str,
     pub(crate) options: Options,
+    query: &'static [&'static str],
     handler: Handler,
     #[cfg(test)]
     pub(crate) describe: fn(&mut schemars::SchemaGenerator) -> serde_json::Value,
@@ -64,6 +65,7 @@ impl Route {
             path: E::PATH,
             action: E::ACTION,
             options: E::OPTIONS,
+            query: E::QUERY,
             handler,
             #[cfg(test)]
             describe: crate::tests::openapi::operation::<E>,
@@ -130,6 +132,9 @@ fn serve<S: Send + Sync + 'static>(
 ) -> MethodRouter {
     let serve = async move |State(scope): State<Arc<S>>, incoming: Incoming| {
         authorize(route, &incoming.checked)?;
+        if route.method != Method::GET {
+            incoming.note_arguments(route.query);
+        }
         handler(&scope, incoming).await
     };
     on(method, serve).with_state(Arc::clone(scope))

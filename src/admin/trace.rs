@@ -112,6 +112,9 @@ pub(super) fn line(event: &AuditEvent) -> String {
 
 /// Such as `user/ann`; `-` if the request was not authenticated.
 fn sender(event: &AuditEvent) -> &str {
+    if event.share.is_some() {
+        return "share-link";
+    }
     let principal = event.principal.as_ref();
     let arn = principal.and_then(|it| it.arn.as_deref()?.splitn(6, ':').last());
     arn.or(principal.and_then(|it| it.subject.as_deref()))

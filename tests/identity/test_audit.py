@@ -67,6 +67,62 @@ def test_events_name_the_snapshot(store, bucket):
         assert status < 300 and events(audit_text(store))[response_headers["x-amz-request-id"]]["detail"] == detail
 
 
+def test_a_staged_delete_names_its_group(store, bucket):
+    def group_of(method, path, headers=None):
+        request = AWSRequest(method, f"{store.s3_url}/{bucket}{path}", headers)
+        S3SigV4Auth(Credentials(*ROOT_KEY), "s3", "us-east-1").add_auth(request)
+        status, response_headers, body = fetch(request.url, method, None, dict(request.headers))
+        assert status < 300, body
+        return events(audit_text(store))[response_headers["x-amz-request-id"]].get("group")
+
+    group = group_of("POST", "?x-holdfast-group")
+    assert group_of("DELETE", "/a", {"x-holdfast-group": group}) == group
+    assert group_of("POST", f"?x-holdfast-group-abort={group}") == group
+    assert group_of("DELETE", "/a") is None
+
+
+@everywhere
+def test_a_change_has_its_arguments(store, bucket):
+    def recorded(operation):
+        return [it for it in events(audit_text(store)).values() if it.get("operation") == operation and bucket in json.dumps(it)]
+
+    for command in ["bucket publish {} --prefix p/", "bucket unpublish {} --prefix p/", "snapshot create {} v1", "snapshot delete {} v1 --yes"]:
+        store.admin(command.format(bucket))
+    changes = [it["arguments"] for it in recorded("ChangeBucketAccess")]
+    assert [(it["publish"], it["unpublish"]) for it in changes] == [(["p/"], []), ([], ["p/"])]
+    assert recorded("DeleteSnapshots")[0]["arguments"] == {"names": ["v1"]}
+    key, _ = store.new_user(bucket, ("s3:GetObject", "*"))
+    assert key in recorded("CreateAccessKey")[0]["detail"]
+    arguments = {"UserName": bucket, "AccessKeyId": key, "Status": "Inactive"}
+    assert event_of(store, store.client("iam").update_access_key(**arguments))["arguments"] == arguments
+    response = store.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    assert "Suspended" in event_of(store, response)["arguments"]["document"]
+
+
+def test_arguments_have_no_secrets(store, name):
+    secret = uuid.uuid4().hex
+    (store.folder / name).write_text(secret)
+    store.admin(f"webhook create {name} --url {store.s3_url}/{secret} --allow-loopback --auth-token-file {name}")
+    store.admin(f"webhook delete {name}")
+    store.admin(f"link add {name} --url {store.s3_url} --allow-loopback --remote-access-key {ROOT_KEY[0]} --remote-secret-file - <<E\n{ROOT_KEY[1]}\nE")
+    store.admin(f"link remove {name}")
+    text = audit_text(store)
+    assert '"token":"REDACTED"' in text and '"secret_key":"REDACTED"' in text and secret not in text and ROOT_KEY[1] not in text
+
+
+@pytest.mark.parametrize("log_format", ["text", "json"])
+def test_a_client_can_not_write_lines_or_terminal_codes_into_the_logs(log_format):
+    key = "é\nMADE-UP\r\n\x1b[2K\x9b\x7f\u2028\u202e"
+    with Serve('[audit]\ntarget = "audit.jsonl"', environment={"HOLDFAST_LOG_FORMAT": log_format}) as store:
+        store.s3.create_bucket(Bucket="data")
+        assert fetch(f"{store.s3_url}/data/{quote(key)}")[0] == 403
+        store.stop()
+        for file in ["serve.log", "audit.jsonl"]:
+            text = (store.folder / file).read_bytes().decode()
+            assert "é\\nMADE-UP\\r\\n" in text and "\nMADE-UP" not in text and text.replace("\n", "").isprintable(), text
+        assert key in [it.get("key") for it in events(audit_text(store)).values()]
+
+
 def test_events_on_a_redirected_standard_stream_are_not_overwritten():
     with Serve('[audit]\ntarget = "/dev/stdout"\nstrict = true') as store:
         store.processes[-1].kill()

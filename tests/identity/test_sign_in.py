@@ -69,6 +69,7 @@ def test_a_person_gets_the_policies_of_their_groups_until_they_sign_out(store, b
     assert fetch(link)[0] >= 400
     own = [it for it in events(audit_text(store)).values() if it.get("principal", {}).get("subject") == "u1"]
     assert {"SignIn", "DeleteObject", "CreateShare", "SignOut"} <= {it.get("operation") for it in own}
+    assert {it["principal"]["name"] for it in own if it.get("operation") == "CreateShare"} == {"<b>Ann"}
     assert "a-client-secret" not in audit_text(store)
 
 
@@ -90,10 +91,13 @@ def test_a_sign_in_that_fails_says_why(store, tab, offered):
     assert tab.api("GET", "session")[0] == 401
 
 
-def test_an_administrator_manages_providers_roles_and_sessions(store, name, tab):
+def test_an_administrator_manages_providers_roles_and_sessions(store, name, tab, provider):
     tab.sign_in().open("access", kind="oidc-provider")
     tab.click("Create provider")
-    command = tab.confirm({"Issuer": f"https://{name}.example/realm", "Audiences": "a b"})
+    tab.page.get_by_label("Request missing claims").check()
+    command = tab.confirm({"Issuer": provider.url, "Audiences": "a b", "Subject claims": "oid"})
+    assert "--subject-claim oid --userinfo" in command
+    expect(tab.region("Settings")).to_contain_text("Requested from userinfo")
     expect(tab.region("Settings")).to_contain_text("a b")
     store.shell(command)
     tab.open("access", kind="role")

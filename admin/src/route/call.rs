@@ -53,6 +53,26 @@ impl<S: Send + Sync> FromRequest<S> for Incoming {
 }
 
 impl Incoming {
+    /// Puts the body's fields and the parameters `query` into the audit log.
+    pub(super) fn note_arguments(&self, query: &[&str]) {
+        let Some(caller) = self
+            .checked
+            .caller
+            .as_ref()
+            .filter(|it| it.trail.is_recording())
+        else {
+            return;
+        };
+        if let Ok(serde_json::Value::Object(fields)) = serde_json::from_slice(&self.checked.body) {
+            for (name, value) in fields {
+                caller.trail.argument(&name, value);
+            }
+        }
+        for name in query {
+            caller.trail.argument(name, self.parameter(name).into());
+        }
+    }
+
     fn segment(&self, placeholder: &str) -> String {
         let found = self.segments.iter().find(|(name, _)| name == placeholder);
         let (_, value) = found.expect("an endpoint names the placeholders of its own path");

@@ -10,9 +10,14 @@ use holdfast_net::server::{RequestId, Scheme};
 use http::header::{CONTENT_LENGTH, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use serde_json::{Map, Value};
 
-use super::{AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditUnavailable};
+use super::arguments::loggable;
+use super::{
+    AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
+};
 use crate::s3::header;
+use crate::s3::op::GroupId;
 use crate::s3::time::Timestamp;
 
 /// Of the decisions on the keys of one request, so many allowed ones are kept, and so many in all.
@@ -43,6 +48,9 @@ struct Notes {
     keys: Vec<String>,
     source: Option<String>,
     detail: Option<String>,
+    arguments: Map<String, Value>,
+    group: Option<String>,
+    share: Option<Box<AuditShare>>,
     claimed_key: Option<String>,
     identity: Option<Arc<Identity>>,
     web_identity: Option<(String, String)>,
@@ -112,6 +120,25 @@ impl Trail {
     /// A description of its change or result. Must not hold a secret.
     pub fn detail(&self, text: impl Into<String>) {
         self.note(|it| it.detail = Some(text.into()));
+    }
+
+    /// An argument of its change. Secrets are recognized by their names and hidden.
+    pub fn argument(&self, name: &str, value: Value) {
+        if self.is_recording && !value.is_null() {
+            let value = loggable(name, value);
+            self.note(|it| drop(it.arguments.insert(name.to_owned(), value)));
+        }
+    }
+
+    /// The atomic group that it creates, ends, or stages a write in.
+    pub fn group(&self, id: GroupId) {
+        self.note(|it| it.group = Some(id.0.simple().to_string()));
+    }
+
+    /// The share link whose valid signature it has.
+    pub fn share(&self, id: &str, owner: &Identity) {
+        let (id, owner) = (id.to_owned(), AuditPrincipal::of(owner));
+        self.note(|it| it.share = Some(Box::new(AuditShare { id, owner })));
     }
 
     /// The access key that it names, before the signature is checked.
@@ -335,6 +362,9 @@ impl AuditEntry<'_> {
             .filter(|it| is_known || is_generated_id(it));
         let version_id = header(header::VERSION_ID).and_then(|it| it.to_str().ok());
         let user_agent = self.user_agent.as_ref().map(HeaderValue::as_bytes);
+        // A request may have failed because its secret was in the wrong argument.
+        let has_failed = response.is_some_and(|(status, _)| status.as_u16() >= 400);
+        let sender = notes.identity.as_deref().filter(|_| notes.share.is_none());
         AuditEvent {
             time: Timestamp::from_ms(self.received_ms).iso8601_exact(),
             request_id: self.id.to_string(),
@@ -350,7 +380,14 @@ impl AuditEntry<'_> {
             keys: notes.keys,
             source: notes.source,
             detail: notes.detail,
-            principal: notes.identity.as_deref().map(AuditPrincipal::of).or(bearer),
+            arguments: if has_failed {
+                Map::new()
+            } else {
+                notes.arguments
+            },
+            group: notes.group,
+            share: notes.share.map(|it| *it),
+            principal: sender.map(AuditPrincipal::of).or(bearer),
             access_key: notes
                 .identity
                 .map(|it| it.access_key_id.clone())

@@ -1,11 +1,13 @@
 //! One line of the audit log. `docs/audit.md` describes the fields, which are only ever added.
 //!
-//! No field is taken from a query string or a body as a whole, or from a header that can hold a secret.
+//! No field holds a secret or the content of an object.
 
 use bytes::Bytes;
-use holdfast_identity::{Identity, SessionOrigin};
+use holdfast_identity::{Identity, SessionOrigin, UserKind};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use super::printable_json;
 use crate::s3::time::Timestamp;
 
 /// The interface that a request was sent to.
@@ -55,7 +57,13 @@ pub struct AuditEvent {
     pub source: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// `None` unless the request was authenticated.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub arguments: Map<String, Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<AuditShare>,
+    /// `None` unless the sender was authenticated. The holder of a share link is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal: Option<AuditPrincipal>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -97,6 +105,18 @@ pub struct AuditPrincipal {
     /// The claim `sub` of that token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
+    /// The name of a person who signed in through that provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+/// The share link that a request used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditShare {
+    /// Its id.
+    pub id: String,
+    /// Its creator, whose rights it has.
+    pub owner: AuditPrincipal,
 }
 
 /// The decision on one action.
@@ -151,13 +171,13 @@ impl AuditEvent {
         self
     }
 
-    /// JSON escapes every control character, so no text of a user can end the line.
+    /// No text of a user can end the line or control a terminal.
     pub(super) fn line(&self) -> Bytes {
         let mut line = Vec::with_capacity(768);
         serde_json::to_writer(&mut line, self)
             .expect("an event has only text keys and plain values");
         line.push(b'\n');
-        line.into()
+        printable_json(&line).unwrap_or(line).into()
     }
 
     /// The event of a line, if it is that of this request.
@@ -188,7 +208,12 @@ fn cut_at_credential(text: &mut String) {
 
 impl AuditPrincipal {
     pub(super) fn of(identity: &Identity) -> Self {
+        let person = identity
+            .user
+            .as_ref()
+            .filter(|it| matches!(it.kind, UserKind::Federated { .. }));
         let mut principal = Self {
+            name: person.map(|it| it.name.clone()),
             arn: Some(identity.arn()),
             ..Self::default()
         };

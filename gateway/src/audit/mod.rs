@@ -7,7 +7,9 @@
 //! An event goes to the configured target (`queue`, `target`), and to memory (`recent`) if it is a refusal or an
 //! operator traces requests. With none of these, no event is built.
 
+mod arguments;
 mod entry;
+mod escape;
 mod event;
 mod queue;
 mod recent;
@@ -23,7 +25,8 @@ use holdfast_metadata::cluster::AuditFailure;
 use holdfast_types::Clock;
 
 pub use self::entry::{AuditEntry, Trail, ViaConsole};
-pub use self::event::{AuditDecision, AuditEvent, AuditPrincipal, AuditService};
+pub use self::escape::{is_unprintable, printable_json};
+pub use self::event::{AuditDecision, AuditEvent, AuditPrincipal, AuditService, AuditShare};
 use self::queue::Queue;
 use self::recent::Recent;
 pub use self::recent::TracePage;

@@ -94,16 +94,23 @@ impl Session {
     pub async fn create_access_key(&self, user: Option<&str>, new: &NewKey) -> Result<AccessKey> {
         const ACTION: &str = "iam:CreateAccessKey";
         check_description(&new.description)?;
-        self.change(ACTION, user.unwrap_or("the caller"), || async {
-            let owner = self.key_owner(ACTION, user).await?;
-            let key = self.derive_key(owner.as_ref(), new).await?;
-            self.check_key_count(&key).await?;
-            if self.metadata().key(&key.access_key).await?.is_some() {
-                return Err(IamError::exists("access key", &key.access_key));
-            }
-            Ok((key.clone(), vec![IamChange::CreateKey(key)]))
-        })
-        .await
+        let target = user.unwrap_or("the caller");
+        let key = self
+            .change(ACTION, target, || async {
+                let owner = self.key_owner(ACTION, user).await?;
+                let key = self.derive_key(owner.as_ref(), new).await?;
+                self.check_key_count(&key).await?;
+                if self.metadata().key(&key.access_key).await?.is_some() {
+                    return Err(IamError::exists("access key", &key.access_key));
+                }
+                Ok((key.clone(), vec![IamChange::CreateKey(key)]))
+            })
+            .await?;
+        let (id, account) = (&key.access_key, self.account);
+        self.connection
+            .trail
+            .detail(format!("{ACTION} {target} ({id}) in account {account}"));
+        Ok(key)
     }
 
     /// The keys of `user`, by id.

@@ -26,6 +26,7 @@ impl Handler {
     ) -> Result<GroupOutput, S3Error> {
         let opened = self.metadata.open_group(input.bucket.as_str()).await;
         let id = opened.map_err(|e| Target::bucket(&input.bucket).error(e))?;
+        self.request.trail.group(GroupId(id));
         output(GroupId(id), GroupState::Open, Vec::new())
     }
 

@@ -37,7 +37,7 @@ use super::address::{Addressing, Target};
 use super::cors::{self, Preflight};
 use super::error::{ErrorCode, S3Error};
 use super::header;
-use super::op::S3Service;
+use super::op::{GroupId, S3Service};
 use super::response::{self, ResponseBody};
 use super::route::Route;
 use super::sigv4::{Verifier, claimed_access_key};
@@ -431,6 +431,25 @@ fn note_target(trail: &Trail, head: &Parts, route: &Route) {
         key.map(|it| it.as_str()),
         version_id,
     );
+    let in_query = [
+        "x-holdfast-group",
+        "x-holdfast-group-commit",
+        "x-holdfast-group-abort",
+    ]
+    .into_iter()
+    .find_map(|parameter| route.query.get(parameter).ok().flatten());
+    let group = in_query.or_else(|| head.headers.get(header::GROUP)?.to_str().ok());
+    if let Some(Ok(id)) = group.map(GroupId::parse) {
+        trail.group(id);
+    }
+    for (name, value) in &head.headers {
+        if name == "x-amz-acl" || name.as_str().starts_with("x-amz-grant-") {
+            trail.argument(
+                name.as_str(),
+                String::from_utf8_lossy(value.as_bytes()).into(),
+            );
+        }
+    }
     if let Some(alias) = bucket.filter(|it| it.point().is_some()) {
         trail.detail(alias.addressed());
     } else if let Some(point) = head.headers.get(header::AS_OF) {

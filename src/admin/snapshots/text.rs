@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use holdfast_admin::status::CountView;
 use holdfast_admin::units::{bytes, count};
+use holdfast_gateway::audit::is_unprintable;
 use serde::Serialize;
 
 /// A key for a terminal. Any S3 client can choose a key, so control characters, line separators and changes of the
@@ -11,7 +12,7 @@ use serde::Serialize;
 pub(in crate::admin) fn printable(key: &str) -> String {
     let mut text = String::with_capacity(key.len());
     for c in key.chars() {
-        if is_unsafe(c) || c == '\\' {
+        if is_unprintable(c) || c == '\\' {
             text.extend(c.escape_default());
         } else {
             text.push(c);
@@ -20,17 +21,13 @@ pub(in crate::admin) fn printable(key: &str) -> String {
     text
 }
 
-fn is_unsafe(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 /// `word` as one argument of a shell command.
 pub(super) fn shell_quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
-    if !word.contains(is_unsafe) {
+    if !word.contains(is_unprintable) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
     let mut text = "$'".to_owned();

@@ -49,6 +49,13 @@ impl Form {
         self.0.get(name).map(String::as_str)
     }
 
+    /// The parameters of the call itself, without those of the protocol.
+    pub(super) fn arguments(&self) -> impl Iterator<Item = (&String, &String)> {
+        let is_protocol =
+            |name: &str| matches!(name, "Action" | "Version") || name.starts_with("X-Amz-");
+        self.0.iter().filter(move |(name, _)| !is_protocol(name))
+    }
+
     pub(super) fn required(&self, name: &str) -> Result<&str> {
         self.get(name)
             .ok_or_else(|| invalid(format!("The parameter {name} is required.")))

@@ -1,0 +1,34 @@
+//! The arguments of a change, as the audit log may show them.
+
+use holdfast_net::HttpUrl;
+use serde_json::Value;
+
+/// The longest bucket policy fits.
+const MAX_LEN: usize = 32 << 10;
+/// An argument whose name contains one of these is hidden, at any depth.
+const SECRET_NAMES: [&str; 5] = ["secret", "token", "password", "signature", "credential"];
+
+/// `value` without secrets, and cut if it is too long.
+pub(super) fn loggable(name: &str, mut value: Value) -> Value {
+    redact(name, &mut value);
+    match value.to_string() {
+        text if text.len() > MAX_LEN => format!("{text:.MAX_LEN$}...").into(),
+        _ => value,
+    }
+}
+
+fn redact(name: &str, value: &mut Value) {
+    let name = name.to_ascii_lowercase();
+    match value {
+        Value::Null | Value::Bool(_) => {}
+        _ if SECRET_NAMES.iter().any(|it| name.contains(it)) => *value = "REDACTED".into(),
+        // The path of a webhook is often its only credential.
+        Value::String(url) if name.ends_with("url") => {
+            *url = HttpUrl::parse(url)
+                .map_or_else(|_| "REDACTED".to_owned(), |it| it.authority().to_owned());
+        }
+        Value::Array(items) => items.iter_mut().for_each(|it| redact(&name, it)),
+        Value::Object(fields) => fields.iter_mut().for_each(|(name, it)| redact(name, it)),
+        Value::String(_) | Value::Number(_) => {}
+    }
+}
