@@ -7,7 +7,17 @@ import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
-from calls import ACCOUNT, client, deny, everywhere, is_allowed, key_of, policy, role_arn, warnings_of
+from calls import (
+    ACCOUNT,
+    client,
+    deny,
+    everywhere,
+    is_allowed,
+    key_of,
+    policy,
+    role_arn,
+    warnings_of,
+)
 from lab import ROOT, Serve, fetch
 
 EVERYTHING = {"Action": "*", "Resource": "*"}

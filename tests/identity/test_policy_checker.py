@@ -4,7 +4,16 @@ import contextlib
 import json
 import sqlite3
 
-from calls import ACCOUNT, client, deny, error_of, everywhere, policy, refusal, warnings_of
+from calls import (
+    ACCOUNT,
+    client,
+    deny,
+    error_of,
+    everywhere,
+    policy,
+    refusal,
+    warnings_of,
+)
 from lab import Serve, wait
 
 TYPO, SUGGESTION = deny("s3:DeleteObjects"), "did you mean `s3:DeleteObject`?"

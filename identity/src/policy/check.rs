@@ -27,7 +27,7 @@ pub struct PolicyWarning {
     pub place: String,
     /// The mistake, and how to correct it.
     pub cause: String,
-    /// What follows from it.
+    /// Its consequence.
     pub impact: Impact,
 }
 
@@ -42,7 +42,7 @@ pub enum Impact {
     Invalid,
 }
 
-/// What is known of the store. Whatever is left out is not checked.
+/// Facts about the store. A check is skipped if its fact is missing.
 #[derive(Debug, Clone, Default)]
 pub struct StoreFacts {
     /// The region that clients sign for.
