@@ -218,6 +218,18 @@ pub(crate) struct S3Args {
         value_parser = BoolishValueParser::new()
     )]
     pub(crate) any_region: Option<bool>,
+    /// Read the key `/a` as `a`, as MinIO does. Stored keys that begin with a slash can't be reached while it is set.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        env = "HOLDFAST_DROP_LEADING_SLASHES",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        hide_possible_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub(crate) drop_leading_slashes: Option<bool>,
     /// Create buckets with ACLs enabled (ObjectWriter) and no public access block, for
     /// applications that upload with `public-read`.
     #[arg(

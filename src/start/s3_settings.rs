@@ -20,6 +20,7 @@ pub(crate) struct S3Settings {
     pub(crate) public_url: Option<HttpUrl>,
     pub(crate) signature_v2: bool,
     pub(crate) any_region: bool,
+    pub(crate) drop_leading_slashes: bool,
     /// The folder with the secret files of OpenID Connect providers.
     pub(crate) oidc_secrets: Option<PathBuf>,
     /// With `ObjectWriter`, new buckets also have no public access block.
@@ -39,6 +40,9 @@ impl S3Settings {
             website_domains: domains(&args.website_domain, &file.website_domains)?,
             signature_v2: args.signature_v2.unwrap_or(file.signature_v2),
             any_region: args.any_region.unwrap_or(file.any_region),
+            drop_leading_slashes: args
+                .drop_leading_slashes
+                .unwrap_or(file.drop_leading_slashes),
             oidc_secrets: given(&file.oidc_secrets),
             new_bucket_ownership: if args.new_bucket_acls.unwrap_or(file.new_bucket_acls) {
                 ObjectOwnership::ObjectWriter

@@ -140,7 +140,7 @@ def test_writes_to_the_source_are_found_and_fetched(store, other, name, versione
     other.s3.put_object_tagging(Bucket=name, Key="c", Tagging={"TagSet": [{"Key": "k", "Value": "v"}]})
     assert "missing here" in refused(store, f"import finish {name}")
     assert "has deleted 1 version" in refused(store, f"import verify {name}")
-    assert [it["key"] for it in state(store, name)["first_problems"]] == ["a", "c", "d"]
+    assert [it["key"] for it in state(store, name)["first_problems"]] == ["a", "b", "c", "d"]
     store.admin(f"import sync {name} --deep --delete")
     finish(store, name)
     assert (versions(store, name), contents(store, name)) == (versions(other, name), contents(other, name))
@@ -163,8 +163,9 @@ def test_a_key_that_was_written_on_both_sides_needs_a_decision(store, other, nam
     other.s3.put_object(Bucket=name, Key="a", Body=b"there")
     assert "both here and directly at the source" in refused(store, f"import sync {name}")
     assert store.read(name, "a") == b"here"
-    store.s3.put_object(Bucket=name, Key="a", Body=b"decided")
-    store.admin(f"import sync {name}")
+    store.s3.put_object(Bucket=name, Key="a", Body=b"again")
+    assert "both here and directly at the source" in refused(store, f"import sync {name}")
+    store.admin(f"link resolve {name} --key a --keep here")
     finish(store, name)
 
 

@@ -1,10 +1,11 @@
 //! Live imports of buckets from another S3 service.
 
-use holdfast_links::ImportOptions;
+use holdfast_gateway::s3::name::ObjectKey;
 use holdfast_links::workers::{self, IMPORT};
+use holdfast_links::{ImportOptions, ImportStep, TransferError};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::SeenProcess;
-use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
+use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem};
 use holdfast_metadata::model::Bucket;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -34,7 +35,7 @@ endpoints! {
     /// Lists the imports with their progress.
     ListImports: GET "/admin/v1/imports",
         () => ImportsView, list;
-    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`.
+    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`. `add` only names keys.
     AdvanceImport(name): POST "/admin/v1/imports/{name}",
         ImportOrder => ImportView, advance, accepted(), all_rights(), slow();
 }
@@ -56,6 +57,9 @@ pub struct PreviewRequest {
     pub source: LinkFields,
     /// Its bucket.
     pub bucket: String,
+    /// The bucket's name here, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_bucket: Option<String>,
     /// Settings to leave out, such as `lifecycle`.
     #[serde(default)]
     pub skip_settings: Vec<String>,
@@ -89,8 +93,11 @@ pub struct PreviewView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewImport {
-    /// The link that has a bucket of the same name.
+    /// The link that has the bucket.
     pub link: String,
+    /// The bucket's name there, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_bucket: Option<String>,
     /// Settings to leave out, such as `lifecycle`.
     #[serde(default)]
     pub skip_settings: Vec<String>,
@@ -108,7 +115,7 @@ pub struct StartedView {
 }
 
 /// The next step of an import.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
 pub enum ImportOrder {
@@ -123,6 +130,14 @@ pub enum ImportOrder {
         /// Accepts that the source's bucket has become empty.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         allow_empty: bool,
+        /// No client writes to the source any more, so reads need not consult it after this sync.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        switched: bool,
+    },
+    /// Makes later steps include keys that the source does not list.
+    Add {
+        /// The keys.
+        keys: Vec<String>,
     },
     /// Compares both sides.
     Verify {
@@ -130,7 +145,7 @@ pub enum ImportOrder {
         #[serde(default)]
         quick: bool,
     },
-    /// After a verification: compares the listings again, and makes the bucket an ordinary one.
+    /// After a verification: compares all but the bytes again, and makes the bucket an ordinary one.
     Finish,
     /// Ends the import and its mirror, even if objects have not arrived.
     Stop,
@@ -152,6 +167,13 @@ pub struct ImportView {
     pub bucket: String,
     /// The source; `null` once it is no longer read.
     pub link: Option<String>,
+    /// The source's address at the last step.
+    pub source_url: Option<String>,
+    /// The bucket's name at the source, if it differs.
+    pub source_bucket: Option<String>,
+    /// Whether the source serves keys that it does not list, as MinIO does.
+    #[serde(default)]
+    pub source_hides_keys: bool,
     /// The region whose workers copy.
     #[serde(default)]
     pub region: String,
@@ -173,9 +195,9 @@ pub struct ImportView {
     /// Those that the pass has removed here.
     #[serde(default)]
     pub removed: u64,
-    /// Keys that are missing or differ.
+    /// Keys and settings that are missing or differ.
     pub problems: u64,
-    /// The first of those. The log has all.
+    /// The first of those. The bucket's differences have all.
     pub first_problems: Vec<KeyProblem>,
     /// Why the pass is waiting.
     pub error: Option<String>,
@@ -195,6 +217,9 @@ impl ImportView {
         };
         Self {
             phase: job.phase,
+            source_url: job.source.url.clone(),
+            source_bucket: job.source.bucket.clone(),
+            source_hides_keys: job.source.hides_keys,
             versions_done: tally.versions,
             versions_total: total(job.total_versions, tally.versions),
             bytes_done: tally.bytes,
@@ -241,11 +266,13 @@ fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
 
 fn options(
     bucket: &str,
+    source_bucket: &str,
     skipped_settings: Vec<String>,
     mirrors_back: bool,
 ) -> Reply<ImportOptions> {
     Ok(ImportOptions {
         bucket: buckets::parse_name(bucket)?,
+        source_bucket: buckets::parse_name(source_bucket)?,
         skipped_settings,
         mirrors_back,
     })
@@ -282,7 +309,12 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
         .map(serde_json::from_str)
         .transpose();
     let from = from.map_err(|_| AdminError::invalid("`after` is not the `next` of a page"))?;
-    let options = options(&request.bucket, request.skip_settings, request.mirror_back)?;
+    let options = options(
+        request.target_bucket.as_ref().unwrap_or(&request.bucket),
+        &request.bucket,
+        request.skip_settings,
+        request.mirror_back,
+    )?;
     let page = admin
         .links
         .preview_import(request.source.open().await?, options, from)
@@ -303,7 +335,15 @@ async fn start(admin: &Admin, call: &Call<api::StartImport>) -> Reply<StartedVie
     let link = registry::require(admin, &new.link).await?.name;
     let notes = admin
         .links
-        .start_import(link, options(name, new.skip_settings, new.mirror_back)?)
+        .start_import(
+            link,
+            options(
+                name,
+                new.source_bucket.as_ref().unwrap_or(name),
+                new.skip_settings,
+                new.mirror_back,
+            )?,
+        )
         .await?;
     // An import worker in another process finds the change at its next poll.
     let _runs_here = admin.upkeep.workers.wake(IMPORT);
@@ -343,23 +383,32 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
     let (metadata, name) = (&admin.metadata, &bucket.name);
     loop {
         let import = metadata.imports(Some(bucket.id)).await?.pop();
-        let mut import =
+        let import =
             import.ok_or_else(|| AdminError::not_found(format!("bucket {name} has no import")))?;
-        let Some((phase, pass)) = next_phase(name, import.job.phase, order)? else {
+        let step = match order {
+            ImportOrder::Add { keys } => return add_keys(admin, import, keys).await,
+            ImportOrder::Sync {
+                deep,
+                delete,
+                allow_empty,
+                switched,
+            } => ImportStep::Sync {
+                deep,
+                delete,
+                allow_empty,
+                switched,
+            },
+            ImportOrder::Verify { quick } => ImportStep::Verify { quick },
+            ImportOrder::Finish => ImportStep::Finish,
+            ImportOrder::Stop => ImportStep::Stop,
+        };
+        let planned = match admin.links.plan_import_step(import.clone(), step).await {
+            Err(TransferError::Refused(reason)) => return Err(AdminError::exists(reason)),
+            planned => planned?,
+        };
+        let Some(mut import) = planned else {
             return Ok(ImportView::new(import));
         };
-        if !phase.is_detached() {
-            import.job.is_versioned |=
-                !import.job.is_current_only && admin.links.is_source_versioned(&import).await?;
-            import.job.pass = Pass {
-                began_ms: metadata.now_ms(),
-                ..pass
-            };
-        }
-        if let ImportOrder::Sync { allow_empty, .. } = order {
-            import.job.allows_empty = allow_empty;
-        }
-        import.job.phase = phase;
         // So an import outlives the loss of the region that began it.
         if bucket.admits(metadata.region()) {
             import.job.region = metadata.region().clone();
@@ -407,47 +456,22 @@ async fn check_regions(admin: &Admin, bucket: &Bucket, job: &ImportJob) -> Reply
     Ok(())
 }
 
-/// `None` if there is nothing to do.
-fn next_phase(
-    name: &str,
-    now: ImportPhase,
-    order: ImportOrder,
-) -> Reply<Option<(ImportPhase, Pass)>> {
-    use ImportPhase::{
-        Copying, Counting, Finished, Finishing, Locking, Stopping, Verified, Verifying,
-    };
-    let refuse = |reason: &str| {
-        Err(AdminError::exists(format!(
-            "the import of bucket {name} {reason}"
-        )))
-    };
-    let begin = |phase, is_deep, deletes| {
-        Ok(Some((
-            phase,
-            Pass {
-                is_deep,
-                deletes,
-                ..Pass::default()
-            },
-        )))
-    };
-    match (order, now) {
-        (ImportOrder::Finish, Finished) => Ok(None),
-        (ImportOrder::Finish, Locking) => begin(Locking, false, false),
-        (ImportOrder::Stop, Locking) => {
-            refuse("is applying object locks: wait until it has finished")
-        }
-        (ImportOrder::Stop, _) => begin(Stopping, false, false),
-        (_, Locking | Finished | Stopping) => refuse("has ended"),
-        (ImportOrder::Sync { .. }, Counting) => begin(Counting, false, false),
-        (ImportOrder::Sync { deep, delete, .. }, _) => begin(Copying, deep, delete),
-        (_, Counting | Copying) => {
-            refuse("is still copying: follow it with `holdfast admin import status --watch`")
-        }
-        (ImportOrder::Verify { quick }, _) => begin(Verifying, !quick, false),
-        (ImportOrder::Finish, Verified | Finishing) => begin(Finishing, false, false),
-        (ImportOrder::Finish, _) => refuse(&format!(
-            "is not verified: `holdfast admin import verify {name}` must pass first"
-        )),
+async fn add_keys(admin: &Admin, import: Import, keys: Vec<String>) -> Reply<ImportView> {
+    if let Some(key) = keys.iter().find(|it| ObjectKey::parse(it).is_err()) {
+        return Err(AdminError::invalid(format!(
+            "{key:?} is no key: a key has 1 to {} bytes",
+            ObjectKey::MAX_LEN
+        )));
     }
+    if import.job.phase == ImportPhase::Finishing || import.job.phase.is_detached() {
+        return Err(AdminError::exists(format!(
+            "the import of bucket {} is ending or has ended: copy these keys with a client",
+            import.name
+        )));
+    }
+    admin
+        .metadata
+        .name_import_keys(import.bucket, keys.into_iter().collect())
+        .await?;
+    Ok(ImportView::new(import))
 }

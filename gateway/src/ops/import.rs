@@ -5,7 +5,7 @@ use std::ops::Range;
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::model::{
-    Bucket, BucketId, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
+    Bucket, BucketId, BucketLock, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
 };
 
 use super::error::{Target, unavailable};
@@ -30,10 +30,10 @@ pub enum CopyUp<'a> {
     Current,
     /// All its versions.
     All,
-    /// Its current version, if that is an imported one which the source has replaced.
-    Replaced,
-    /// The same, and the source's latest tags and lock of this imported version.
-    Description(&'a Version),
+    /// The source's latest tags and lock of the imported version of this id, or of the current one.
+    Labels(Option<&'a str>),
+    /// The record that clients have seen that version.
+    Seen(Option<&'a str>),
 }
 
 /// The sources of imports. `gateway` is that of the client's request.
@@ -81,9 +81,6 @@ pub trait ImportSource: Send + Sync {
         key: &str,
         what: CopyUp<'_>,
     ) -> Result<(), S3Error>;
-
-    /// Whether the source has overwritten an imported version that no client has changed here.
-    async fn is_outdated(&self, gateway: &Gateway, version: &Version) -> Result<bool, S3Error>;
 }
 
 impl Gateway {
@@ -118,18 +115,51 @@ impl Handler {
         bucket: &Bucket,
         writes: &[KeyWrite<'_>],
     ) -> Result<(), S3Error> {
-        // The versions of one key are imported once, however many of them are deleted.
-        let mut seen = std::collections::HashSet::new();
         let mut writes = writes.to_vec();
-        writes.retain(|it| {
-            !matches!(it, KeyWrite::Replace(_, Some(_), _)) || seen.insert(it.key().as_str())
-        });
-        let each = stream::iter(0..writes.len())
-            .map(|index| self.import_before_one(name, bucket, writes[index]));
+        writes.sort_by_key(|it| it.key().as_str());
+        let keys: Vec<_> = writes.chunk_by(|a, b| a.key() == b.key()).collect();
+        let each = stream::iter(0..keys.len())
+            .map(|index| self.import_key_before(name, bucket, keys[index]));
         each.buffer_unordered(KEYS_AT_ONCE)
             .boxed()
             .try_collect()
             .await
+    }
+
+    async fn import_key_before(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        writes: &[KeyWrite<'_>],
+    ) -> Result<(), S3Error> {
+        let (source, mut has_all) = (self.source()?, false);
+        for &write in writes {
+            let key = write.key().as_str();
+            match write {
+                KeyWrite::Replace(_, Some(id), _)
+                    if bucket.versioning != Versioning::Unversioned =>
+                {
+                    // The versions of one key are imported once, however many of them are deleted.
+                    if !std::mem::replace(&mut has_all, true) {
+                        source.copy_up(self, bucket.id, key, CopyUp::All).await?;
+                    }
+                    if bucket.object_lock != BucketLock::Off {
+                        source
+                            .copy_up(self, bucket.id, key, CopyUp::Labels(Some(id.as_str())))
+                            .await?;
+                    }
+                }
+                _ => self.import_before_one(name, bucket, write).await?,
+            }
+            let id = match write {
+                KeyWrite::Replace(_, id, _) | KeyWrite::Update(_, id) => id.map(VersionId::as_str),
+                KeyWrite::Rename(_) => None,
+            };
+            source
+                .copy_up(self, bucket.id, key, CopyUp::Seen(id))
+                .await?;
+        }
+        Ok(())
     }
 
     async fn import_before_one(
@@ -142,17 +172,15 @@ impl Handler {
         let source = self.source()?;
         let copy_up = |what| source.copy_up(self, bucket.id, key.as_str(), what);
         match write {
-            KeyWrite::Replace(_, Some(_), _) if bucket.versioning != Versioning::Unversioned => {
-                copy_up(CopyUp::All).await?;
-            }
             KeyWrite::Replace(_, _, WriteCondition::Always) if self.group.is_none() => {}
             KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
                 let found = source.find(self, bucket, key, None).await?;
-                let Some(found) = found.filter(|it| !it.version.is_delete_marker) else {
-                    return copy_up(CopyUp::Replaced).await;
+                let Some(found) = found else {
+                    return Ok(());
                 };
                 // A write that will fail needs no copy. DeleteObjects reports that for each key by itself.
                 if let KeyWrite::Replace(_, _, condition) = write
+                    && !found.version.is_delete_marker
                     && self.request.facts.operation() != OperationKind::DeleteObjects
                 {
                     let checked =
@@ -166,11 +194,8 @@ impl Handler {
                 if is_at_source(&found) {
                     let what = id.map_or(CopyUp::Current, |_| CopyUp::All);
                     copy_up(what).await?;
-                } else if found.is_imported() {
-                    source
-                        .copy_up(self, bucket.id, key.as_str(), CopyUp::Description(&found))
-                        .await?;
                 }
+                copy_up(CopyUp::Labels(id.map(VersionId::as_str))).await?;
             }
         }
         Ok(())

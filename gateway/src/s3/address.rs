@@ -1,7 +1,7 @@
 //! Which bucket and key a request names: path style, or virtual-host style for configured domains,
 //! and for buckets that are there below `localhost`.
 //!
-//! The path is split at its first slash and each half decoded once; nothing is normalised.
+//! The path is split at its first slash and each half decoded once. Only a setting changes a key: it drops leading slashes.
 
 use std::net::IpAddr;
 
@@ -17,6 +17,7 @@ use super::name::{BucketName, ObjectKey};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Addressing {
     domains: Vec<String>,
+    drops_leading_slashes: bool,
 }
 
 impl Addressing {
@@ -28,7 +29,19 @@ impl Addressing {
                 .into_iter()
                 .map(|domain| domain.to_ascii_lowercase())
                 .collect(),
+            drops_leading_slashes: false,
         }
+    }
+
+    /// Whether the key `/a` means `a`, as in MinIO.
+    #[must_use]
+    pub const fn dropping_leading_slashes(mut self, drops: bool) -> Self {
+        self.drops_leading_slashes = drops;
+        self
+    }
+
+    pub(super) const fn drops_leading_slashes(&self) -> bool {
+        self.drops_leading_slashes
     }
 
     /// Whether the host is one of the domains, or lies below one.
@@ -52,7 +65,7 @@ impl Addressing {
     pub fn with_localhost(&self) -> Self {
         let mut domains = self.domains.clone();
         domains.push(LOCALHOST.to_owned());
-        Self { domains }
+        Self { domains, ..*self }
     }
 
     /// The host of a request outside all domains, and the buckets that its name may begin with.
@@ -170,7 +183,11 @@ impl Target {
         if key.is_empty() {
             return Ok(Self::Bucket(bucket));
         }
-        Ok(Self::Object(bucket, ObjectKey::parse(&decode_path(key)?)?))
+        let mut key = ObjectKey::parse(&decode_path(key)?)?;
+        if addressing.drops_leading_slashes {
+            key.drop_leading_slashes();
+        }
+        Ok(Self::Object(bucket, key))
     }
 
     /// The bucket, if it names one.

@@ -196,6 +196,14 @@ impl ObjectKey {
         &self.0
     }
 
+    /// A key that has only slashes stays as it is, because an empty one would name the bucket.
+    pub(crate) fn drop_leading_slashes(&mut self) {
+        let rest = self.0.trim_start_matches('/');
+        if (1..self.0.len()).contains(&rest.len()) {
+            self.0 = rest.into();
+        }
+    }
+
     /// The key's bytes: their order is the order of listings.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {

@@ -8,11 +8,15 @@ use async_recursion::async_recursion as boxed;
 use super::{Metadata, Result};
 use crate::command::Published;
 use crate::commands::insert_foreign::InsertForeign;
+use crate::error::MetadataError;
 use crate::foreign::{Foreign, ForeignWrite};
 use crate::imports::jobs::{self, BeginPhase, CleanUp, SaveProgress, StartImport};
 use crate::imports::overrides::{self, DetachKey};
 use crate::imports::place::{self, Retract};
-use crate::imports::{Import, ImportJob, KeyState};
+use crate::imports::seen::{self, NameKeys, RecordSeen, Relabel, SaveSettings};
+use crate::imports::{
+    Import, ImportJob, ImportPhase, KeyState, Pass, Seen, SeenSettings, Sighting, VersionState,
+};
 use crate::links::routes;
 use crate::model::{Bucket, BucketId, Version};
 
@@ -38,19 +42,21 @@ impl Metadata {
         query!(self.reader, jobs::check_importable(bucket))
     }
 
-    /// Makes an empty bucket an overlay of the bucket of the same name at `link`.
+    /// Makes an empty bucket an overlay of a bucket at `link`.
     #[boxed]
     pub async fn start_import(
         &self,
         bucket: &str,
         link: &str,
         job: ImportJob,
+        settings: SeenSettings,
         mirrors_back: bool,
     ) -> Result<()> {
         self.run(StartImport {
             bucket: bucket.to_owned(),
             link: link.to_owned(),
             job,
+            settings,
             mirrors_back,
         })
         .await
@@ -88,6 +94,123 @@ impl Metadata {
         keys: &[&str],
     ) -> Result<BTreeMap<Vec<u8>, KeyState>> {
         query!(self.snapshot, overrides::states(bucket, keys))
+    }
+
+    /// The state of the version of an id, or of the current one.
+    #[boxed]
+    pub async fn import_version(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: Option<&str>,
+    ) -> Result<VersionState> {
+        query!(
+            self.snapshot,
+            seen::version_state(bucket, key.as_bytes(), id)
+        )
+    }
+
+    /// Records `seen` under the key and the id of `version`.
+    #[boxed]
+    pub async fn record_import_seen(
+        &self,
+        version: &Version,
+        seen: Seen,
+        sighting: Sighting,
+    ) -> Result<()> {
+        self.run(RecordSeen {
+            version: version.clone(),
+            seen,
+            sighting,
+        })
+        .await
+    }
+
+    /// Adds keys that the source may not list.
+    #[boxed]
+    pub async fn name_import_keys(&self, bucket: BucketId, keys: BTreeSet<String>) -> Result<()> {
+        self.run(NameKeys { bucket, keys }).await
+    }
+
+    /// The first `limit` keys in `(after, until]` that clients have seen, or that an operator has named.
+    #[boxed]
+    pub async fn import_seen_keys(
+        &self,
+        bucket: BucketId,
+        after: &[u8],
+        until: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>> {
+        query!(
+            self.reader,
+            overrides::seen_keys(bucket, after, until, limit)
+        )
+    }
+
+    /// Gives an imported version the tags and the lock of `wanted`, and records the source's.
+    #[boxed]
+    pub async fn relabel_imported(
+        &self,
+        own: &Version,
+        wanted: Seen,
+        at_source: Seen,
+    ) -> Result<()> {
+        self.run(Relabel {
+            own: own.clone(),
+            wanted,
+            at_source,
+        })
+        .await
+    }
+
+    /// The bucket's settings when both sides last agreed.
+    #[boxed]
+    pub async fn import_settings(&self, bucket: BucketId) -> Result<SeenSettings> {
+        query!(self.reader, seen::settings(bucket))
+    }
+
+    /// Replaces the result of [`Self::import_settings`].
+    #[boxed]
+    pub async fn save_import_settings(
+        &self,
+        bucket: BucketId,
+        settings: SeenSettings,
+    ) -> Result<()> {
+        self.run(SaveSettings { bucket, settings }).await
+    }
+
+    /// A key that a mirror still has to compare, and its error. Keys without an error come first.
+    #[boxed]
+    pub async fn uncompared_key(
+        &self,
+        route: uuid::Uuid,
+    ) -> Result<Option<(Vec<u8>, Option<String>)>> {
+        query!(self.reader, jobs::uncompared_key(&route))
+    }
+
+    /// Orders the sync that carries out an operator's choices. A running sync starts again with its options.
+    #[boxed]
+    pub async fn apply_import_choices(&self, bucket: BucketId) -> Result<()> {
+        while let Some(mut import) = self.imports(Some(bucket)).await?.pop() {
+            let job = &mut import.job;
+            if job.phase.is_detached() || job.phase == ImportPhase::Counting {
+                break;
+            }
+            let is_syncing = job.phase == ImportPhase::Copying;
+            job.phase = ImportPhase::Copying;
+            job.pass = Pass {
+                is_deep: is_syncing && job.pass.is_deep,
+                deletes: is_syncing && job.pass.deletes,
+                is_after_switch: job.pass.is_after_switch && !job.source.is_switched,
+                began_ms: self.now_ms(),
+                ..Pass::default()
+            };
+            match self.begin_import_phase(&import).await {
+                Err(MetadataError::SourceChanged) => {}
+                begun => return begun,
+            }
+        }
+        Ok(())
     }
 
     /// Those `keys` that are decided here, and those `prefixes` under which a key is.

@@ -3,15 +3,20 @@
 //! - **A key's versions arrive newest first,** at sequences below those of all writes here. So the versions that are
 //!   here are always the newest ones, and ordinary commands find the true current version.
 //! - **Removing or updating a version leaves an override,** which hides the source's and keeps it from being imported again.
-//! - **A key that has a version or an override is decided here.** The gateway therefore imports all versions of a key
-//!   before a client may delete one by its id.
+//! - **A key that a client has changed is decided here.** The gateway therefore imports all versions of a key before a
+//!   client may delete one by its id.
+//! - **A change replaces only a state that this store has seen.** Anything else is recorded as a difference.
 
 pub(crate) mod jobs;
 mod model;
 pub(crate) mod overrides;
 pub(crate) mod place;
+pub(crate) mod seen;
 
-pub use model::{Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally};
+pub use model::{
+    Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, SourceFacts, Tally,
+};
+pub use seen::{Seen, SeenSetting, SeenSettings, Sighting, VersionState};
 
 use crate::error::MetadataError;
 use crate::model::Bucket;

@@ -6,9 +6,10 @@ use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Seen;
 use crate::model::{BucketId, Version};
 
-/// The import of one bucket, from the bucket of the same name at a link.
+/// The import of one bucket, from a bucket at a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
     /// The bucket.
@@ -39,7 +40,7 @@ pub enum ImportPhase {
     Verified,
     /// Nothing: a comparison found problems.
     Differs,
-    /// Compares the listings a last time.
+    /// Compares everything but the bytes a last time.
     Finishing,
     /// Applies COMPLIANCE locks and removes the overrides.
     Locking,
@@ -97,6 +98,37 @@ pub struct ImportJob {
     pub total_bytes: u64,
     /// The running or last walk over the source.
     pub pass: Pass,
+    /// See [`SourceFacts`].
+    #[serde(default)]
+    pub source: SourceFacts,
+}
+
+/// The source's identity, and how far this store follows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceFacts {
+    /// The store's address at the last step.
+    pub url: Option<String>,
+    /// The bucket's name there; `None` if it is the same.
+    pub bucket: Option<String>,
+    /// The bucket's creation date, if the key may list buckets.
+    pub created: Option<String>,
+    /// Whether the store serves keys that it does not list.
+    pub hides_keys: bool,
+    /// Settings that are not compared.
+    pub skipped_settings: Vec<String>,
+    /// A sync after the clients' switch has ended, so reads trust the copies here.
+    pub is_switched: bool,
+    /// The source's versions up to this date were written before any loss that is still undecided.
+    pub intact_until_ms: Option<u64>,
+}
+
+impl Import {
+    /// The bucket's name at the source.
+    #[must_use]
+    pub fn source_bucket(&self) -> &str {
+        self.job.source.bucket.as_deref().unwrap_or(&self.name)
+    }
 }
 
 /// One walk over the source's listing.
@@ -106,6 +138,9 @@ pub struct Pass {
     pub is_deep: bool,
     /// Removes imported versions that the source no longer has.
     pub deletes: bool,
+    /// The operator has stated that no client writes to the source any more.
+    #[serde(default)]
+    pub is_after_switch: bool,
     /// When it was ordered. Releases up to 0.11.3 require it.
     pub began_ms: u64,
     /// Where it resumes.
@@ -171,6 +206,8 @@ pub struct KeyState {
     pub overrides: BTreeMap<String, u64>,
     /// The uids of versions whose bytes are recorded as lost, or are only in regions that are declared down.
     pub lost: BTreeSet<Uuid>,
+    /// The source's versions as clients last saw them, by id. [`Self::ALL_VERSIONS`] if an operator has named the key.
+    pub seen: BTreeMap<String, Seen>,
 }
 
 impl KeyState {

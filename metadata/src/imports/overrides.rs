@@ -108,7 +108,7 @@ impl Apply for DetachKey {
 }
 
 /// The overrides are deleted after an import, so their absence means something only while it runs.
-async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
+pub(super) async fn require_attached(tx: &mut Tx<'_>, bucket: BucketId) -> Result<()> {
     let sql = "SELECT 1 FROM imports WHERE bucket_id = $1 AND link IS NOT NULL";
     tx.fetch_one(sql, values![bucket.0])
         .await?
@@ -134,6 +134,10 @@ pub(crate) async fn states(
     static OVERRIDES: ListSql = ListSql::new(
         KEYS,
         "SELECT key, version_id, at_ms FROM import_overrides WHERE bucket_id = $2 AND key {IN_LIST}",
+    );
+    static SEEN: ListSql = ListSql::new(
+        KEYS,
+        "SELECT key, version_id, seen FROM import_seen WHERE bucket_id = $2 AND key {IN_LIST}",
     );
     static LOST: ListSql = ListSql::new(
         KEYS,
@@ -168,6 +172,16 @@ pub(crate) async fn states(
             .or_default()
             .overrides
             .insert(row.text(1)?, row.number(2)?);
+    }
+    for row in tx
+        .fetch(SEEN.text(dialect), values![&keys, bucket.0])
+        .await?
+    {
+        states
+            .entry(row.bytes(0)?)
+            .or_default()
+            .seen
+            .insert(row.text(1)?, row.json(2)?);
     }
     if !states.is_empty() {
         for row in tx
@@ -208,6 +222,21 @@ pub(crate) async fn touched(
         .fetch(SQL.text(tx.dialect()), values![&ranges, bucket.0])
         .await?;
     require_attached(tx, bucket).await?;
+    rows.iter().map(|row| row.bytes(0)).collect()
+}
+
+/// The first keys in `(after, until]` that clients have read from the source, or that an operator has named.
+pub(crate) async fn seen_keys(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    after: &[u8],
+    until: &[u8],
+    limit: usize,
+) -> Result<Vec<Vec<u8>>> {
+    let sql = "SELECT DISTINCT key FROM import_seen WHERE bucket_id = $1 AND key > $2 AND key <= $3 ORDER BY key LIMIT $4";
+    let rows = tx
+        .fetch(sql, values![bucket.0, after, until, limit])
+        .await?;
     rows.iter().map(|row| row.bytes(0)).collect()
 }
 

@@ -16,7 +16,7 @@ use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::Metadata;
 use holdfast_s3_client::{Client, Transport};
 
-pub use self::import::{ImportOptions, ImportPreview};
+pub use self::import::{ImportOptions, ImportPreview, ImportStep};
 use self::remote::Remotes;
 pub use self::remote::{Remote, TransferError};
 

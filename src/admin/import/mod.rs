@@ -34,18 +34,24 @@ pub(crate) enum ImportCommand {
         /// Also copy versions again whose metadata, tags, lock or bytes differ. Reads everything on both sides.
         #[arg(long)]
         deep: bool,
-        /// Permanently remove imported versions that the source no longer has.
+        /// Permanently remove imported versions that the source has deleted, unless it may have gone back in time.
         #[arg(long)]
         delete: bool,
         /// Continue although the source's bucket has become empty.
         #[arg(long)]
         allow_empty: bool,
+        /// All clients now use this store. After this sync, reads of copied objects no longer consult the source.
+        #[arg(long)]
+        switched: bool,
+        /// Also import these keys of one bucket, which the source may not list: a file with one key a line.
+        #[arg(long, value_name = "FILE", conflicts_with = "all")]
+        keys: Option<PathBuf>,
     },
     /// Compare every version with the source: ids, dates, metadata, tags, locks and bytes.
     Verify {
         #[command(flatten)]
         buckets: Buckets,
-        /// Compare only the listings.
+        /// Compare only the listings, and the keys that are known to differ.
         #[arg(long)]
         quick: bool,
     },
@@ -105,15 +111,23 @@ impl Admin {
                 deep,
                 delete,
                 allow_empty,
-            } => (
-                buckets,
-                ImportOrder::Sync {
-                    deep,
-                    delete,
-                    allow_empty,
-                },
-                ImportPhase::Copied,
-            ),
+                switched,
+                keys,
+            } => {
+                if let Some(file) = keys {
+                    self.add_import_keys(&buckets, &file).await?;
+                }
+                (
+                    buckets,
+                    ImportOrder::Sync {
+                        deep,
+                        delete,
+                        allow_empty,
+                        switched,
+                    },
+                    ImportPhase::Copied,
+                )
+            }
             ImportCommand::Verify { buckets, quick } => (
                 buckets,
                 ImportOrder::Verify { quick },

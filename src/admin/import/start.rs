@@ -15,6 +15,8 @@ use crate::admin::link::{RemoteArgs, problem_lines};
 use crate::admin::snapshots::text::printable;
 use crate::progress::{Position, Progress};
 
+const ENDED: &str = "its import was started earlier and has ended, so nothing more is copied";
+
 #[derive(Debug, Args)]
 pub(crate) struct ImportStartArgs {
     #[command(flatten)]
@@ -27,6 +29,9 @@ pub(crate) struct ImportStartArgs {
     /// The name under which the address and the key are stored [default: the host and port].
     #[arg(long, value_name = "NAME")]
     link: Option<String>,
+    /// Give the one bucket another name here.
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "all")]
+    name_here: Option<String>,
     /// Also send writes and deletes to the source, so that you can go back.
     #[arg(long)]
     mirror_back: bool,
@@ -47,6 +52,7 @@ struct Outcome {
 impl Admin {
     pub(super) async fn start_imports(&self, args: ImportStartArgs) -> anyhow::Result<()> {
         let link = args.link.unwrap_or_else(|| link_name(&args.from));
+        let url = args.from.trim().trim_end_matches('/').to_owned();
         let source = args.remote.complete_fields(args.from)?;
         let buckets = match args.buckets.all {
             true => {
@@ -60,10 +66,15 @@ impl Admin {
             !buckets.is_empty(),
             "the other store has no bucket that this key can see"
         );
+        anyhow::ensure!(
+            args.name_here.is_none() || buckets.len() == 1,
+            "--as names one bucket: start each import by itself"
+        );
         if args.dry_run {
             let request = PreviewRequest {
                 source,
                 bucket: String::new(),
+                target_bucket: args.name_here,
                 skip_settings: args.skip_setting,
                 mirror_back: args.mirror_back,
                 after: None,
@@ -78,9 +89,14 @@ impl Admin {
             .routes;
         let new = NewImport {
             link,
+            source_bucket: args
+                .name_here
+                .as_ref()
+                .and_then(|name| buckets.iter().find(|it| *it != name).cloned()),
             skip_settings: args.skip_setting,
             mirror_back: args.mirror_back,
         };
+        let buckets = args.name_here.map_or(buckets, |name| vec![name]);
         let (progress, mut outcomes) = (Progress::start(self.json, "starting"), BTreeMap::new());
         for bucket in &buckets {
             progress.set(Position::new(
@@ -89,10 +105,23 @@ impl Admin {
                 buckets.len() as u64,
             ));
             let is_repeated = known.iter().any(|it| {
-                it.bucket == *bucket && it.link.as_ref().is_none_or(|link| *link == new.link)
+                let is_same_store = match &it.link {
+                    Some(link) => *link == new.link,
+                    None => it
+                        .source_url
+                        .as_ref()
+                        .is_some_and(|it| it.trim_end_matches('/') == url),
+                };
+                it.bucket == *bucket && is_same_store && it.source_bucket == new.source_bucket
             }) && routes.iter().any(|it| it.bucket == *bucket && it.is_mirror)
                 == new.mirror_back;
             let started = match is_repeated {
+                true if known
+                    .iter()
+                    .any(|it| it.bucket == *bucket && it.link.is_none()) =>
+                {
+                    Ok(vec![ENDED.to_owned()])
+                }
                 true => Ok(vec!["its import was started earlier".to_owned()]),
                 false => self
                     .fetch(api::StartImport::new(bucket).with(&new))
@@ -175,6 +204,7 @@ fn started(outcomes: &BTreeMap<String, Outcome>) -> String {
     for (bucket, outcome) in outcomes {
         text += &match &outcome.error {
             Some(error) => format!("{bucket}: not started: {error}\n"),
+            None if outcome.notes == [ENDED] => format!("{bucket}: already imported\n"),
             None => format!("{bucket}: importing; clients can use it now\n"),
         };
         text.extend(

@@ -1,18 +1,19 @@
 //! The steps of an import after its start. The server does the work: these commands order it and wait.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::links::imports::{ImportOrder, ImportView, ImportsView};
 use holdfast_admin::route::DoneView;
 use holdfast_admin::units::{bytes, count, duration};
 use holdfast_metadata::imports::ImportPhase;
-use holdfast_metadata::links::MirroredKey;
 
 use super::Buckets;
+use crate::admin::iam::document::decode;
 use crate::admin::link::problem_lines;
 use crate::admin::show::headed;
 use crate::admin::snapshots::text::printable;
@@ -20,6 +21,8 @@ use crate::admin::{Admin, done};
 use crate::progress::{Position, Progress};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The keys of one request. Escaped as JSON, they stay below the limit of a body.
+const KEY_BYTES_AT_ONCE: usize = 8 << 10;
 
 impl Admin {
     /// Those of these buckets, or all.
@@ -76,6 +79,31 @@ impl Admin {
         self.report(&self.wait_for_imports(buckets).await?)
     }
 
+    pub(super) async fn add_import_keys(
+        &self,
+        buckets: &Buckets,
+        file: &Path,
+    ) -> anyhow::Result<()> {
+        let [bucket] = &buckets.names[..] else {
+            bail!("--keys is for one bucket: sync each by itself");
+        };
+        let content =
+            std::fs::read(file).with_context(|| format!("can't read {}", file.display()))?;
+        let text = decode(&content)
+            .with_context(|| format!("{} is not text: save it as UTF-8", file.display()))?;
+        let mut lines = text.lines().filter(|it| !it.is_empty()).peekable();
+        while lines.peek().is_some() {
+            let (mut keys, mut len) = (Vec::new(), 0);
+            while let Some(key) = lines.next_if(|_| len < KEY_BYTES_AT_ONCE) {
+                len += key.len() + 1;
+                keys.push(key.to_owned());
+            }
+            self.fetch(api::AdvanceImport::new(bucket).with(&ImportOrder::Add { keys }))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Fails unless all buckets reach the phase `goal`.
     pub(super) async fn advance_imports(
         &self,
@@ -100,6 +128,19 @@ impl Admin {
             buckets.iter().all(is_reached),
             "another command has changed the import meanwhile"
         );
+        let remedy = match goal {
+            ImportPhase::Verified => {
+                "Add any others with `holdfast admin import sync BUCKET --keys FILE`"
+            }
+            ImportPhase::Finished => "Copy any others with a client before you turn MinIO off",
+            _ => return Ok(()),
+        };
+        if view.imports.iter().any(|it| it.source_hides_keys) {
+            eprintln!(
+                "note: MinIO does not list a key a/b while it has a key a. Such keys are here only if a client read them \
+                 or --keys named them. {remedy}; docs/migrate.md shows how to find them"
+            );
+        }
         Ok(())
     }
 
@@ -111,7 +152,12 @@ impl Admin {
                 .fetch(api::ListLinkBuckets::new(link).request())
                 .await?
                 .buckets;
-            others.retain(|name| imports.iter().all(|it| it.bucket != *name));
+            others.retain(|name| {
+                let mut of_link = imports
+                    .iter()
+                    .filter(|it| it.link.as_ref().is_none_or(|it| it == link));
+                of_link.all(|it| it.source_bucket.as_ref().unwrap_or(&it.bucket) != name)
+            });
             if !others.is_empty() {
                 eprintln!(
                     "warning: these buckets of {link} have no import: {}. `holdfast admin import start` adds them",
@@ -158,12 +204,9 @@ impl Admin {
                 let keys = problem_lines(&route.bucket, &route.failures, route.failed);
                 eprint!("warning: these keys differ at the source:\n{keys}");
                 ensure!(
-                    yes || route
-                        .failures
-                        .iter()
-                        .all(|it| it.reason != MirroredKey::RESTORED),
-                    "nothing was changed: the source may have the only copy of an object in bucket {}. Save it first, \
-                     then upload it here or add --yes",
+                    yes || route.differences == 0,
+                    "nothing was changed: the source may have the only copy of an object in bucket {0}. Decide with \
+                     `holdfast admin link resolve {0}`, or add --yes",
                     route.bucket
                 );
             }
@@ -248,8 +291,8 @@ impl Admin {
         self.print_value(view, table)?;
         ensure!(
             view.imports.iter().all(|it| it.problems == 0),
-            "keys are missing or differ, so keep the source. `holdfast admin import sync BUCKET` copies them again; \
-             add --deep for differences in metadata or bytes"
+            "keys are missing or differ, so keep the source. `holdfast admin import sync BUCKET` copies them again, and \
+             `holdfast admin link resolve BUCKET` decides those that remain"
         );
         Ok(())
     }
@@ -290,7 +333,10 @@ fn table(view: &ImportsView) -> String {
         };
         table.add_row([
             name.clone(),
-            import.link.clone().unwrap_or("-".to_owned()),
+            match (&import.link, &import.source_bucket) {
+                (Some(link), Some(bucket)) => format!("{link}/{bucket}"),
+                (link, _) => link.clone().unwrap_or("-".to_owned()),
+            },
             phase(import),
             share(
                 import.versions_done.to_string(),

@@ -94,6 +94,8 @@ impl Handler {
             Ok(rows) => Ok(FoundMany {
                 rows: rows
                     .into_iter()
+                    // The source may have a newer object.
+                    .filter(|row| base != Some(Base::Source) || !row.0.is_imported())
                     .map(|row| (row.0.key.clone(), Arc::new(row)))
                     .collect(),
                 is_complete: base != Some(Base::Source),

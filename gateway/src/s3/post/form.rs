@@ -23,6 +23,8 @@ use crate::s3::xml::tags::tagging;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Form {
     fields: Vec<(String, String)>,
+    /// The policy still applies to the key as it was sent.
+    pub(crate) drops_leading_slashes: bool,
 }
 
 /// What a form puts, once its policy holds.
@@ -73,7 +75,10 @@ impl Form {
         };
         // The policy is about the key that is written.
         *key = key.replace("${filename}", &file.filename);
-        Ok(Self { fields })
+        Ok(Self {
+            fields,
+            drops_leading_slashes: false,
+        })
     }
 
     /// What is signed, and with what.
@@ -135,7 +140,11 @@ impl Form {
     /// # Errors
     /// As [`ObjectKey::parse`].
     pub fn key(&self) -> Result<ObjectKey, S3Error> {
-        ObjectKey::parse(self.get("key").unwrap_or_default())
+        let mut key = ObjectKey::parse(self.get("key").unwrap_or_default())?;
+        if self.drops_leading_slashes {
+            key.drop_leading_slashes();
+        }
+        Ok(key)
     }
 
     /// The value of a field, named in lower case.
@@ -233,6 +242,7 @@ mod tests {
     fn form(more: &[(&str, &str)]) -> Form {
         let fields = [("key", "k"), ("acl", "public-read")].iter().chain(more);
         Form {
+            drops_leading_slashes: false,
             fields: fields
                 .map(|&(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),

@@ -15,13 +15,25 @@ use holdfast_gateway::s3::op::{
 use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
 use holdfast_metadata::model::{BucketId, Upload, Version};
 use holdfast_metadata::{MetadataError, UploadEntry};
+use holdfast_types::mutant::{self, Mutant};
 use http::Method;
+use md5::{Digest, Md5};
 
 use super::source::{PAGE_LEN, Source};
 use crate::Engine;
 use crate::remote::{Description, PARTS_AT_ONCE, Result, TransferError, even_parts, retrying};
 
+pub(super) enum Placement {
+    /// With the id, the ETag and the date that it has at the source.
+    Import(ImportPlace),
+    /// As a client's write.
+    OnTop(WriteCondition),
+}
+
 struct VersionCopy<'a> {
+    condition: WriteCondition,
+    /// Whether the ETag is known to be computed from the MD5s of the parts.
+    has_md5_of_parts: bool,
     owner: Owner,
     source: &'a Source,
     version: &'a Version,
@@ -64,7 +76,7 @@ impl Engine {
         &self,
         source: &Source,
         version: &Version,
-        mut place: ImportPlace,
+        placement: Placement,
     ) -> Result<()> {
         VersionId::parse(&version.version_id.0)?;
         let key = ObjectKey::parse(&transfer::text(version.key.clone())?)?;
@@ -73,6 +85,8 @@ impl Engine {
             owner.check_region(&context.bucket)?;
         }
         let mut parts = source.parts(version).await?;
+        let has_md5_of_parts =
+            !parts.is_empty() && source.checks_etags && source.is_minio().await?;
         if parts.is_empty() && version.size > MAX_SINGLE_BODY_LEN {
             parts = even_parts(version.size);
         }
@@ -85,14 +99,22 @@ impl Engine {
             true => None,
             false => Some(source.open(method, version).await?),
         };
-        place.lock = object.as_ref().map(|it| it.0.lock).unwrap_or_default();
-        let owner = owner.with_foreign(Foreign {
-            version_id: version.version_id.clone(),
-            last_modified_ms: version.last_modified_ms,
-            etag: version.etag.clone(),
-            arrival: Arrival::Import(place),
-        });
+        let (owner, condition) = match placement {
+            Placement::OnTop(condition) => (owner, condition),
+            Placement::Import(mut place) => {
+                place.lock = object.as_ref().map(|it| it.0.lock).unwrap_or_default();
+                let foreign = Foreign {
+                    version_id: version.version_id.clone(),
+                    last_modified_ms: version.last_modified_ms,
+                    etag: version.etag.clone(),
+                    arrival: Arrival::Import(place),
+                };
+                (owner.with_foreign(foreign), WriteCondition::Always)
+            }
+        };
         let copy = VersionCopy {
+            condition,
+            has_md5_of_parts,
             owner,
             source,
             version,
@@ -114,7 +136,7 @@ impl VersionCopy<'_> {
             bucket: self.source.name.clone(),
             key: self.key,
             version_id: None,
-            condition: WriteCondition::Always,
+            condition: self.condition.clone(),
             bypass: GovernanceBypass::NotAsked,
         };
         Ok(self.owner.delete_object(input).await.map(drop)?)
@@ -130,6 +152,15 @@ impl VersionCopy<'_> {
         {
             claims.checksum = ChecksumClaim::Value(checksum);
         }
+        if self.source.checks_etags
+            && !description.is_encrypted
+            && self.version.size > 0
+            && !mutant::active(Mutant::ImportIgnoresBytes)
+        {
+            claims.md5 = hex::decode(&self.version.etag)
+                .ok()
+                .and_then(|it| it.try_into().ok());
+        }
         let body = digested(bytes, self.version.size, claims.clone());
         let input = PutObjectInput {
             bucket: self.source.name.clone(),
@@ -137,12 +168,15 @@ impl VersionCopy<'_> {
             encryption: encryption(&description),
             attributes: description.attributes,
             storage_class: description.class,
-            condition: WriteCondition::Always,
+            condition: self.condition.clone(),
             claims,
             lock: ObjectLock::default(),
             acl: None,
         };
-        Ok(self.owner.put_object(input, body).await.map(drop)?)
+        match self.owner.put_object(input, body).await {
+            Err(error) if error.code() == ErrorCode::BadDigest => Err(damaged()),
+            stored => Ok(stored.map(drop)?),
+        }
     }
 
     async fn in_parts(self, description: Description, parts: Vec<Range<u64>>) -> Result<()> {
@@ -172,12 +206,23 @@ impl VersionCopy<'_> {
         let parts = stream::iter((1..).zip(parts)).map(|(number, range)| {
             retrying(is_retried, move |_| copy.part(id, number, range.clone()))
         });
+        let (parts, md5s): (_, Vec<_>) =
+            parts.buffered(PARTS_AT_ONCE).boxed().try_collect().await?;
+        if self.has_md5_of_parts
+            && !description.is_encrypted
+            && !self
+                .version
+                .etag
+                .starts_with(&hex::encode(Md5::digest(md5s.concat())))
+        {
+            return Err(damaged());
+        }
         let input = CompleteMultipartUploadInput {
             bucket,
             key,
-            parts: parts.buffered(PARTS_AT_ONCE).boxed().try_collect().await?,
+            parts,
             upload_id: upload_id.clone(),
-            condition: WriteCondition::Always,
+            condition: self.condition.clone(),
             checksum: None,
             checksum_type: None,
             object_len: Some(self.version.size),
@@ -193,7 +238,7 @@ impl VersionCopy<'_> {
         upload: &UploadId,
         number: u32,
         range: Range<u64>,
-    ) -> Result<CompletedPart> {
+    ) -> Result<(CompletedPart, [u8; 16])> {
         let part_number = PartNumber::new(number).ok_or(S3Error::new(ErrorCode::EntityTooLarge))?;
         let input = UploadPartInput {
             bucket: self.source.name.clone(),
@@ -204,18 +249,41 @@ impl VersionCopy<'_> {
             customer_key: None,
         };
         let len = range.end - range.start;
-        let body = digested(
+        let mut body = digested(
             self.source.read(self.version, range).await?,
             len,
             no_claims(),
         );
+        // The ETag of a part that is encrypted here is no MD5, so the digest is read on its way to the gateway.
+        let digests = std::mem::take(&mut body.digests)
+            .take()
+            .map(|it| it.expect("the body has ended"))
+            .boxed()
+            .shared();
+        let (slot, at_end) = (body.digests.clone(), digests.clone());
+        let end = stream::poll_fn(move |_| {
+            slot.fill(at_end.clone());
+            std::task::Poll::Ready(None)
+        });
+        body.stream = body.stream.chain(end).boxed();
         let part = self.owner.upload_part(input, body).await?;
-        Ok(CompletedPart {
-            part_number,
-            etag: part.etag,
-            checksum: part.checksum,
-        })
+        Ok((
+            CompletedPart {
+                part_number,
+                etag: part.etag,
+                checksum: part.checksum,
+            },
+            digests.await.md5,
+        ))
     }
+}
+
+fn damaged() -> TransferError {
+    TransferError::Refused(
+        "the received bytes do not match its ETag or checksum, so they were not stored. If the source's ETags are no \
+         MD5s, `--keep there` skips that check"
+            .to_owned(),
+    )
 }
 
 /// Aborts an upload whose copy fails or is cancelled.

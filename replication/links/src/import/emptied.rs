@@ -19,6 +19,8 @@ pub(super) struct EmptiedCheck<'a> {
     newest_listed_ms: Option<u64>,
     /// Where the source last had a known version. Looking there first saves a scan for each page.
     found_at: PassCursor,
+    /// The bucket has a new creation date, so only an imported version shows that it is the same.
+    may_be_another: bool,
 }
 
 impl<'a> EmptiedCheck<'a> {
@@ -29,6 +31,7 @@ impl<'a> EmptiedCheck<'a> {
             awaited_keys: job.awaited_keys.clone(),
             newest_listed_ms: job.newest_listed_ms,
             found_at: PassCursor::default(),
+            may_be_another: false,
         }
     }
 
@@ -63,6 +66,7 @@ impl<'a> EmptiedCheck<'a> {
 
     /// Whether the source has lost an imported version and kept none, or has lost an awaited key and kept nothing.
     pub(super) async fn is_emptied(&mut self) -> Result<bool> {
+        self.may_be_another = self.source.may_be_another().await?;
         let (metadata, bucket) = (self.metadata, self.source.bucket);
         let is_first_copy = metadata
             .imported_keys(bucket, b"", AFTER_ALL_KEYS, 1)
@@ -78,7 +82,9 @@ impl<'a> EmptiedCheck<'a> {
                 .values()
                 .flat_map(|(listed, _)| listed)
                 .any(|it| self.is_earlier(it));
-            if self.has_known_version(&page) || is_first_copy && has_earlier_version {
+            if self.has_known_version(&page)
+                || is_first_copy && has_earlier_version && !self.may_be_another
+            {
                 self.found_at = cursor;
                 return Ok(false);
             }
@@ -96,7 +102,9 @@ impl<'a> EmptiedCheck<'a> {
                 .get(key.as_bytes())
                 .is_none_or(|it| it.overrides.is_empty())
         };
-        Ok(has_loss || !has_earlier_version && unlisted.iter().any(is_unchanged_here))
+        Ok(has_loss
+            || self.may_be_another
+            || !has_earlier_version && unlisted.iter().any(is_unchanged_here))
     }
 
     async fn has_loss(&self, page: &Page) -> Result<bool> {
@@ -125,7 +133,9 @@ impl<'a> EmptiedCheck<'a> {
                     .versions
                     .iter()
                     .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
-                    || self.newest_listed_ms.is_some() && is_replaced_here(it, state)
+                    || self.newest_listed_ms.is_some()
+                        && !self.may_be_another
+                        && is_replaced_here(it, state)
             })
         })
     }

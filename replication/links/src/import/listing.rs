@@ -189,6 +189,9 @@ impl Merge<'_> {
                 .entry(name_of(&group[0]).to_vec())
                 .or_insert_with(|| group.to_vec());
         }
+        if !self.has_versions && !self.source.facts.is_switched {
+            self.show_newer(&page, &mut merged, is_on_page).await?;
+        }
         for prefix in page.prefixes.into_iter().map(String::into_bytes) {
             if is_on_page(&prefix)
                 && !merged.contains_key(&prefix)
@@ -199,6 +202,92 @@ impl Merge<'_> {
         }
         merged.retain(|name, _| is_on_page(name));
         Ok((merged.into_values().flatten().collect(), end))
+    }
+
+    /// Replaces the copies that the source has overwritten or has put a delete marker on, as a read would.
+    async fn show_newer(
+        &self,
+        page: &Page,
+        merged: &mut Entries,
+        is_on_page: impl Fn(&[u8]) -> bool,
+    ) -> Result<()> {
+        let copy_of = |key: &[u8]| match merged.get(key)?.first()? {
+            ListEntry::Version(own) => Some(own),
+            ListEntry::CommonPrefix(_) => None,
+        };
+        let changed = page.keys.iter().filter(|(key, listed)| {
+            copy_of(key.as_bytes()).map_or(self.source.is_versioned, |own| {
+                own.is_imported() && listed.iter().any(|it| it.etag != own.etag)
+            })
+        });
+        let unlisted = merged
+            .keys()
+            .filter(|key| {
+                self.source.is_versioned && copy_of(key).is_some_and(Version::is_imported)
+            })
+            .filter_map(|key| str::from_utf8(key).ok())
+            .filter(|key| !page.keys.contains_key(*key));
+        let keys: Vec<_> = changed
+            .map(|it| it.0.as_str())
+            .chain(unlisted)
+            .filter(|it| is_on_page(it.as_bytes()))
+            .collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let states = self
+            .engine
+            .metadata
+            .import_states(self.source.bucket, &keys)
+            .await?;
+        for (key, state) in states {
+            if state.is_detached() || !state.versions.first().is_some_and(Version::is_imported) {
+                continue;
+            }
+            let name = transfer::text(key.clone())?;
+            let theirs = match page.keys.get(&name).filter(|_| !self.source.is_versioned) {
+                Some(listed) => self.source.versions(&name, listed.clone()),
+                None => self.source.versions_of(&name).await?,
+            };
+            let mut versions = self.both_sides(state, theirs);
+            versions.retain(|it| it.is_current && !it.is_delete_marker);
+            merged.insert(key, entries(versions));
+        }
+        Ok(())
+    }
+
+    /// A key's versions in the order that a sync would give them.
+    fn both_sides(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
+        let mut versions = std::mem::take(&mut state.versions);
+        let follows = !self.source.facts.is_switched;
+        at_source.retain(|it| !state.is_overridden(&it.version_id.0));
+        if let Some(null) = at_source
+            .iter()
+            .find(|it| follows && it.version_id.is_null())
+        {
+            versions.retain(|it| {
+                !(it.is_imported()
+                    && it.version_id.is_null()
+                    && it.etag != null.etag
+                    && it.last_modified_ms <= null.last_modified_ms)
+            });
+        }
+        let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
+        let first_copy = versions.iter().take_while(|it| !it.is_imported()).count();
+        let copied_ms = versions.get(first_copy).map(|it| it.last_modified_ms);
+        let newer = at_source
+            .iter()
+            .take_while(|it| {
+                follows && !here.contains(&it.version_id) && Some(it.last_modified_ms) >= copied_ms
+            })
+            .count();
+        at_source.retain(|it| !here.contains(&it.version_id));
+        versions.splice(first_copy..first_copy, at_source.drain(..newer));
+        versions.extend(at_source);
+        for (index, version) in versions.iter_mut().enumerate() {
+            version.is_current = index == 0;
+        }
+        versions
     }
 
     /// False if clients have deleted everything that the source has under a prefix.
@@ -237,10 +326,9 @@ impl Merge<'_> {
         for (key, versions) in listed {
             merged.insert(
                 key.into(),
-                entries(both_sides(
-                    states.remove(key.as_bytes()).unwrap_or_default(),
-                    versions,
-                )),
+                entries(
+                    self.both_sides(states.remove(key.as_bytes()).unwrap_or_default(), versions),
+                ),
             );
         }
         Ok(merged)
@@ -249,7 +337,7 @@ impl Merge<'_> {
     /// All versions if that of the id is gone, as in any bucket.
     async fn older_versions(&self, key: &str, id: &str) -> Result<Vec<ListEntry>> {
         let listed = self.source.versions_of(key).await?;
-        let mut versions = both_sides(
+        let mut versions = self.both_sides(
             self.engine.key_state(self.source.bucket, key).await?,
             listed,
         );
@@ -266,17 +354,6 @@ impl Merge<'_> {
 struct End {
     name: Vec<u8>,
     is_of_source: bool,
-}
-
-fn both_sides(mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
-    let mut versions = std::mem::take(&mut state.versions);
-    let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
-    at_source.retain(|it| !here.contains(&it.version_id) && !state.is_overridden(&it.version_id.0));
-    versions.extend(at_source);
-    for (index, version) in versions.iter_mut().enumerate() {
-        version.is_current = index == 0;
-    }
-    versions
 }
 
 fn entries(versions: Vec<Version>) -> Vec<ListEntry> {

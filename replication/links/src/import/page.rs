@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_gateway::ops::transfer;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{KeyState, PassCursor};
+use holdfast_metadata::links::{DifferenceRecord, Pair, Subject};
 use holdfast_metadata::model::Version;
 use holdfast_s3_client::Marker;
 
@@ -17,6 +18,8 @@ pub(super) const AFTER_ALL_KEYS: &[u8] = &[0xFF];
 pub(super) struct Page {
     /// The listed versions of each key, and its state here. A key that the source has deleted has no versions.
     pub(super) keys: BTreeMap<String, (Vec<Version>, KeyState)>,
+    /// The recorded differences of those keys.
+    pub(super) records: BTreeMap<String, DifferenceRecord>,
     pub(super) next: Option<PassCursor>,
     /// The next page has the same listed keys, with more deleted ones.
     pub(super) is_listed_again: bool,
@@ -45,6 +48,7 @@ impl Page {
         });
         Ok(Self {
             keys: keys.collect(),
+            records: BTreeMap::new(),
             next,
             is_listed_again: false,
         })
@@ -63,9 +67,28 @@ impl Page {
             .map_or(AFTER_ALL_KEYS, |it| it.after.as_bytes());
         let after = cursor.deleted_after.as_ref().unwrap_or(&cursor.after);
         let limit = page.keys.len() + PAGE_LEN;
-        let imported = metadata
+        let mut imported = metadata
             .imported_keys(source.bucket, after.as_bytes(), until, limit)
             .await?;
+        imported.extend(
+            metadata
+                .import_seen_keys(source.bucket, after.as_bytes(), until, limit)
+                .await?,
+        );
+        let pair = Pair::import(source.bucket);
+        for record in metadata
+            .differences(pair, Some(&Subject::Key(after.clone())), limit)
+            .await?
+        {
+            if let Subject::Key(key) = record.difference.subject
+                && key.as_bytes() <= until
+            {
+                imported.push(key.into());
+            }
+        }
+        imported.sort_unstable();
+        imported.dedup();
+        imported.truncate(limit);
         page.is_listed_again = imported.len() == limit;
         for key in imported {
             page.keys.entry(transfer::text(key)?).or_default();
@@ -79,6 +102,7 @@ impl Page {
         }
         let keys: Vec<_> = page.keys.keys().map(String::as_str).collect();
         let mut states = metadata.import_states(source.bucket, &keys).await?;
+        page.records = metadata.differences_of_keys(pair, &keys).await?;
         for (key, (_, state)) in &mut page.keys {
             *state = states.remove(key.as_bytes()).unwrap_or_default();
         }

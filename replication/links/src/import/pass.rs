@@ -12,17 +12,19 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_metadata::imports::{
     Import, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, Tally,
 };
+use holdfast_metadata::links::DifferenceRecord;
 use holdfast_metadata::model::Version;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::choices::Outcome;
 use super::emptied::EmptiedCheck;
 use super::page::Page;
 use super::progress::{Forecast, KeysAhead, cost};
 use super::source::{PAGE_LEN, Source};
-use super::sync_key::{KeySync, Mode, Outcome};
+use super::sync_key::{Depth, KeySync, Mode};
 use crate::Engine;
-use crate::remote::{Result, TransferError};
+use crate::remote::{Result, TransferError, retrying};
 
 /// How far the pass runs ahead of a key that takes long.
 const KEYS_AHEAD: usize = 3 * PAGE_LEN;
@@ -82,17 +84,40 @@ impl Engine {
             while self.metadata.clean_up_import(import).await? {}
             return Ok(());
         }
+        if phase != ImportPhase::Counting {
+            self.check_source(import).await?;
+            self.follow_settings(import).boxed().await?;
+        }
         self.walk(import).await?;
+        let awaited_keys = import
+            .job
+            .pass
+            .tally
+            .first_problems
+            .iter()
+            .map(|it| it.key.clone())
+            .collect();
+        if phase != ImportPhase::Counting {
+            self.count_mirrored_differences(import).boxed().await?;
+            // Again, because the walk may have taken days, and lifecycle starts after the last one.
+            for (name, reason) in self.follow_settings(import).boxed().await? {
+                add_problem(
+                    &mut import.job.pass.tally,
+                    &import.name,
+                    format!("setting {name}"),
+                    reason,
+                );
+            }
+        }
         let mut next = import.clone();
         let (job, tally) = (&mut next.job, &import.job.pass.tally);
         (job.total_versions, job.total_bytes, job.pass.error) = (tally.versions, tally.bytes, None);
         job.newest_listed_ms = job.newest_listed_ms.max(tally.newest_ms);
+        if tally.problems == 0 || tally.deleted_at_source == 0 {
+            job.source.intact_until_ms = tally.newest_ms.min(Some(job.pass.began_ms));
+        }
         if phase != ImportPhase::Counting {
-            job.awaited_keys = tally
-                .first_problems
-                .iter()
-                .map(|it| it.key.clone())
-                .collect();
+            job.awaited_keys = awaited_keys;
             if job.allows_empty {
                 let source = self.source_of(import).await?;
                 job.allows_empty = EmptiedCheck::new(&source, &self.metadata, job)
@@ -103,6 +128,7 @@ impl Engine {
         job.phase = match (phase, tally.problems) {
             (ImportPhase::Counting, _) => {
                 job.pass = Pass {
+                    is_after_switch: job.pass.is_after_switch,
                     began_ms: self.metadata.now_ms(),
                     ..Pass::default()
                 };
@@ -112,6 +138,7 @@ impl Engine {
             (ImportPhase::Finishing, 0) => ImportPhase::Locking,
             (ImportPhase::Verifying | ImportPhase::Finishing, _) => ImportPhase::Differs,
             _ => {
+                job.source.is_switched |= job.pass.is_after_switch && tally.problems == 0;
                 job.was_copied |= tally.problems == 0;
                 ImportPhase::Copied
             }
@@ -120,15 +147,32 @@ impl Engine {
         Ok(self.metadata.begin_import_phase(&next).await?)
     }
 
+    /// Refuses a source that was wiped or exchanged, and otherwise accepts its creation date.
+    async fn check_source(&self, import: &mut Import) -> Result<()> {
+        let source = self.source_of(import).await?;
+        let created = retrying(TransferError::is_brief, |_| source.read_created()).await?;
+        if !import.job.allows_empty {
+            EmptiedCheck::new(&source, &self.metadata, &import.job)
+                .before_pass()
+                .await?;
+        }
+        import.job.source.created = created.or(source.facts.created);
+        Ok(())
+    }
+
     async fn walk(&self, import: &mut Import) -> Result<()> {
-        let source = Source {
-            is_throttled: true,
-            ..self.source_of(import).await?
-        };
+        let source = self.source_of(import).await?.in_background();
         let (phase, pass) = (import.job.phase, &import.job.pass);
         let mode = Mode {
             repairs: phase == ImportPhase::Copying,
-            is_deep: pass.is_deep,
+            depth: if pass.is_deep {
+                Depth::Bytes
+            } else if pass.is_after_switch || phase == ImportPhase::Finishing {
+                Depth::Headers
+            } else {
+                Depth::Listing
+            },
+            allows_empty: import.job.allows_empty && phase == ImportPhase::Copying,
             deletes: pass.deletes,
             is_current_only: false,
         };
@@ -140,11 +184,8 @@ impl Engine {
             source,
             mode: (phase != ImportPhase::Counting).then_some(mode),
         });
-        let mut check = (walk.mode.is_some() && !import.job.allows_empty)
+        let check = (walk.mode.is_some() && !import.job.allows_empty)
             .then(|| EmptiedCheck::new(&walk.source, &self.metadata, &import.job));
-        if let Some(check) = &mut check {
-            check.before_pass().await?;
-        }
         let mut tally = pass.saved.clone();
         let (mut forecast, total) = (
             Forecast::default(),
@@ -175,6 +216,7 @@ impl Engine {
         let mut timer =
             tokio::time::interval_at(tokio::time::Instant::now() + SAVE_EVERY, SAVE_EVERY);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut was_held_up = false;
         loop {
             let step = tokio::select! {
                 step = steps.try_next() => step?,
@@ -182,6 +224,10 @@ impl Engine {
                     let bytes = tally.bytes + walk.ahead().received_bytes();
                     let pass = &mut import.job.pass;
                     pass.tally = Tally { bytes, ..tally.clone() };
+                    let obstacle = walk.source.remote.obstacle();
+                    if std::mem::replace(&mut was_held_up, obstacle.is_some()) || was_held_up {
+                        pass.error = obstacle;
+                    }
                     pass.left_seconds = forecast.update(self.metadata.now_ms(), cost(tally.versions, bytes), total);
                     self.metadata.save_import(import).await?;
                     continue;
@@ -220,16 +266,20 @@ fn record(tally: &mut Tally, bucket: &str, key: String, outcome: Outcome) {
     tally.deleted_at_source += outcome.deleted_at_source;
     tally.removed += outcome.removed;
     if let Some(reason) = outcome.problem {
-        tracing::warn!(
-            bucket,
-            key,
-            reason,
-            "a key of an import is missing or differs"
-        );
-        tally.problems += 1;
-        if tally.first_problems.len() < MAX_LISTED_PROBLEMS {
-            tally.first_problems.push(ImportProblem { key, reason });
-        }
+        add_problem(tally, bucket, key, reason);
+    }
+}
+
+pub(super) fn add_problem(tally: &mut Tally, bucket: &str, key: String, reason: String) {
+    tracing::warn!(
+        bucket,
+        key,
+        reason,
+        "a key of an import is missing or differs"
+    );
+    tally.problems += 1;
+    if tally.first_problems.len() < MAX_LISTED_PROBLEMS {
+        tally.first_problems.push(ImportProblem { key, reason });
     }
 }
 
@@ -242,7 +292,7 @@ impl Walk {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn work_for(self: &Arc<Self>, page: Page, cursor: &PassCursor) -> Vec<Work> {
+    fn work_for(self: &Arc<Self>, mut page: Page, cursor: &PassCursor) -> Vec<Work> {
         let mut work = Vec::<Work>::new();
         for (key, (listed, state)) in page.keys {
             if page.is_listed_again && !listed.is_empty() {
@@ -256,11 +306,12 @@ impl Walk {
             let is_complete = !is_cut && listed.first().is_some_and(|it| it.is_current);
             let listed = is_complete.then_some((listed, state));
             let (walk, mode) = (Arc::clone(self), self.mode.filter(|_| key != cursor.after));
+            let record = page.records.remove(&key);
             let received = self.ahead().push(bytes);
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {
-                        let sync = walk.key(key.clone(), listed, mode, received);
+                        let sync = walk.key(key.clone(), listed, record, mode, received);
                         AbortOnDropHandle::new(tokio::spawn(sync)).await??
                     }
                     None => Outcome::default(),
@@ -286,9 +337,11 @@ impl Walk {
         self: Arc<Self>,
         key: String,
         listed: Option<(Vec<Version>, KeyState)>,
+        record: Option<DifferenceRecord>,
         mode: Mode,
         received: Arc<AtomicU64>,
     ) -> Result<Outcome> {
+        let record = record.as_ref();
         let _turn = self.turns.acquire().await;
         let source = Source {
             received: Some(received),
@@ -305,7 +358,7 @@ impl Walk {
             let (slots, sync) = (&self.source.remote.slots, &sync);
             async move {
                 let _slot = slots.acquire().await;
-                sync.run(listed).await
+                sync.settle(listed, record).await
             }
             .boxed()
         };
@@ -326,7 +379,7 @@ impl Walk {
         // The second round is for an outage that ended just before the probe.
         for is_last in [false, true] {
             match &result {
-                _ if is_unavailable_here(&result) && mode.repairs && !mode.is_deep => {
+                _ if is_unavailable_here(&result) && mode.repairs && mode.depth < Depth::Bytes => {
                     return result;
                 }
                 Err(TransferError::Remote(error)) => {
@@ -338,9 +391,9 @@ impl Walk {
                 _ => break,
             }
         }
-        Ok(result.unwrap_or_else(|error| Outcome {
-            problem: Some(error.to_string()),
-            ..Outcome::default()
-        }))
+        match result {
+            Err(error) => sync.leave_out(&error).await,
+            outcome => outcome,
+        }
     }
 }

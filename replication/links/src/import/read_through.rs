@@ -1,15 +1,19 @@
-//! Clients' reads and writes of keys that have not arrived yet.
+//! Clients' reads and writes during an import.
+//!
+//! Until a sync after the switch has ended, the source may have a newer state of any key that no client has changed here.
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use holdfast_gateway::s3::name::{ObjectKey, VersionId};
 use holdfast_gateway::s3::op::ByteStream;
-use holdfast_metadata::imports::KeyState;
+use holdfast_metadata::imports::{KeyState, Sighting, VersionState};
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
 use http::Method;
 
-use super::sync_key::{KeySync, Mode};
+use super::labels;
+use super::source::Source;
+use super::sync_key::{KeySync, Mode, is_same_write};
 use crate::Engine;
-use crate::remote::{Result, TransferError};
+use crate::remote::{Description, Result, TransferError};
 
 /// A request that began during an import continues after its end with the rows that are here.
 pub(super) fn unless_ended<T>(
@@ -19,6 +23,33 @@ pub(super) fn unless_ended<T>(
         Err(TransferError::Changed) => Ok(None),
         other => other.map(Some),
     }
+}
+
+/// With versioning, the source can have a new version above one that was retagged here.
+fn is_decided_here(own: &VersionState, id: Option<&str>) -> bool {
+    match &own.version {
+        Some(version) => {
+            !version.is_imported()
+                || own.is_overridden && (id.is_some() || version.version_id.is_null())
+        }
+        None => own.is_overridden,
+    }
+}
+
+async fn is_newer(source: &Source, key: &str, theirs: &Version, own: &Version) -> Result<bool> {
+    let mut written_ms = theirs.last_modified_ms;
+    // Only listings have milliseconds.
+    if written_ms / 1000 == own.last_modified_ms / 1000 {
+        written_ms = source
+            .versions_of(key)
+            .await?
+            .first()
+            .map_or(u64::MAX, |it| it.last_modified_ms);
+    }
+    if written_ms < own.last_modified_ms {
+        return Ok(false);
+    }
+    source.check_identity().await.map(|()| true)
 }
 
 impl Engine {
@@ -35,19 +66,6 @@ impl Engine {
         id: Option<&VersionId>,
     ) -> Result<Option<Found>> {
         let (key, id) = (key.as_str(), id.map(VersionId::as_str));
-        let is_open = match id {
-            None => unless_ended(self.metadata.import_touched(bucket.id, &[key], &[]).await)?
-                .is_some_and(|it| it.is_empty()),
-            Some(id) => unless_ended(self.key_state(bucket.id, key).await)?.is_some_and(|state| {
-                !state.is_overridden(id) && state.versions.iter().all(|it| it.version_id.0 != id)
-            }),
-        };
-        if !is_open {
-            return Ok(None);
-        }
-        let Some(source) = unless_ended(self.source(bucket.id).await)? else {
-            return Ok(None);
-        };
         let found = |version| Found {
             bucket: bucket.clone(),
             version,
@@ -55,7 +73,83 @@ impl Engine {
             replication: None,
             durable_in: Vec::new(),
         };
-        Ok(source.find(key, id).await?.map(found))
+        Ok(
+            unless_ended(self.newer_at_source(bucket.id, key, id).await)?
+                .flatten()
+                .map(found),
+        )
+    }
+
+    async fn newer_at_source(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: Option<&str>,
+    ) -> Result<Option<Version>> {
+        let own = self.metadata.import_version(bucket, key, id).await?;
+        if is_decided_here(&own, id) {
+            return Ok(None);
+        }
+        let source = self.source(bucket).await?;
+        if own.version.is_some() && source.facts.is_switched {
+            return Ok(None);
+        }
+        let Some(theirs) = source.find(key, id).await? else {
+            return Ok(None);
+        };
+        if let Some(copy) = own.version.as_ref().filter(|it| is_same_write(it, &theirs)) {
+            return Ok(
+                (!own.is_overridden && self.has_newer_headers(copy, &theirs).await?)
+                    .then_some(theirs),
+            );
+        }
+        let known = self
+            .metadata
+            .import_version(bucket, key, Some(&theirs.version_id.0))
+            .await?;
+        if known.is_overridden || known.version.is_some_and(|it| !it.is_imported()) {
+            return Ok(None);
+        }
+        if let Some(copy) = &own.version
+            && !is_newer(&source, key, &theirs, copy).await?
+        {
+            return Ok(None);
+        }
+        // Reads continue while the database takes no writes. Without the record, a later write is reported as a conflict.
+        if known.seen.is_none_or(|it| it.etag != theirs.etag)
+            && let Err(error) = unless_ended(self.note_read(&theirs).await)
+        {
+            tracing::warn!(%error, bucket = source.name.as_str(), key, "could not record a read from the source of an import");
+        }
+        if source.is_finishing {
+            self.fetch_key(bucket, key, Mode::FETCH_ALL).boxed().await?;
+        }
+        Ok(Some(theirs))
+    }
+
+    async fn has_newer_headers(&self, own: &Version, theirs: &Version) -> Result<bool> {
+        let ours = self.labels_of(own).await?;
+        let merged = labels::merge(Some(&ours), &ours, &theirs.into(), self.metadata.now_ms());
+        Ok(merged.is_some_and(|it| it != ours)
+            || Description::metadata_headers(&own.attributes)
+                != Description::metadata_headers(&theirs.attributes))
+    }
+
+    /// Lets clients and the mirror replace this version of the source, and makes passes visit its key.
+    pub(super) async fn note_read(&self, theirs: &Version) -> Result<()> {
+        if theirs.is_current || theirs.version_id.is_null() {
+            self.metadata
+                .note_seen(
+                    theirs.bucket,
+                    &String::from_utf8_lossy(&theirs.key),
+                    &theirs.etag,
+                )
+                .await?;
+        }
+        Ok(self
+            .metadata
+            .record_import_seen(theirs, theirs.into(), Sighting::Latest)
+            .await?)
     }
 
     /// The bytes of a version at the source; `None` if it has to be looked up again.
@@ -113,65 +207,62 @@ impl Engine {
         .map(drop)
     }
 
-    /// Imports the key again if its current version is an imported one that the source has replaced.
-    pub(super) async fn refresh_key(&self, bucket: BucketId, key: &str) -> Result<()> {
-        let state = unless_ended(self.key_state(bucket, key).await)?.unwrap_or_default();
-        match state.versions.first() {
-            Some(current) if current.is_imported() => {
-                self.fetch_key(bucket, key, Mode::FETCH_CURRENT).await
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Imports a version again if its tags or its lock have changed at the source.
-    pub(super) async fn refresh_description(&self, own: &Version, key: &str) -> Result<()> {
-        let refresh = async {
-            if self
-                .key_state(own.bucket, key)
-                .await?
-                .is_overridden(&own.version_id.0)
-            {
-                return Ok(());
-            }
-            let (source, mode) = (
-                &self.source(own.bucket).await?,
-                Mode {
-                    is_deep: true,
-                    ..Mode::FETCH_ALL
-                },
-            );
-            let sync = KeySync {
-                engine: self,
-                source,
-                key,
-                mode,
-            };
-            if !sync
-                .is_described_by(own, source.open(Method::HEAD, own).await?.0)
-                .await?
-            {
-                sync.run(None).boxed().await?;
-            }
-            Ok::<_, TransferError>(())
-        };
-        unless_ended(refresh.await).map(drop)
-    }
-
-    /// Whether the source has overwritten an imported version that no client has changed here.
-    pub(super) async fn is_outdated(&self, own: &Version) -> Result<bool> {
-        let key = &String::from_utf8_lossy(&own.key);
-        if self
-            .key_state(own.bucket, key)
-            .await?
-            .is_overridden(&own.version_id.0)
+    /// Records an imported version that a client is about to change.
+    pub(super) async fn note_change(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: Option<&str>,
+    ) -> Result<()> {
+        let state = self.metadata.import_version(bucket, key, id).await?;
+        if let Some(own) = state
+            .version
+            .as_ref()
+            .filter(|it| it.is_imported() && !state.is_changed() && state.seen.is_none())
         {
-            return Ok(false);
+            self.metadata
+                .record_import_seen(own, self.labels_of(own).await?, Sighting::First)
+                .await?;
         }
-        let versions = self.source(own.bucket).await?.versions_of(key).await?;
-        Ok(versions
-            .first()
-            .is_some_and(|it| !it.is_delete_marker && it.etag != own.etag))
+        Ok(())
+    }
+
+    /// Takes over the source's changes of an imported version's tags and lock. A conflict is left to the next pass.
+    pub(super) async fn refresh_labels(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: Option<&str>,
+    ) -> Result<()> {
+        let state = self.metadata.import_version(bucket, key, id).await?;
+        let Some(own) = state
+            .version
+            .clone()
+            .filter(|it| it.is_imported() && !it.is_delete_marker)
+        else {
+            return Ok(());
+        };
+        if state.is_changed() && own.is_current && self.key_state(bucket, key).await?.is_detached()
+        {
+            return Ok(());
+        }
+        let source = &self.source(bucket).await?;
+        let (description, _) = source.open(Method::HEAD, &own).await?;
+        let ours = self.labels_of(&own).await?;
+        let base = if state.is_changed() {
+            state.seen.as_ref()
+        } else {
+            Some(&ours)
+        };
+        let sync = KeySync {
+            engine: self,
+            source,
+            key,
+            mode: Mode::FETCH_CURRENT,
+        };
+        sync.merge_labels(&own, base, &ours, &description)
+            .await
+            .map(drop)
     }
 
     /// Makes a key independent of the source, so that the import does not take a mirrored write for a new version.

@@ -71,16 +71,9 @@ impl ImportSource for Remotes {
         match what {
             CopyUp::Current => engine.fetch_key(bucket, key, Mode::FETCH_CURRENT).await?,
             CopyUp::All => engine.fetch_key(bucket, key, Mode::FETCH_ALL).await?,
-            CopyUp::Replaced => engine.refresh_key(bucket, key).await?,
-            CopyUp::Description(own) => {
-                engine.refresh_key(bucket, key).await?;
-                engine.refresh_description(own, key).await?;
-            }
+            CopyUp::Labels(id) => drop(unless_ended(engine.refresh_labels(bucket, key, id).await)?),
+            CopyUp::Seen(id) => drop(unless_ended(engine.note_change(bucket, key, id).await)?),
         }
         Ok(())
-    }
-
-    async fn is_outdated(&self, gateway: &Gateway, version: &Version) -> Result<bool, S3Error> {
-        Ok(unless_ended(self.engine(gateway).is_outdated(version).await)? == Some(true))
     }
 }

@@ -1,53 +1,16 @@
-//! The settings of a source bucket. Each is read as a document, and stored by the operation that a client would use.
+//! Reads the settings of a source bucket, and gives them to the bucket here at the start of its import.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use holdfast_gateway::s3::address::Target;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::op::{BucketInput, Operation, OperationKind};
-use holdfast_gateway::s3::parse;
-use holdfast_gateway::s3::query::Query;
-use holdfast_gateway::s3::route::Route;
 use holdfast_identity::limits::BUCKET_POLICY_BYTES;
 use holdfast_identity::{PolicyKind, minio_policy};
-use holdfast_metadata::identity::BucketContext;
+use holdfast_metadata::imports::{SeenSetting, SeenSettings};
+use holdfast_metadata::model::BucketId;
 use holdfast_s3_client::xml;
-use http::{HeaderMap, Method};
-use md5::{Digest, Md5};
+use http::Method;
 
+use super::setting::{SETTINGS, Setting};
 use super::source::Source;
 use crate::Engine;
 use crate::remote::{ABSENT_KEY, Result, TransferError};
-
-/// The subresource, the operation that stores it, and a text without which its document is empty. In the order of use.
-const SETTINGS: [(&str, OperationKind, &str); 9] = [
-    ("versioning", OperationKind::PutBucketVersioning, "<Status>"),
-    (
-        "object-lock",
-        OperationKind::PutObjectLockConfiguration,
-        ">Enabled</ObjectLockEnabled>",
-    ),
-    ("encryption", OperationKind::PutBucketEncryption, "<Rule>"),
-    ("tagging", OperationKind::PutBucketTagging, "<Tag>"),
-    ("cors", OperationKind::PutBucketCors, "<CORSRule>"),
-    (
-        "lifecycle",
-        OperationKind::PutBucketLifecycleConfiguration,
-        "<Rule>",
-    ),
-    (
-        "website",
-        OperationKind::PutBucketWebsite,
-        "</WebsiteConfiguration>",
-    ),
-    ("policy", OperationKind::PutBucketPolicy, "\"Effect\""),
-    (
-        "publicAccessBlock",
-        OperationKind::PutPublicAccessBlock,
-        "<BlockPublic",
-    ),
-];
 
 /// Settings that name things of the other store: the subresource, a text that shows that it is in use, and the note.
 const LEFT_BEHIND: [(&str, &str, &str); 3] = [
@@ -70,7 +33,7 @@ const LEFT_BEHIND: [(&str, &str, &str); 3] = [
 
 #[derive(Default)]
 pub(super) struct Settings {
-    operations: Vec<(&'static str, Operation)>,
+    documents: Vec<(Setting, Option<String>)>,
     /// Differences that the operator should know.
     pub(super) notes: Vec<String>,
     /// Settings that can't be imported.
@@ -83,15 +46,6 @@ fn obstacle(name: &str, error: &TransferError) -> String {
     )
 }
 
-/// Whether the bucket has this setting, and it could delete or publish imported objects. An earlier import may have left it.
-fn has_risky_setting(bucket: &BucketContext, name: &str) -> bool {
-    match name {
-        "lifecycle" => bucket.bucket.lifecycle_generation != 0,
-        "policy" => bucket.policy_text.is_some(),
-        _ => false,
-    }
-}
-
 impl Source {
     /// `None` if the bucket or the store does not have the setting.
     async fn setting(&self, name: &str, sign: &str) -> Result<Option<String>> {
@@ -100,6 +54,10 @@ impl Source {
                 if matches!(error.status(), Some(404 | 405 | 501))
                     && error.code() != "NoSuchBucket" =>
             {
+                // A proxy's 404 during an outage must not delete the setting here.
+                if error.may_be_from_proxy() {
+                    self.probe().await?;
+                }
                 Ok(None)
             }
             // A store may ignore a subresource that it does not know.
@@ -132,16 +90,30 @@ impl Source {
         }
     }
 
-    async fn operation(
-        &self,
-        name: &str,
-        kind: OperationKind,
-        sign: &str,
-    ) -> Result<Option<Operation>> {
-        let Some(mut document) = self.setting(name, sign).await? else {
+    pub(super) fn imported_settings(&self) -> Vec<Setting> {
+        let is_skipped = |name| {
+            self.facts.skipped_settings.iter().any(|it| it == name)
+                || name == "versioning" && !self.is_versioned
+        };
+        SETTINGS
+            .into_iter()
+            .filter(|it| !is_skipped(it.name))
+            .collect()
+    }
+
+    /// The source's document, rewritten so that it means the same here.
+    pub(super) async fn document(&self, setting: Setting) -> Result<Option<String>> {
+        let Some(mut document) = self.setting(setting.name, setting.sign).await? else {
             return Ok(None);
         };
-        if kind == OperationKind::PutBucketPolicy && self.is_minio().await? {
+        if setting.name == "policy" {
+            for end in ['"', '/', '*'] {
+                let [there, here] = [&self.remote_name, self.name.as_str()]
+                    .map(|name| format!("arn:aws:s3:::{name}{end}"));
+                document = document.replace(&there, &here);
+            }
+        }
+        if setting.name == "policy" && self.is_minio().await? {
             let translate = || {
                 minio_policy::translate(
                     &serde_json::from_str(&document)?,
@@ -157,7 +129,7 @@ impl Source {
                 None => return Ok(None),
             }
         }
-        if kind == OperationKind::PutObjectLockConfiguration
+        if setting.name == "object-lock"
             && (self.is_denied("retention").await? || self.is_denied("legal-hold").await?)
         {
             return Err(TransferError::Refused("the key needs s3:GetObjectRetention and s3:GetObjectLegalHold, or objects would lose their locks".to_owned()));
@@ -175,33 +147,48 @@ impl Source {
                 document = format!("{before}{after}");
             }
         }
-        let mut headers = HeaderMap::new();
-        headers.insert(
-            "content-md5",
-            STANDARD
-                .encode(Md5::digest(&document))
-                .parse()
-                .map_err(S3Error::internal)?,
-        );
-        let route = Route {
-            kind,
-            target: Target::Bucket(self.name.clone()),
-            query: Query::default(),
-        };
-        Ok(Some(parse::operation(
-            &route,
-            &Headers::unchecked(headers),
-            document.as_bytes(),
-        )?))
+        Ok(Some(document))
+    }
+
+    /// Whether the start would replace a setting of the bucket here, or keep one that can delete or publish objects.
+    async fn clashes(
+        &self,
+        engine: &Engine,
+        bucket: BucketId,
+        setting: Setting,
+        there: Option<&str>,
+    ) -> Result<bool> {
+        let here = engine
+            .own_setting(
+                &Self {
+                    bucket,
+                    ..self.clone()
+                },
+                setting,
+            )
+            .await?;
+        let has_default = [
+            "versioning",
+            "object-lock",
+            "encryption",
+            "publicAccessBlock",
+        ]
+        .contains(&setting.name);
+        let is_chosen = here
+            .as_ref()
+            .is_some_and(|it| !has_default || it.contains("<DefaultRetention>"));
+        Ok(is_chosen
+            && (there.is_some() || setting.is_risky())
+            && setting.meaning(self, here.as_deref()) != setting.meaning(self, there))
     }
 
     /// `existing` is the bucket here, if there is one.
     pub(super) async fn read_settings(
         &self,
-        skipped: &[String],
-        existing: Option<&BucketContext>,
+        engine: &Engine,
+        existing: Option<BucketId>,
     ) -> Result<Settings> {
-        let names: Vec<&str> = SETTINGS.iter().map(|it| it.0).collect();
+        let (names, skipped) = (SETTINGS.map(|it| it.name), &self.facts.skipped_settings);
         if let Some(unknown) = skipped.iter().find(|it| !names.contains(&it.as_str())) {
             return Err(TransferError::Refused(format!(
                 "there is no setting {unknown}: use {}",
@@ -209,38 +196,51 @@ impl Source {
             )));
         }
         let mut settings = Settings::default();
-        for (name, kind, sign) in SETTINGS {
-            if skipped.iter().any(|it| it == name) || name == "versioning" && !self.is_versioned {
-                continue;
-            }
-            match self.operation(name, kind, sign).await {
-                Ok(Some(operation)) => settings.operations.push((name, operation)),
-                Ok(None) if existing.is_some_and(|it| has_risky_setting(it, name)) => settings.obstacles.push(format!(
-                    "the bucket here has the setting {name}, and the source does not: delete it here, or keep it with --skip-setting {name}"
-                )),
-                Ok(None) if name == "cors" && self.is_minio().await? => settings.notes.push(
-                    "MinIO lets web pages of every origin send requests: if browsers use this bucket, give it a CORS rule".to_owned(),
-                ),
-                Ok(None) => {}
+        for setting in self.imported_settings() {
+            let name = setting.name;
+            let checked = self.document(setting).await.and_then(|document| {
+                document
+                    .as_ref()
+                    .map(|it| setting.parse(self, it))
+                    .transpose()
+                    .map(|_| document)
+            });
+            let document = match checked {
+                Ok(document) => document,
                 Err(TransferError::Remote(error)) if error.is_transient() => {
                     return Err(error.into());
                 }
-                Err(error) => settings.obstacles.push(obstacle(name, &error)),
+                Err(error) => {
+                    settings.obstacles.push(obstacle(name, &error));
+                    continue;
+                }
+            };
+            if let Some(bucket) = existing
+                && self
+                    .clashes(engine, bucket, setting, document.as_deref())
+                    .await?
+            {
+                settings.obstacles.push(format!(
+                    "the bucket here has the setting {name}, which differs from the source's: delete it here, or keep it with --skip-setting {name}"
+                ));
             }
-        }
-        for (_, operation) in &mut settings.operations {
-            let note = match operation {
-                Operation::PutBucketEncryption(put) => put
-                    .encryption
-                    .kms
-                    .take()
-                    .map(|_| "the default encryption is SSE-S3 instead of SSE-KMS"),
-                Operation::PutBucketPolicy(put) if put.text.contains("\"Deny\"") => Some(
+            let note = match (name, &document) {
+                ("cors", None) if self.is_minio().await? => Some(
+                    "MinIO lets web pages of every origin send requests: if browsers use this bucket, give it a CORS rule",
+                ),
+                ("encryption", Some(it)) if it.contains("aws:kms") => Some(
+                    "the default encryption is SSE-S3 instead of SSE-KMS, unless the bucket here has its own KMS key",
+                ),
+                ("policy", Some(it)) if it.contains("\"Deny\"") => Some(
                     "the bucket policy has a Deny: here it applies to users too, as at AWS, and in MinIO only to anonymous requests",
                 ),
                 _ => None,
             };
             settings.notes.extend(note.map(str::to_owned));
+            settings.documents.push((setting, document));
+        }
+        if self.is_minio().await? {
+            settings.notes.push("MinIO reads the key /a as a: if an application's keys begin with a slash, run Holdfast with --drop-leading-slashes".to_owned());
         }
         if self.is_denied("tagging").await? {
             settings.notes.push(
@@ -261,39 +261,36 @@ impl Source {
 }
 
 impl Engine {
-    /// Returns the notes.
+    /// Returns the notes, and the record of both sides.
     pub(super) async fn store_settings(
         &self,
         source: &Source,
         mut settings: Settings,
-    ) -> Result<Vec<String>> {
-        for (name, operation) in settings.operations {
-            let mut stored = self.store_setting(source, operation.clone()).await;
-            if name == "policy"
-                && stored
-                    .as_ref()
-                    .is_err_and(|it| it.code() == ErrorCode::AccessDenied)
-            {
-                let unblock = Operation::DeletePublicAccessBlock(BucketInput {
-                    bucket: source.name.clone(),
-                });
-                self.store_setting(source, unblock).await?;
-                settings
-                    .notes
-                    .push("the bucket policy allows public access, as at the source".to_owned());
-                stored = self.store_setting(source, operation).await;
+    ) -> Result<(Vec<String>, SeenSettings)> {
+        let mut seen = SeenSettings::new();
+        for (setting, there) in settings.documents {
+            let mut here = self.own_setting(source, setting).await?;
+            if there.is_some() && !setting.is_own_key(here.as_deref()) {
+                let stored = self.force_setting(source, setting, there.as_deref()).await;
+                if stored.map_err(|error| TransferError::Refused(obstacle(setting.name, &error)))? {
+                    settings.notes.push(
+                        "the bucket policy allows public access, as at the source".to_owned(),
+                    );
+                }
+                here = self.own_setting(source, setting).await?;
+            } else if ["tagging", "cors", "website"].contains(&setting.name) {
+                // One that only this store has counts as changed here.
+                here = None;
             }
-            stored.map_err(|error| TransferError::Refused(obstacle(name, &error.into())))?;
+            seen.insert(
+                setting.name.to_owned(),
+                SeenSetting {
+                    there,
+                    here,
+                    earlier: Vec::new(),
+                },
+            );
         }
-        Ok(settings.notes)
-    }
-
-    async fn store_setting(
-        &self,
-        source: &Source,
-        operation: Operation,
-    ) -> std::result::Result<(), S3Error> {
-        let (owner, _) = self.gateway.as_owner(&source.name, source.bucket).await?;
-        owner.run(operation).await.map(drop)
+        Ok((settings.notes, seen))
     }
 }

@@ -8,7 +8,7 @@ use holdfast_gateway::request::Request;
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::identity::BucketContext;
-use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem, Pass};
+use holdfast_metadata::imports::{ImportJob, ImportPhase, ImportProblem, Pass, SourceFacts};
 use holdfast_metadata::model::{BucketId, Version};
 use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
@@ -22,8 +22,10 @@ const PREVIEW_LEN: usize = 250;
 
 /// The operator's choices.
 pub struct ImportOptions {
-    /// The bucket, on both sides.
+    /// The bucket here.
     pub bucket: BucketName,
+    /// The bucket at the source.
+    pub source_bucket: BucketName,
     /// Settings to leave out, by the name of their subresource.
     pub skipped_settings: Vec<String>,
     /// Whether writes and deletes are also sent to the source.
@@ -63,6 +65,16 @@ impl Source {
             client: engine.import_client(&remote.client).await?,
             remote,
             name: options.bucket.clone(),
+            remote_name: options.source_bucket.as_str().to_owned(),
+            facts: SourceFacts {
+                bucket: (options.source_bucket != options.bucket)
+                    .then(|| options.source_bucket.as_str().to_owned()),
+                skipped_settings: options.skipped_settings.clone(),
+                ..SourceFacts::default()
+            },
+            is_finishing: false,
+            checks_etags: true,
+            witness: Arc::default(),
             bucket: BucketId(0),
             is_versioned: false,
             is_unsorted: false,
@@ -82,10 +94,12 @@ impl Source {
                 "SeaweedFS skips keys when it lists versions page by page: import the current objects with --skip-setting versioning".to_owned(),
             ));
         }
-        source.began_ms = head
+        let date_ms = head
             .header("date")
             .and_then(Timestamp::from_http_date)
             .map_or(0, Timestamp::as_ms);
+        // The header has whole seconds.
+        source.began_ms = engine.metadata.now_ms().clamp(date_ms, date_ms + 999);
         Ok(source)
     }
 
@@ -118,13 +132,15 @@ impl Engine {
         from: Option<(String, Option<String>)>,
     ) -> BoxFuture<'_, Result<ImportPreview>> {
         Box::pin(async move {
-            let source = Source::connect(self, remote, &options).await?;
+            let source = Source::connect(self, remote, &options)
+                .await?
+                .in_background();
             let mut preview = ImportPreview::default();
             if from.is_none() {
                 let existing = self.empty_bucket(&options).await;
                 let usable = existing.as_ref().ok().and_then(Option::as_deref);
                 let settings = source
-                    .read_settings(&options.skipped_settings, usable)
+                    .read_settings(self, usable.map(|it| it.bucket.id))
                     .await?;
                 (preview.notes, preview.obstacles) = (settings.notes, settings.obstacles);
                 preview
@@ -174,11 +190,14 @@ impl Engine {
             let existing = self.empty_bucket(&options).await?;
             let mut source = Source::connect(self, self.remote(&link).await?, &options).await?;
             let settings = source
-                .read_settings(&options.skipped_settings, existing.as_deref())
+                .read_settings(self, existing.as_ref().map(|it| it.bucket.id))
                 .await?;
             if !settings.obstacles.is_empty() {
                 return Err(TransferError::Refused(settings.obstacles.join("; ")));
             }
+            source.facts.url = self.url_of(&link).await?;
+            source.facts.created = source.read_created().await?;
+            source.facts.hides_keys = source.is_minio().await?;
             source.bucket = match &existing {
                 Some(found) => found.bucket.id,
                 None => {
@@ -205,15 +224,16 @@ impl Engine {
                 source_began_ms: source.began_ms,
                 total_versions: 0,
                 total_bytes: 0,
+                source: source.facts.clone(),
                 pass: Pass {
                     began_ms: self.metadata.now_ms(),
                     ..Pass::default()
                 },
             };
             let start = async {
-                let notes = self.store_settings(&source, settings).await?;
+                let (notes, seen) = self.store_settings(&source, settings).await?;
                 self.metadata
-                    .start_import(source.name.as_str(), &link, job, options.mirrors_back)
+                    .start_import(source.name.as_str(), &link, job, seen, options.mirrors_back)
                     .await?;
                 Ok(notes)
             };
@@ -224,11 +244,6 @@ impl Engine {
             }
             started
         })
-    }
-
-    /// Whether the source has, or had, versioning by now.
-    pub fn is_source_versioned<'a>(&'a self, import: &'a Import) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async { self.source_of(import).await?.read_versioning().await })
     }
 
     /// `None` if the bucket does not exist yet.

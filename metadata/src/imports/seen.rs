@@ -1,0 +1,375 @@
+//! The source's state as this store last saw it, which shows on which side a later difference arose.
+//!
+//! An unchanged imported version is its own record. A row is written before a client changes such a version, and when a
+//! client reads a version from the source. A row that is missing or outdated causes a conflict, never a loss.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::{overrides, place};
+use crate::commands::insert_foreign::Content;
+use crate::commands::write::{self, Writing};
+use crate::commands::{Apply, buckets, json};
+use crate::destinations::Candidate;
+use crate::error::MetadataError;
+use crate::foreign::{Arrival, Foreign, ImportPlace};
+use crate::links::mirror;
+use crate::model::{
+    Attributes, Bucket, BucketId, BucketLock, LockState, RetentionMode, Version, VersionId,
+    VersionLock, VersionSelector,
+};
+use crate::queries::row_check::{self, Columns};
+use crate::queries::versions;
+use crate::regions::{BytesOf, Turn};
+use crate::sql::{Tx, values};
+use crate::tables::copies::Policies;
+use crate::tables::heads;
+use crate::tables::versions::{set_attributes, set_legal_hold, set_retention};
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// The parts of a version that can change while its id stays the same.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seen {
+    /// Its ETag.
+    pub etag: String,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// Its retention and legal hold.
+    pub lock: LockState,
+}
+
+impl From<&Version> for Seen {
+    fn from(version: &Version) -> Self {
+        Self {
+            etag: version.etag.clone(),
+            tags: version.attributes.tags.clone(),
+            lock: match version.lock {
+                VersionLock::Known(lock) => lock,
+                VersionLock::Unreadable => LockState::default(),
+            },
+        }
+    }
+}
+
+/// The reason to record a version of the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sighting {
+    /// A client reads it, or an operator has decided about it.
+    Latest,
+    /// A client is about to change its copy. A record that exists is at least as new.
+    First,
+    /// An operator has chosen the state here, so the version is overridden too.
+    Rejected,
+}
+
+/// The documents of a bucket's setting when both sides last agreed. `None` if it was not set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenSetting {
+    /// At the source.
+    pub there: Option<String>,
+    /// In this store, which has other defaults.
+    pub here: Option<String>,
+    /// Documents that the source had before, the newest first.
+    pub earlier: Vec<String>,
+}
+
+/// By the name of their subresource.
+pub type SeenSettings = BTreeMap<String, SeenSetting>;
+
+/// One version of a key. Unlike [`super::KeyState`], its cost does not depend on the number of versions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VersionState {
+    /// The version here.
+    pub version: Option<Version>,
+    /// Whether it was changed or deleted here.
+    pub is_overridden: bool,
+    /// Whether that concerns only the key as a whole, which the mirror has taken over.
+    is_only_detached: bool,
+    /// Its record.
+    pub seen: Option<Seen>,
+}
+
+impl VersionState {
+    /// Whether a client has changed this very version.
+    #[must_use]
+    pub const fn is_changed(&self) -> bool {
+        self.is_overridden && !self.is_only_detached
+    }
+}
+
+/// The version of an id, or the current one. The transaction must see one snapshot.
+pub(crate) async fn version_state(
+    tx: &mut Tx<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    id: Option<&str>,
+) -> Result<VersionState> {
+    overrides::require_attached(tx, bucket).await?;
+    let selector = id.map_or(VersionSelector::Current, |id| {
+        VersionSelector::Exact(VersionId(id.to_owned()))
+    });
+    let version = match versions::version(tx, bucket, key, &selector).await {
+        Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion) => None,
+        found => Some(found?),
+    };
+    let id = version
+        .as_ref()
+        .map(|it| it.version_id.0.as_str())
+        .or(id)
+        .unwrap_or("null");
+    let sql = "SELECT seen FROM import_seen WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
+    let row = tx.fetch_one(sql, values![bucket.0, key, id]).await?;
+    let sql = "SELECT version_id FROM import_overrides WHERE bucket_id = $1 AND key = $2 AND version_id IN ($3, '')";
+    let overrides = tx.fetch(sql, values![bucket.0, key, id]).await?;
+    let overrides = overrides
+        .iter()
+        .map(|it| it.text(0))
+        .collect::<Result<Vec<_>>>()?;
+    Ok(VersionState {
+        seen: row.map(|it| it.json(0)).transpose()?,
+        is_overridden: !overrides.is_empty(),
+        is_only_detached: overrides == [super::KeyState::ALL_VERSIONS],
+        version,
+    })
+}
+
+async fn lock_importing(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
+    let bucket = buckets::lock_by_id(tx, bucket).await?;
+    bucket
+        .filter(|it| it.history.is_importing)
+        .ok_or(MetadataError::SourceChanged)
+}
+
+const INSERT: &str = "INSERT INTO import_seen (bucket_id, key, version_id, seen) VALUES ($1, $2, $3, $4) \
+                      ON CONFLICT (bucket_id, key, version_id) DO NOTHING";
+const UPSERT: &str = "INSERT INTO import_seen (bucket_id, key, version_id, seen) VALUES ($1, $2, $3, $4) \
+                      ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET seen = excluded.seen";
+
+/// Keeps an existing record as new as the copy that arrives.
+pub(crate) async fn refresh(
+    tx: &mut Tx<'_>,
+    writing: &Writing<'_>,
+    id: &VersionId,
+    seen: &Seen,
+) -> Result<()> {
+    let sql =
+        "UPDATE import_seen SET seen = $4 WHERE bucket_id = $1 AND key = $2 AND version_id = $3";
+    tx.execute(
+        sql,
+        values![writing.bucket.id.0, writing.key, &id.0, &json(seen)?],
+    )
+    .await
+    .map(drop)
+}
+
+pub(crate) struct RecordSeen {
+    pub(crate) version: Version,
+    pub(crate) seen: Seen,
+    pub(crate) sighting: Sighting,
+}
+
+#[async_trait]
+impl Apply for RecordSeen {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (bucket, key, id) = (
+            self.version.bucket,
+            &self.version.key,
+            &self.version.version_id.0,
+        );
+        lock_importing(tx, bucket).await?;
+        if self.sighting == Sighting::Rejected {
+            let at_ms = write::lock_key(tx, bucket, key).await?.last_modified_ms;
+            let writes = [
+                overrides::insert(bucket, key, id, at_ms),
+                heads::queue(bucket, key, tx.now_ms()),
+            ];
+            tx.execute_all(&writes).await?;
+        }
+        let sql = if self.sighting == Sighting::First {
+            INSERT
+        } else {
+            UPSERT
+        };
+        tx.execute(sql, values![bucket.0, key, id, &json(&self.seen)?])
+            .await
+            .map(drop)
+    }
+}
+
+/// Makes every later pass look for these keys, whether the source lists them or not.
+pub(crate) struct NameKeys {
+    pub(crate) bucket: BucketId,
+    pub(crate) keys: std::collections::BTreeSet<String>,
+}
+
+#[async_trait]
+impl Apply for NameKeys {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        lock_importing(tx, self.bucket).await?;
+        let nothing = json(&Seen::default())?;
+        for key in &self.keys {
+            tx.execute(
+                INSERT,
+                values![
+                    self.bucket.0,
+                    key.as_bytes(),
+                    super::KeyState::ALL_VERSIONS,
+                    &nothing
+                ],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Gives an imported version other tags or another lock, unless those of `own` have changed. It causes no event.
+pub(crate) struct Relabel {
+    pub(crate) own: Version,
+    pub(crate) wanted: Seen,
+    pub(crate) at_source: Seen,
+}
+
+#[async_trait]
+impl Apply for Relabel {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        let (bucket, key) = (&lock_importing(tx, self.own.bucket).await?, &self.own.key);
+        let head = write::lock_key(tx, bucket.id, key).await?;
+        let own = versions::of_uid(tx, &self.own.uid).await?;
+        let own = own
+            .filter(|it| it.lock == self.own.lock && it.attributes.tags == self.own.attributes.tags)
+            .ok_or(MetadataError::SourceChanged)?;
+        self.set_lock(tx, &Writing { bucket, key, head }).await?;
+        let attributes = Attributes {
+            tags: self.wanted.tags.clone(),
+            ..own.attributes.clone()
+        };
+        // The new tags may select further regions.
+        let policies = Policies::fetch(tx).await?;
+        let [before, mut owed] = [&own.attributes, &attributes]
+            .map(|it| policies.owed(bucket, &Candidate::new(key, it, own.size)));
+        owed.to
+            .retain(|to| before.to.iter().all(|it| it.region != to.region));
+        let (sealed, bytes) = (
+            row_check::sealed(&Columns::from(&own), &attributes)?,
+            BytesOf::Version(own.uid),
+        );
+        let mut writes = vec![set_attributes(&own.uid, &sealed)];
+        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
+        tx.execute_all(&writes).await?;
+        if own.is_current {
+            self.notify_mirror(tx, bucket).await?;
+        }
+        tx.execute(
+            UPSERT,
+            values![bucket.id.0, key, &own.version_id.0, &json(&self.at_source)?],
+        )
+        .await
+        .map(drop)
+    }
+}
+
+impl Relabel {
+    async fn notify_mirror(&self, tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
+        let version = Foreign {
+            version_id: self.own.version_id.clone(),
+            last_modified_ms: self.own.last_modified_ms,
+            etag: self.own.etag.clone(),
+            arrival: Arrival::Import(ImportPlace::default()),
+        };
+        let mut content = Content::default();
+        content.attributes.tags.clone_from(&self.at_source.tags);
+        mirror::note_imported(
+            tx,
+            bucket,
+            &self.own.key,
+            &version,
+            &content,
+            self.at_source.lock,
+        )
+        .await
+    }
+
+    async fn set_lock(&self, tx: &mut Tx<'_>, writing: &Writing<'_>) -> Result<()> {
+        let (uid, before, wanted) = (&self.own.uid, Seen::from(&self.own).lock, self.wanted.lock);
+        if !wanted.is_empty() && writing.bucket.object_lock == BucketLock::Off {
+            return Err(MetadataError::NoObjectLock);
+        }
+        if wanted.legal_hold != before.legal_hold {
+            tx.execute_statement(&set_legal_hold(uid, wanted.legal_hold == Some(true)))
+                .await?;
+        }
+        let strict = |lock: LockState| {
+            lock.retention
+                .filter(|it| it.mode == RetentionMode::Compliance)
+                .map(|it| it.until_ms)
+        };
+        let retention = if strict(before) <= Some(tx.now_ms()) {
+            let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";
+            tx.execute(sql, values![writing.bucket.id.0, writing.key, uid])
+                .await?;
+            place::defer_compliance(tx, writing, uid, wanted)
+                .await?
+                .retention
+        } else if strict(wanted) >= strict(before) {
+            wanted.retention
+        } else {
+            return Err(MetadataError::conflict(
+                "a client has set COMPLIANCE retention here, which can't be shortened",
+            ));
+        };
+        tx.execute_statement(&set_retention(uid, retention))
+            .await
+            .map(drop)
+    }
+}
+
+pub(crate) async fn settings(tx: &mut Tx<'_>, bucket: BucketId) -> Result<SeenSettings> {
+    let sql = "SELECT settings FROM import_settings WHERE bucket_id = $1";
+    let row = tx.fetch_one(sql, values![bucket.0]).await?;
+    Ok(row.map(|it| it.json(0)).transpose()?.unwrap_or_default())
+}
+
+pub(crate) struct SaveSettings {
+    pub(crate) bucket: BucketId,
+    pub(crate) settings: SeenSettings,
+}
+
+#[async_trait]
+impl Apply for SaveSettings {
+    type Outcome = ();
+    const MAY_CHANGE_SETTINGS: bool = false;
+
+    async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
+        lock_importing(tx, self.bucket).await?;
+        let sql = "INSERT INTO import_settings (bucket_id, settings) VALUES ($1, $2) \
+                   ON CONFLICT (bucket_id) DO UPDATE SET settings = excluded.settings";
+        tx.execute(sql, values![self.bucket.0, &json(&self.settings)?])
+            .await
+            .map(drop)
+    }
+}
+
+/// Deletes some records of an import that has ended. Returns whether more may remain.
+pub(crate) async fn prune(tx: &mut Tx<'_>, bucket: BucketId) -> Result<bool> {
+    tx.execute(
+        "DELETE FROM import_settings WHERE bucket_id = $1",
+        values![bucket.0],
+    )
+    .await?;
+    let sql = "DELETE FROM import_seen WHERE bucket_id = $1 AND (key, version_id) IN \
+               (SELECT key, version_id FROM import_seen WHERE bucket_id = $1 ORDER BY key, version_id LIMIT 500)";
+    Ok(tx.execute(sql, values![bucket.0]).await? > 0)
+}

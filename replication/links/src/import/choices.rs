@@ -1,0 +1,301 @@
+//! Records a key's differences, and carries out the operator's choice.
+//!
+//! A key with a record is compared byte by byte in every pass, so only a repair or a choice ends its report.
+
+use futures::FutureExt;
+use holdfast_gateway::s3::op::{ETag, WriteCondition};
+use holdfast_metadata::foreign::ImportPlace;
+use holdfast_metadata::imports::{KeyState, Seen, Sighting};
+use holdfast_metadata::links::{
+    Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
+};
+use holdfast_metadata::model::Version;
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+
+use super::copy::Placement;
+use super::source::Source;
+use super::sync_key::{Depth, KeySync, Mode, UNREADABLE, listed_fields};
+use crate::remote::{Result, TransferError};
+
+pub(super) enum Cause {
+    /// A new copy repairs it, unless a client has changed the version.
+    Outdated(&'static str),
+    /// A change here hides an object that this store never saw.
+    BothWrote,
+    /// The source has an older object than the one that was copied.
+    Older(ImportPlace),
+    Labels {
+        theirs: Seen,
+        is_conflict: bool,
+    },
+    /// The source has deleted or lost it.
+    Absent,
+    /// It is lost here, and can't be imported again.
+    Lost,
+}
+
+pub(super) struct Finding {
+    pub(super) cause: Cause,
+    /// The source's version. For `Absent` and `Lost`, the one here.
+    pub(super) version: Version,
+    /// The version here that the source's would replace.
+    pub(super) own: Option<Version>,
+}
+
+/// A key's contribution to the tally.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) problem: Option<String>,
+    pub(super) deleted_at_source: u64,
+    pub(super) removed: u64,
+}
+
+impl Finding {
+    const fn kind(&self) -> DifferenceKind {
+        match self.cause {
+            Cause::Outdated(_)
+            | Cause::Lost
+            | Cause::Labels {
+                is_conflict: false, ..
+            } => DifferenceKind::Mismatch,
+            _ => DifferenceKind::Conflict,
+        }
+    }
+
+    fn reason(&self) -> String {
+        let reason = match self.cause {
+            Cause::Outdated(reason) => reason,
+            Cause::BothWrote => "it was changed both here and directly at the source",
+            Cause::Older(_) => {
+                "the source has an older object than before, so it may have gone back in time"
+            }
+            Cause::Labels {
+                is_conflict: false, ..
+            } => "its tags or object lock were changed at the source",
+            Cause::Labels { .. } => {
+                "its tags or object lock were changed on both sides, or the source's lock has become weaker"
+            }
+            Cause::Absent => "the source has deleted or lost it, so this may be the only copy",
+            Cause::Lost => &format!(
+                "{UNREADABLE}, and the key was changed here: unless the region comes back, \
+                 download it from the source and upload it here. The source may have it under the key that it was \
+                 copied from. If it is an old version, use another key, or it becomes current. Then delete the \
+                 unreadable version, if it is still there"
+            ),
+        };
+        match &self.version.version_id {
+            id if id.is_null() => reason.to_owned(),
+            id => format!("version {}: {reason}", id.0),
+        }
+    }
+
+    fn theirs(&self) -> Seen {
+        match &self.cause {
+            Cause::Labels { theirs, .. } => theirs.clone(),
+            _ => Seen::from(&self.version),
+        }
+    }
+}
+
+pub(super) fn digest(state: &Value) -> String {
+    hex::encode(Md5::digest(state.to_string()))
+}
+
+/// A choice that keeps the state here stays valid while only that state changes, or a hot key could never be decided.
+fn fingerprint(findings: &[Finding], record: Option<&DifferenceRecord>) -> String {
+    let there = digest(
+        &findings
+            .iter()
+            .map(|it| json!([it.kind(), listed_fields(&it.version), it.theirs()]))
+            .collect(),
+    );
+    if let Some(record) =
+        record.filter(|it| keeps_here(it) && it.difference.fingerprint.starts_with(&there))
+    {
+        return record.difference.fingerprint.clone();
+    }
+    let own = findings.iter().flat_map(|it| &it.own);
+    there
+        + &digest(
+            &own.map(|it| json!([it.uid.to_string(), Seen::from(it)]))
+                .collect(),
+        )
+}
+
+const fn keeps_here(record: &DifferenceRecord) -> bool {
+    matches!(record.choice, Some(Choice::Here | Choice::Both))
+}
+
+impl KeySync<'_> {
+    /// Compares the key for a pass, and brings its record up to date.
+    pub(super) async fn settle(
+        &self,
+        mut listed: Option<(Vec<Version>, KeyState)>,
+        record: Option<&DifferenceRecord>,
+    ) -> Result<Outcome> {
+        let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
+        let is_left_out = |it: &DifferenceRecord| it.difference.kind == DifferenceKind::LeftOut;
+        let source = &Source {
+            checks_etags: !record
+                .is_some_and(|it| is_left_out(it) && it.choice == Some(Choice::There)),
+            ..self.source.clone()
+        };
+        let is_kept = record.is_some_and(|it| keeps_here(it) && !is_left_out(it));
+        let mode = Mode {
+            depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
+            repairs: self.mode.repairs && !is_kept,
+            deletes: self.mode.deletes && !is_kept,
+            ..self.mode
+        };
+        let (sync, mut outcome) = (
+            KeySync {
+                source,
+                mode,
+                ..*self
+            },
+            Outcome::default(),
+        );
+        // The second round checks the result of a choice.
+        for is_first in [true, false] {
+            let compared = sync.run(listed.take()).boxed().await?;
+            if compared.needs_mirror {
+                metadata.compare_mirrored_key(pair.bucket, self.key).await?;
+            }
+            let findings = &compared.findings;
+            let absent = findings
+                .iter()
+                .filter(|it| matches!(it.cause, Cause::Absent))
+                .count();
+            outcome.removed += compared.removed;
+            outcome.deleted_at_source = absent as u64;
+            let Some(difference) = self.summary(findings, record) else {
+                if record.is_some() || !is_first {
+                    metadata
+                        .clear_difference(pair, Subject::Key(self.key.to_owned()))
+                        .await?;
+                }
+                break;
+            };
+            let confirmed = (mode.allows_empty && absent == findings.len()).then_some(Choice::Both);
+            match metadata
+                .record_difference(pair, difference.clone())
+                .await?
+                .or(confirmed)
+            {
+                Some(Choice::Here) if is_first => {
+                    for finding in findings {
+                        sync.keep_here(finding).await?;
+                    }
+                    continue;
+                }
+                Some(Choice::There) if is_first => {
+                    for finding in findings {
+                        sync.keep_there(finding).boxed().await?;
+                    }
+                    outcome.removed += absent as u64;
+                    continue;
+                }
+                Some(Choice::Here | Choice::Both) => drop(
+                    metadata
+                        .choose(pair, vec![difference], Choice::Both)
+                        .await?,
+                ),
+                _ => outcome.problem = Some(difference.reason),
+            }
+            break;
+        }
+        Ok(outcome)
+    }
+
+    fn summary(
+        &self,
+        findings: &[Finding],
+        record: Option<&DifferenceRecord>,
+    ) -> Option<Difference> {
+        let worst = findings.iter().min_by_key(|it| it.kind())?;
+        Some(Difference {
+            subject: Subject::Key(self.key.to_owned()),
+            kind: worst.kind(),
+            reason: match findings.len() - 1 {
+                0 => worst.reason(),
+                more => format!("{} (and {more} more in this key)", worst.reason()),
+            },
+            fingerprint: fingerprint(findings, record),
+        })
+    }
+
+    /// Records that the key can't be copied or compared.
+    pub(super) async fn leave_out(&self, error: &TransferError) -> Result<Outcome> {
+        let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
+        let versions = self.source.versions_of(self.key).await.unwrap_or_default();
+        let reason = match versions.len() {
+            0 | 1 => error.to_string(),
+            _ => format!("{error}. The key's older versions may be missing too"),
+        };
+        let difference = Difference {
+            subject: Subject::Key(self.key.to_owned()),
+            kind: DifferenceKind::LeftOut,
+            reason: reason.clone(),
+            fingerprint: digest(&versions.iter().map(|it| json!(listed_fields(it))).collect()),
+        };
+        let is_accepted = metadata.record_difference(pair, difference).await? == Some(Choice::Both);
+        Ok(Outcome {
+            problem: (!is_accepted).then_some(reason),
+            ..Outcome::default()
+        })
+    }
+
+    async fn keep_here(&self, finding: &Finding) -> Result<()> {
+        let sighting = match finding.cause {
+            // The difference stays on record, as an accepted one.
+            Cause::Lost | Cause::Outdated(_) => return Ok(()),
+            // With versioning, the source's object still arrives as an older version.
+            Cause::BothWrote => Sighting::Latest,
+            _ => Sighting::Rejected,
+        };
+        Ok(self
+            .engine
+            .metadata
+            .record_import_seen(&finding.version, finding.theirs(), sighting)
+            .await?)
+    }
+
+    async fn keep_there(&self, finding: &Finding) -> Result<()> {
+        let (engine, version) = (self.engine, &finding.version);
+        match (&finding.cause, &finding.own) {
+            (Cause::Absent, _) => engine.metadata.retract_imported(version).await?,
+            (Cause::Older(place), _) => {
+                engine
+                    .copy_version(self.source, version, Placement::Import(place.clone()))
+                    .await?
+            }
+            (Cause::Labels { theirs, .. }, Some(own)) => {
+                engine
+                    .metadata
+                    .relabel_imported(own, theirs.clone(), theirs.clone())
+                    .await?
+            }
+            (Cause::BothWrote, _) => self.write_on_top(finding).await?,
+            // A sync leaves only a copy that a client has changed.
+            (Cause::Outdated(_), Some(own))
+                if self.mode.repairs && own.is_current && own.version_id.is_null() =>
+            {
+                self.write_on_top(finding).await?
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn write_on_top(&self, finding: &Finding) -> Result<()> {
+        let current = finding.own.as_ref().filter(|it| !it.is_delete_marker);
+        let condition = current.map_or(WriteCondition::IfAbsent, |it| {
+            WriteCondition::IfETag(ETag::from_text(&it.etag))
+        });
+        self.engine
+            .copy_version(self.source, &finding.version, Placement::OnTop(condition))
+            .await?;
+        self.engine.note_read(&finding.version).await
+    }
+}

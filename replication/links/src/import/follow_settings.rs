@@ -1,0 +1,193 @@
+//! The three-way merge of a bucket's settings: a change at the source is taken over unless the setting was changed here too.
+
+use holdfast_metadata::imports::{Import, SeenSetting};
+use holdfast_metadata::links::{Choice, Difference, DifferenceKind, Pair, Subject};
+use serde_json::json;
+
+use super::choices::digest;
+use super::setting::Setting;
+use super::source::Source;
+use crate::Engine;
+use crate::remote::{Result, TransferError, retrying};
+
+/// So many of the source's earlier documents are recognised when they return.
+const MAX_EARLIER: usize = 8;
+
+struct SettingSync<'a> {
+    engine: &'a Engine,
+    source: &'a Source,
+    setting: Setting,
+    /// `None` if a release that kept no record has started the import.
+    base: Option<&'a SeenSetting>,
+}
+
+enum Merged {
+    Agreed(SeenSetting),
+    Accepted,
+    Differs(String),
+}
+
+impl Engine {
+    /// Returns the settings that still differ, each with the reason.
+    pub(super) async fn follow_settings(
+        &self,
+        import: &Import,
+    ) -> Result<Vec<(&'static str, String)>> {
+        let (source, pair) = (&self.source_of(import).await?, Pair::import(import.bucket));
+        let (mut seen, mut problems) = (
+            self.metadata.import_settings(import.bucket).await?,
+            Vec::new(),
+        );
+        for setting in source.imported_settings() {
+            let sync = SettingSync {
+                engine: self,
+                source,
+                setting,
+                base: seen.get(setting.name),
+            };
+            match retrying(TransferError::is_brief, |_| sync.run()).await? {
+                Merged::Agreed(base) => {
+                    if sync.base != Some(&base) {
+                        seen.insert(setting.name.to_owned(), base);
+                        self.metadata
+                            .save_import_settings(import.bucket, seen.clone())
+                            .await?;
+                    }
+                    let subject = Subject::Setting(setting.name.to_owned());
+                    if self.metadata.difference(pair, &subject).await?.is_some() {
+                        self.metadata.clear_difference(pair, subject).await?;
+                    }
+                }
+                Merged::Accepted => {}
+                Merged::Differs(reason) => problems.push((setting.name, reason)),
+            }
+        }
+        Ok(problems)
+    }
+}
+
+impl SettingSync<'_> {
+    fn meaning(&self, document: Option<&str>) -> Option<String> {
+        self.setting.meaning(self.source, document)
+    }
+
+    async fn run(&self) -> Result<Merged> {
+        let Self {
+            engine,
+            source,
+            setting,
+            base,
+        } = *self;
+        let there = match source.document(setting).await {
+            Err(error) if !error.is_transient() => {
+                let reason = format!("it can't be read from the source: {error}");
+                return Ok(
+                    match self
+                        .record(DifferenceKind::LeftOut, &reason, String::new())
+                        .await?
+                    {
+                        Some(Choice::Both) => Merged::Accepted,
+                        _ => Merged::Differs(reason),
+                    },
+                );
+            }
+            document => document?,
+        };
+        let (there, theirs) = (there.as_deref(), self.meaning(there.as_deref()));
+        if let Some(base) = base.filter(|it| self.meaning(it.there.as_deref()) == theirs) {
+            return Ok(Merged::Agreed(base.clone()));
+        }
+        let here = engine.own_setting(source, setting).await?;
+        let ours = self.meaning(here.as_deref());
+        let mut reason = match base {
+            _ if ours == theirs || setting.is_own_key(here.as_deref()) => {
+                return self.agreed(there).await;
+            }
+            None if there.is_none() && !setting.is_risky() => return self.agreed(there).await,
+            None => "it differs, and either side may have changed it".to_owned(),
+            Some(base) if self.meaning(base.here.as_deref()) != ours => {
+                "it was changed both here and at the source".to_owned()
+            }
+            Some(base)
+                if base
+                    .earlier
+                    .iter()
+                    .any(|it| self.meaning(Some(it)) == theirs) =>
+            {
+                "the source has an earlier document again, so it may have gone back in time"
+                    .to_owned()
+            }
+            Some(_) => match engine.store_setting(source, setting, there).await {
+                Ok(()) => return self.agreed(there).await,
+                Err(error) => refusal(error)?,
+            },
+        };
+        match self
+            .record(
+                DifferenceKind::Conflict,
+                &reason,
+                digest(&json!([ours, theirs])),
+            )
+            .await?
+        {
+            // The setting here still counts as changed, so the source's next change does not replace it.
+            Some(Choice::Here) => {
+                return Ok(Merged::Agreed(
+                    self.next_base(there, there.map(str::to_owned)),
+                ));
+            }
+            Some(Choice::There) => match engine.force_setting(source, setting, there).await {
+                Ok(_) => return self.agreed(there).await,
+                Err(error) => reason = refusal(error)?,
+            },
+            Some(Choice::Both) => return Ok(Merged::Accepted),
+            None => {}
+        }
+        Ok(Merged::Differs(reason))
+    }
+
+    async fn record(
+        &self,
+        kind: DifferenceKind,
+        reason: &str,
+        fingerprint: String,
+    ) -> Result<Option<Choice>> {
+        let difference = Difference {
+            subject: Subject::Setting(self.setting.name.to_owned()),
+            kind,
+            reason: reason.to_owned(),
+            fingerprint,
+        };
+        Ok(self
+            .engine
+            .metadata
+            .record_difference(Pair::import(self.source.bucket), difference)
+            .await?)
+    }
+
+    async fn agreed(&self, there: Option<&str>) -> Result<Merged> {
+        let here = self.engine.own_setting(self.source, self.setting).await?;
+        Ok(Merged::Agreed(self.next_base(there, here)))
+    }
+
+    fn next_base(&self, there: Option<&str>, here: Option<String>) -> SeenSetting {
+        let base = self.base.filter(|_| self.setting.is_risky());
+        let earlier = base
+            .iter()
+            .flat_map(|it| it.there.iter().chain(&it.earlier));
+        SeenSetting {
+            there: there.map(str::to_owned),
+            here,
+            earlier: earlier.take(MAX_EARLIER).cloned().collect(),
+        }
+    }
+}
+
+fn refusal(error: TransferError) -> Result<String> {
+    match &error {
+        TransferError::Local(local) if error.is_transient() && local.status() != 501 => Err(error),
+        _ => Ok(format!(
+            "it was changed at the source, and this store refuses the change: {error}"
+        )),
+    }
+}

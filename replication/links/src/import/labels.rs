@@ -1,0 +1,100 @@
+//! The three-way merge of a version's labels: its tags, retention and legal hold.
+
+use holdfast_metadata::imports::Seen;
+use holdfast_metadata::model::{LockState, RetentionMode, Version};
+
+use crate::Engine;
+use crate::remote::Result;
+
+impl Engine {
+    /// The labels that an imported version has when the import finishes.
+    pub(super) async fn labels_of(&self, own: &Version) -> Result<Seen> {
+        let mut labels = Seen::from(own);
+        if let Some(retention) = &mut labels.lock.retention
+            && self.metadata.has_deferred_lock(own).await?
+        {
+            retention.mode = RetentionMode::Compliance;
+        }
+        Ok(labels)
+    }
+}
+
+/// Takes each label from the side that has changed it since `base`. `None` for a conflict.
+pub(super) fn merge(base: Option<&Seen>, ours: &Seen, theirs: &Seen, now_ms: u64) -> Option<Seen> {
+    let is_held = |it: &Seen| it.lock.legal_hold == Some(true);
+    let lock = LockState {
+        retention: changed_side(base, ours, theirs, |it| it.lock.retention)?
+            .lock
+            .retention,
+        legal_hold: changed_side(base, ours, theirs, is_held)?.lock.legal_hold,
+    };
+    let tags = changed_side(base, ours, theirs, |it| &it.tags)?
+        .tags
+        .clone();
+    (!may_be_older(lock, ours.lock, now_ms)).then(|| Seen {
+        etag: ours.etag.clone(),
+        tags,
+        lock,
+    })
+}
+
+fn changed_side<'a, T: PartialEq>(
+    base: Option<&'a Seen>,
+    ours: &'a Seen,
+    theirs: &'a Seen,
+    label: impl Fn(&'a Seen) -> T,
+) -> Option<&'a Seen> {
+    if label(ours) == label(theirs) || label(base?) == label(theirs) {
+        return Some(ours);
+    }
+    (label(base?) == label(ours)).then_some(theirs)
+}
+
+/// A hold that a client has lifted is `OFF`, not absent. Retention usually only grows.
+fn may_be_older(lock: LockState, known: LockState, now_ms: u64) -> bool {
+    let is_weakened = known
+        .retention
+        .filter(|it| it.until_ms > now_ms)
+        .is_some_and(|known| {
+            lock.retention.is_none_or(|it| {
+                it.until_ms < known.until_ms
+                    || known.mode == RetentionMode::Compliance && it.mode != known.mode
+            })
+        });
+    is_weakened || known.legal_hold == Some(true) && lock.legal_hold.is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn labels(tag: &str, legal_hold: Option<bool>) -> Seen {
+        Seen {
+            etag: String::new(),
+            tags: [("k".to_owned(), tag.to_owned())].into(),
+            lock: LockState {
+                retention: None,
+                legal_hold,
+            },
+        }
+    }
+
+    #[test]
+    fn each_label_comes_from_the_side_that_changed_it() {
+        let (base, ours) = (labels("old", None), labels("ours", None));
+        assert_eq!(
+            merge(Some(&base), &ours, &labels("old", Some(true)), 0),
+            Some(labels("ours", Some(true)))
+        );
+        assert_eq!(merge(Some(&base), &ours, &labels("theirs", None), 0), None);
+        assert_eq!(merge(None, &ours, &base, 0), None);
+        assert_eq!(merge(None, &ours, &ours, 0), Some(ours));
+    }
+
+    #[test]
+    fn a_hold_can_be_lifted_but_does_not_vanish() {
+        let (held, lifted) = (labels("", Some(true)), labels("", Some(false)));
+        assert_eq!(merge(Some(&held), &held, &labels("", None), 0), None);
+        assert_eq!(merge(Some(&held), &held, &lifted, 0), Some(lifted));
+    }
+}

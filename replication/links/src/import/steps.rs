@@ -1,0 +1,108 @@
+//! The operator's steps after the start of an import.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_metadata::imports::{Import, ImportPhase, Pass};
+
+use crate::Engine;
+use crate::remote::{Result, TransferError};
+
+/// A command of `holdfast admin import`, with its flags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum ImportStep {
+    Sync {
+        deep: bool,
+        delete: bool,
+        allow_empty: bool,
+        switched: bool,
+    },
+    Verify {
+        quick: bool,
+    },
+    Finish,
+    Stop,
+}
+
+impl Engine {
+    /// The import for `Metadata::begin_import_phase`. `None` if there is nothing to do, and `Refused` if the step is
+    /// out of order.
+    #[boxed]
+    pub async fn plan_import_step(
+        &self,
+        mut import: Import,
+        step: ImportStep,
+    ) -> Result<Option<Import>> {
+        let Some(phase) = next_phase(&import.name, import.job.phase, step)? else {
+            return Ok(None);
+        };
+        // An older release kept no record of the keys whose bytes differ.
+        let has_unrecorded = import.job.source.url.is_none()
+            && import.job.pass.is_deep
+            && import.job.pass.tally.problems > 0;
+        if let Some(link) = import.link.as_deref().filter(|_| !phase.is_detached()) {
+            import.job.source.url = self.url_of(link).await?;
+            import.job.is_versioned |= !import.job.is_current_only
+                && self.source_of(&import).await?.read_versioning().await?;
+            import.job.pass = Pass {
+                began_ms: self.metadata.now_ms(),
+                is_deep: step == ImportStep::Verify { quick: false },
+                ..Pass::default()
+            };
+        }
+        let job = &mut import.job;
+        if let ImportStep::Sync {
+            deep,
+            delete,
+            allow_empty,
+            switched,
+        } = step
+        {
+            (job.pass.is_deep, job.pass.deletes, job.pass.is_after_switch) =
+                (deep, delete, switched);
+            job.allows_empty = allow_empty;
+            job.source.is_switched &= switched;
+        }
+        job.pass.is_deep |= has_unrecorded;
+        job.phase = phase;
+        Ok(Some(import))
+    }
+
+    pub(super) async fn url_of(&self, link: &str) -> Result<Option<String>> {
+        Ok(self
+            .metadata
+            .links(Some(link))
+            .await?
+            .pop()
+            .map(|it| it.settings.url))
+    }
+}
+
+fn next_phase(name: &str, now: ImportPhase, step: ImportStep) -> Result<Option<ImportPhase>> {
+    use ImportPhase::{
+        Copying, Counting, Finished, Finishing, Locking, Stopping, Verified, Verifying,
+    };
+    let refuse = |reason: &str| {
+        Err(TransferError::Refused(format!(
+            "the import of bucket {name} {reason}"
+        )))
+    };
+    match (step, now) {
+        (ImportStep::Finish, Finished) => Ok(None),
+        (ImportStep::Finish, Locking) => Ok(Some(Locking)),
+        (ImportStep::Stop, Locking) => {
+            refuse("is applying object locks: wait until it has finished")
+        }
+        (ImportStep::Stop, _) => Ok(Some(Stopping)),
+        (_, Locking | Finished | Stopping) => refuse("has ended"),
+        (ImportStep::Sync { .. }, Counting) => Ok(Some(Counting)),
+        (ImportStep::Sync { .. }, _) => Ok(Some(Copying)),
+        (_, Counting | Copying) => {
+            refuse("is still copying: follow it with `holdfast admin import status --watch`")
+        }
+        (ImportStep::Verify { .. }, _) => Ok(Some(Verifying)),
+        (ImportStep::Finish, Verified | Finishing) => Ok(Some(Finishing)),
+        (ImportStep::Finish, _) => refuse(&format!(
+            "is not verified: `holdfast admin import verify {name}` must pass first"
+        )),
+    }
+}
