@@ -242,6 +242,9 @@ pub struct Attributes {
     /// The origin of a version that no client wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<crate::foreign::Provenance>,
+    /// The `x-amz-restore` of a version that is still at the source of an import. It is never stored.
+    #[serde(skip)]
+    pub restore_at_source: Option<String>,
 }
 
 /// A version's id as S3 shows it: `null`, 32 lower-case hexadecimal digits, or an imported id.

@@ -1,5 +1,8 @@
 //! Failures, by whether a retry can help.
 
+use std::time::{Duration, SystemTime};
+
+use aws_smithy_types::date_time::{DateTime, Format};
 use http::{HeaderMap, StatusCode};
 
 /// Why a request failed.
@@ -11,7 +14,18 @@ pub enum Error {
     /// The same after so many seconds without progress.
     #[error("no response for {0} s")]
     Stalled(u64),
-    /// The service returned an error.
+    /// The service demands fewer requests.
+    #[error("it is throttling requests ({cause})")]
+    Throttled {
+        /// Its status, code and message.
+        cause: String,
+        /// The pause that it demands.
+        retry_after: Option<Duration>,
+    },
+    /// Every request fails until the key is renewed.
+    #[error("the temporary key has expired: give a new one with `holdfast admin link update`")]
+    Expired,
+    /// The service returned another error.
     #[error("{} {code}{}{message}", status.as_u16(), if message.is_empty() { "" } else { ": " })]
     Status {
         /// The HTTP status.
@@ -51,6 +65,37 @@ impl Error {
         Self::Invalid(error.to_string())
     }
 
+    /// Separates the responses that say nothing about the request itself. AWS sends some of them with 400.
+    pub(crate) fn classified(self) -> Self {
+        let retry_after = self.retry_after();
+        let code = self.header("x-minio-error-code").unwrap_or(self.code());
+        let is_throttled = match code {
+            "ExpiredToken" | "TokenRefreshRequired" => return Self::Expired,
+            "RequestTimeout" => return Self::Connection(self.to_string()),
+            "SlowDown" | "RequestLimitExceeded" => true,
+            // A response without a document. With one, `Retry-After` can also be about a single damaged object.
+            "Service Unavailable" => retry_after.is_some(),
+            _ => code.contains("Throttl") || self.status() == Some(429),
+        };
+        match is_throttled {
+            true => Self::Throttled {
+                cause: self.to_string(),
+                retry_after,
+            },
+            false => self,
+        }
+    }
+
+    /// The header has seconds, or a date by the service's clock.
+    fn retry_after(&self) -> Option<Duration> {
+        let date = |name| DateTime::from_str(self.header(name)?, Format::HttpDate).ok();
+        let seconds = self.header("retry-after")?.parse().ok().or_else(|| {
+            let now = date("date").unwrap_or_else(|| SystemTime::now().into());
+            u64::try_from(date("retry-after")?.secs() - now.secs()).ok()
+        });
+        seconds.map(Duration::from_secs)
+    }
+
     /// The HTTP status, if the service responded with an error.
     #[must_use]
     pub const fn status(&self) -> Option<u16> {
@@ -87,7 +132,9 @@ impl Error {
     /// Whether the same request may succeed later.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Stalled(_))
-            || matches!(self.status(), Some(408 | 429 | 500 | 502..))
+        matches!(
+            self,
+            Self::Connection(_) | Self::Stalled(_) | Self::Throttled { .. } | Self::Expired
+        ) || matches!(self.status(), Some(408 | 429 | 500 | 502..))
     }
 }

@@ -1,7 +1,11 @@
 //! Signed requests over a pool of connections to a checked address.
 
-use std::sync::Arc;
+mod address;
+mod deadline;
+
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -10,21 +14,25 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_net::client::{CheckedConnector, pool};
 use holdfast_net::{Allowance, HttpUrl, Trust, Wire};
-use http::header::{CONTENT_LENGTH, DATE, USER_AGENT};
+use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, DATE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper_util::client::legacy;
-use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::{Body, Error, Key, Signing, Transport, UNSIGNED_PAYLOAD};
+use self::address::{is_label, regional_host, split_bucket};
+use self::deadline::Deadline;
+use crate::request::read_text;
+use crate::{Body, Error, Key, Signing, Transport, UNSIGNED_PAYLOAD, xml};
 
 /// How long a request may make no progress.
 const STALL: Duration = Duration::from_secs(30);
 /// The same for CompleteMultipartUpload, which some services answer only after they have joined the parts.
 const STALL_OF_COMPLETION: Duration = Duration::from_secs(600);
+/// How long a large upload may show no progress, while buffers on the way drain.
+pub const LONGEST_UPLOAD_STALL: Duration = Duration::from_secs(300);
 /// Below the 20 s after which AWS closes an idle connection.
 const IDLE: Duration = Duration::from_secs(15);
 
@@ -36,20 +44,52 @@ pub struct Endpoint<'a> {
     pub allowance: Allowance,
     /// Certificates to trust instead of the machine's.
     pub ca_pem: Option<&'a str>,
-    /// The region of the signature.
+    /// The region of signatures, until the service names another for a bucket.
     pub region: &'a str,
-    /// The public half of the key.
-    pub access_key: &'a str,
-    /// Its secret.
-    pub secret_key: &'a str,
+    /// Whether requests go to `BUCKET.HOST`.
+    pub is_virtual_hosted: bool,
+    /// The key.
+    pub credentials: Credentials,
+}
+
+/// A permanent or temporary key.
+#[derive(Clone)]
+pub struct Credentials {
+    /// The key.
+    pub key: Key,
+    /// The token of a temporary key.
+    pub session_token: Option<String>,
+}
+
+/// A host, and the region that it expects in signatures.
+struct Host {
+    pool: legacy::Client<CheckedConnector, UnsyncBoxBody<Bytes, Error>>,
+    origin: String,
+    region: String,
+}
+
+impl Host {
+    fn new(connector: CheckedConnector, origin: &str, region: &str) -> Arc<Self> {
+        Arc::new(Self {
+            pool: pool()
+                .pool_idle_timeout(IDLE)
+                // 2 KiB of user metadata can be that many headers.
+                .http1_max_headers(1100)
+                .build(connector),
+            origin: origin.trim_end_matches('/').to_owned(),
+            region: region.to_owned(),
+        })
+    }
 }
 
 /// The transport to a service on the network.
 pub struct HttpTransport {
-    pool: legacy::Client<CheckedConnector, UnsyncBoxBody<Bytes, Error>>,
-    origin: String,
-    region: String,
-    key: Key,
+    connector: CheckedConnector,
+    configured: Arc<Host>,
+    /// The buckets that have another host or region.
+    by_bucket: Mutex<HashMap<String, Arc<Host>>>,
+    is_virtual_hosted: bool,
+    credentials: Mutex<Credentials>,
     /// How far the service's clock was ahead at its last refusal. Signatures expire after 15 minutes.
     skew_seconds: AtomicI64,
 }
@@ -74,6 +114,11 @@ impl HttpTransport {
                 &"it must end after the host and port, without a bucket",
             ));
         }
+        if endpoint.is_virtual_hosted && url.ip().is_some() {
+            return Err(invalid(
+                &"virtual-hosted addressing needs a host name instead of an IP address",
+            ));
+        }
         let trust = endpoint
             .ca_pem
             .map(Trust::of_pem)
@@ -85,34 +130,117 @@ impl HttpTransport {
             allowance: endpoint.allowance,
         };
         Ok(Self {
-            pool: pool()
-                .pool_idle_timeout(IDLE)
-                // 2 KiB of user metadata can be that many headers.
-                .http1_max_headers(1100)
-                .build(connector),
-            origin: endpoint.url.trim_end_matches('/').to_owned(),
-            region: endpoint.region.to_owned(),
-            key: Key {
-                access_key: endpoint.access_key.to_owned(),
-                secret_key: endpoint.secret_key.to_owned(),
-            },
+            configured: Host::new(connector.clone(), endpoint.url, endpoint.region),
+            connector,
+            by_bucket: Mutex::default(),
+            is_virtual_hosted: endpoint.is_virtual_hosted,
+            credentials: Mutex::new(endpoint.credentials.clone()),
             skew_seconds: AtomicI64::new(0),
         })
     }
 
-    fn sign(&self, request: &mut Request<Body>) -> Result<(), Error> {
+    /// Signs all further requests with this key.
+    pub fn renew(&self, credentials: Credentials) {
+        *lock(&self.credentials) = credentials;
+    }
+
+    /// A name with a dot would not match a wildcard certificate.
+    fn is_in_host(&self, bucket: &str) -> bool {
+        self.is_virtual_hosted
+            && (is_label(bucket) || !self.connector.url.is_tls() && bucket.split('.').all(is_label))
+    }
+
+    fn host_of(&self, bucket: &str) -> Result<Arc<Host>, Error> {
+        let known = lock(&self.by_bucket).get(bucket).cloned();
+        match known {
+            Some(host) => Ok(host),
+            None if self.is_in_host(bucket) => self.set_host(bucket, None),
+            None => Ok(Arc::clone(&self.configured)),
+        }
+    }
+
+    /// `region` is the one that the service has named.
+    fn set_host(&self, bucket: &str, region: Option<&str>) -> Result<Arc<Host>, Error> {
+        let (url, configured) = (&self.connector.url, self.configured.region.as_str());
+        let mut name = match region {
+            Some(region) => regional_host(url.host(), configured, region),
+            None => url.host().to_owned(),
+        };
+        if self.is_in_host(bucket) {
+            name = format!("{bucket}.{name}");
+        }
+        let scheme = if url.is_tls() { "https" } else { "http" };
+        let origin = format!(
+            "{scheme}://{}",
+            url.authority().replacen(url.host(), &name, 1)
+        );
+        let mut connector = self.connector.clone();
+        // Names below `localhost` are this machine (RFC 6761), but not every resolver knows that.
+        if url.host() != "localhost" {
+            connector.url = HttpUrl::parse(&origin).map_err(Error::invalid)?;
+        }
+        if let Wire::Tls(_, server_name) = &mut connector.wire {
+            *server_name = name.try_into().map_err(Error::invalid)?;
+        }
+        let host = Host::new(connector, &origin, region.unwrap_or(configured));
+        lock(&self.by_bucket).insert(bucket.to_owned(), Arc::clone(&host));
+        Ok(host)
+    }
+
+    fn sign(&self, request: &mut Request<Body>, url: &str, region: &str) -> Result<(), Error> {
         let now = DateTime::from_secs(now_seconds() + self.skew_seconds.load(Ordering::Relaxed));
-        let url = format!("{}{}", self.origin, request.uri());
         let signing = Signing {
-            url: &url,
+            url,
             payload_hash: UNSIGNED_PAYLOAD,
             service: "s3",
-            region: &self.region,
+            region,
             now: now.try_into().map_err(Error::invalid)?,
         };
-        self.key.sign(request, &signing)?;
+        let Credentials { key, session_token } = lock(&self.credentials).clone();
+        if let Some(token) = session_token {
+            let token = HeaderValue::try_from(token).map_err(Error::invalid)?;
+            request.headers_mut().insert("x-amz-security-token", token);
+        }
+        // Proxies rewrite this header, so it is not signed.
+        let encoding = request.headers_mut().remove(ACCEPT_ENCODING);
+        key.sign(request, &signing)?;
+        request
+            .headers_mut()
+            .extend(encoding.map(|it| (ACCEPT_ENCODING, it)));
         *request.uri_mut() = url.parse().map_err(Error::invalid)?;
         Ok(())
+    }
+
+    /// Fails with a transient error if the response names another region, which the next request then uses.
+    async fn follow_region(
+        &self,
+        bucket: &str,
+        used: &Host,
+        response: Response<Body>,
+    ) -> Result<Response<Body>, Error> {
+        let (head, body) = response.into_parts();
+        let text = read_text(body).await.unwrap_or_default();
+        let header = head.headers.get("x-amz-bucket-region");
+        let region = header
+            .and_then(|it| Some(it.to_str().ok()?.to_owned()))
+            .or_else(|| xml::texts(&text, "Error", "Region").ok()?.pop())
+            .filter(|it| is_label(it) && (*it != used.region || head.status.is_redirection()));
+        if let Some(region) = region {
+            let host = self.set_host(bucket, Some(&region))?;
+            if host.region != used.region || host.origin != used.origin {
+                return Err(Error::Connection(format!("redirected to region {region}")));
+            }
+        }
+        if head.status.is_redirection() {
+            return Err(Error::Invalid(format!(
+                "{}: the bucket is not served at {}. Use the address of its region, or --remote-addressing virtual",
+                head.status, used.origin
+            )));
+        }
+        Ok(Response::from_parts(
+            head,
+            stream::iter([Ok(text.into())]).boxed(),
+        ))
     }
 
     /// Returns whether the service's clock is more than a minute from where it was assumed to be.
@@ -133,7 +261,14 @@ impl HttpTransport {
 #[async_trait]
 impl Transport for HttpTransport {
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Error> {
-        self.sign(&mut request)?;
+        let target = request.uri().to_string();
+        let (bucket, rest) = split_bucket(&target);
+        let host = self.host_of(bucket)?;
+        let url = match self.is_in_host(bucket) {
+            true => format!("{}/{rest}", host.origin),
+            false => format!("{}{target}", host.origin),
+        };
+        self.sign(&mut request, &url, &host.region)?;
         let agent = HeaderValue::from_static(concat!("holdfast/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(USER_AGENT, agent);
         let stall = if request.method() == Method::POST
@@ -148,22 +283,18 @@ impl Transport for HttpTransport {
         };
         let stalled = move || Error::Stalled(stall.as_secs());
         let has_body = request.headers().contains_key(CONTENT_LENGTH);
-        let progress = Arc::new(Notify::new());
-        let sent = Arc::clone(&progress);
-        let mut pending = self.pool.request(request.map(|body| {
+        let deadline = Arc::new(Deadline::new(stall));
+        let progress = Arc::clone(&deadline);
+        let pending = host.pool.request(request.map(|body| {
+            let body = body.inspect_ok(move |piece| progress.sent(piece.len()));
             match has_body {
-                true => {
-                    StreamBody::new(body.inspect(move |_| sent.notify_one()).map_ok(Frame::data))
-                        .boxed_unsync()
-                }
+                true => StreamBody::new(body.map_ok(Frame::data)).boxed_unsync(),
                 false => UnsyncBoxBody::default(),
             }
         }));
-        let response = loop {
-            tokio::select! {
-                response = &mut pending => break response,
-                in_time = timeout(stall, progress.notified()) => in_time.map_err(|_| stalled())?,
-            }
+        let response = tokio::select! {
+            response = pending => response,
+            error = deadline.expired() => return Err(error),
         };
         let response = response.map_err(|error| {
             Error::connection(std::error::Error::source(&error).unwrap_or(&error))
@@ -173,7 +304,7 @@ impl Transport for HttpTransport {
                 "the clocks of the two stores differ".to_owned(),
             ));
         }
-        Ok(response.map(|body| {
+        let response = response.map(|body| {
             stream::try_unfold(body.into_data_stream(), move |mut body| async move {
                 let piece = timeout(stall, body.try_next())
                     .await
@@ -183,8 +314,16 @@ impl Transport for HttpTransport {
                     .map(|piece| (piece, body)))
             })
             .boxed()
-        }))
+        });
+        match response.status().as_u16() {
+            301 | 307 | 400 => self.follow_region(bucket, &host, response).await,
+            _ => Ok(response),
+        }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now_seconds() -> i64 {

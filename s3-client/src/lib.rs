@@ -1,9 +1,10 @@
 //! Requests to another S3 service, for imports and links.
 //!
 //! [`Client`] builds path-style requests, retries reads and turns error responses into [`Error`]. A [`Transport`]
-//! delivers them: [`HttpTransport`] signs and sends them to a checked address, and follows no redirect.
+//! delivers them: [`HttpTransport`] signs and sends them to a checked address, in the region of their bucket.
 //! `holdfast bench` and `holdfast admin` use only [`Key::sign`], because they must not retry or share connections.
 
+mod backoff;
 mod error;
 mod http_transport;
 mod listing;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 
 pub use error::Error;
-pub use http_transport::{Endpoint, HttpTransport};
+pub use http_transport::{Credentials, Endpoint, HttpTransport, LONGEST_UPLOAD_STALL};
 pub use listing::{ListRequest, Listed, Marker, Page};
 pub use request::{Request, Response, encode};
 pub use signer::{Key, Signing, UNSIGNED_PAYLOAD};
@@ -33,11 +34,20 @@ pub trait Transport: Send + Sync {
     async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Error>;
 }
 
+#[async_trait]
+impl<T: Transport> Transport for Arc<T> {
+    async fn send(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Error> {
+        T::send(self, request).await
+    }
+}
+
 /// One S3 service. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
     headers: Vec<(String, String)>,
+    backoff: Arc<backoff::Backoff>,
+    is_background: bool,
 }
 
 impl Client {
@@ -46,7 +56,33 @@ impl Client {
         Self {
             transport: Arc::new(transport),
             headers: Vec::new(),
+            backoff: Arc::default(),
+            is_background: false,
         }
+    }
+
+    /// The same service, through a wrapper of its transport.
+    #[must_use]
+    pub fn through(&self, wrapper: impl Transport + 'static) -> Self {
+        Self {
+            transport: Arc::new(wrapper),
+            ..self.clone()
+        }
+    }
+
+    /// The same service, with requests that wait while it throttles. Without this they fail.
+    #[must_use]
+    pub fn in_background(&self) -> Self {
+        Self {
+            is_background: true,
+            ..self.clone()
+        }
+    }
+
+    /// The service's response, if its throttling holds up background requests for long.
+    #[must_use]
+    pub fn throttling(&self) -> Option<String> {
+        self.backoff.lasting_cause()
     }
 
     /// Its transport, for a wrapper to send through.

@@ -1,7 +1,7 @@
 //! Listings of buckets, objects and versions.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use async_recursion::async_recursion as boxed;
 use aws_smithy_types::date_time::{DateTime, Format};
@@ -11,6 +11,9 @@ use roxmltree::Node;
 
 use crate::xml::{self, child};
 use crate::{Client, Error};
+
+/// AWS allows an account a million buckets.
+const MAX_BUCKET_PAGES: usize = 10_000;
 
 /// Where a page begins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,13 +76,35 @@ impl Client {
     /// See [`Error`].
     #[boxed]
     pub async fn buckets(&self) -> Result<Vec<String>, Error> {
-        let text = self
-            .request(Method::GET, "", "")
-            .send()
-            .await?
-            .text()
-            .await?;
-        xml::texts(&text, "ListAllMyBucketsResult", "Name")
+        const ROOT: &str = "ListAllMyBucketsResult";
+        let (mut names, mut seen, mut token) = (BTreeSet::new(), HashSet::new(), None::<String>);
+        // AWS demands a page size from accounts with a raised quota. Other services may refuse the parameter.
+        let mut page_len = Some("1000");
+        loop {
+            let request = self
+                .request(Method::GET, "", "")
+                .optional_query("max-buckets", page_len)
+                .optional_query("continuation-token", token.as_deref());
+            let text = match request.send().await {
+                Err(error) if page_len.is_some() && matches!(error.status(), Some(400 | 501)) => {
+                    page_len = None;
+                    continue;
+                }
+                response => response?.text().await?,
+            };
+            names.extend(xml::texts(&text, ROOT, "Name")?);
+            let next = xml::texts(&text, ROOT, "NextContinuationToken")?.pop();
+            let is_last = xml::texts(&text, ROOT, "IsTruncated")? == ["false"];
+            token = next.or(xml::texts(&text, ROOT, "ContinuationToken")?.pop());
+            if is_last || token.as_deref().is_none_or(str::is_empty) {
+                return Ok(names.into_iter().collect());
+            }
+            if !seen.insert(token.clone()) || seen.len() > MAX_BUCKET_PAGES {
+                return Err(Error::invalid(
+                    "the list of buckets does not end: name the buckets instead",
+                ));
+            }
+        }
     }
 
     /// One page of a listing.

@@ -1,21 +1,24 @@
 //! One request and its response.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::time::{Instant, sleep};
 
-use crate::{Body, Client, Error, Transport, xml};
+use crate::{Body, Client, Error, xml};
 
 /// A page of 1,000 versions with the longest keys, encoded, has 4 MB.
 const MAX_DOCUMENT_LEN: usize = 16 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
 /// The pauses before the retries of a read. They are short, because a client may be waiting.
 const RETRY_AFTER_MS: [u64; 3] = [20, 100, 400];
+/// Retries of a throttled background request. Without `Retry-After` they take 45 s.
+const THROTTLED_RETRIES: usize = 8;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -30,11 +33,11 @@ pub fn encode(text: &str) -> String {
 
 /// A request that is being built.
 #[must_use]
+#[derive(Clone)]
 pub struct Request {
-    transport: Arc<dyn Transport>,
+    client: Client,
     method: Method,
     target: String,
-    headers: Vec<(String, String)>,
 }
 
 /// A successful response.
@@ -53,10 +56,9 @@ impl Client {
             target.extend(["/", &encode(segment)]);
         }
         Request {
-            transport: Arc::clone(&self.transport),
+            client: self.clone(),
             method,
             target,
-            headers: self.headers.clone(),
         }
     }
 }
@@ -84,7 +86,7 @@ impl Request {
 
     /// Adds several headers.
     pub fn headers(mut self, headers: impl IntoIterator<Item = (String, String)>) -> Self {
-        self.headers.extend(headers);
+        self.client.headers.extend(headers);
         self
     }
 
@@ -94,21 +96,72 @@ impl Request {
     /// Any status but 2xx is one.
     #[boxed]
     pub async fn send(self) -> Result<Response, Error> {
+        if !self.method.is_safe() {
+            let len = (self.method != Method::DELETE).then_some(0);
+            return self.exchange(len, stream::empty().boxed()).await;
+        }
+        match self.read().await {
+            // Not sent at first, because it would let a proxy compress other objects.
+            Ok(response) if response.was_decompressed() => {
+                drop(response);
+                self.header("accept-encoding", "gzip").read().await
+            }
+            result => result,
+        }
+    }
+
+    /// Sends it with a small body. It must be idempotent, because it is repeated after throttling.
+    ///
+    /// # Errors
+    /// Any status but 2xx is one.
+    #[boxed]
+    pub async fn send_document(self, document: Bytes) -> Result<Response, Error> {
+        self.retried(Some(document)).await
+    }
+
+    /// The 400 of a HEAD has no code. A GET shows whether it means throttling, an expired key or a refusal.
+    async fn read(&self) -> Result<Response, Error> {
+        match self.retried(None).await {
+            Err(error) if self.method == Method::HEAD && error.status() == Some(400) => {
+                let get = Self {
+                    method: Method::GET,
+                    ..self.clone()
+                };
+                drop(get.retried(None).await?);
+                self.retried(None).await
+            }
+            result => result,
+        }
+    }
+
+    async fn retried(&self, document: Option<Bytes>) -> Result<Response, Error> {
         let mut pauses = RETRY_AFTER_MS.iter().filter(|_| self.method.is_safe());
-        let len = [Method::PUT, Method::POST]
-            .contains(&self.method)
-            .then_some(0);
+        let (len, mut throttled) = (document.as_ref().map(|it| it.len() as u64), 0);
         loop {
-            let began = tokio::time::Instant::now();
-            match (
-                self.exchange(len, stream::empty().boxed()).await,
-                pauses.next(),
-            ) {
-                // Not after a timeout, which would multiply the wait.
-                (Err(error), Some(ms)) if error.is_transient() && began.elapsed().as_secs() < 4 => {
-                    tokio::time::sleep(Duration::from_millis(*ms)).await;
+            let (began, body) = (Instant::now(), stream::iter(document.clone().map(Ok)));
+            let error = match self.exchange(len, body.boxed()).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            match (&error, pauses.next()) {
+                (Error::Throttled { .. }, _)
+                    if self.client.is_background && throttled < THROTTLED_RETRIES =>
+                {
+                    throttled += 1
                 }
-                (result, _) => return result,
+                (
+                    Error::Throttled {
+                        retry_after: Some(_),
+                        ..
+                    }
+                    | Error::Expired,
+                    _,
+                ) => return Err(error),
+                // Not after a timeout, which would multiply the wait.
+                (_, Some(ms)) if error.is_transient() && began.elapsed().as_secs() < 4 => {
+                    sleep(Duration::from_millis(*ms)).await;
+                }
+                _ => return Err(error),
             }
         }
     }
@@ -122,18 +175,40 @@ impl Request {
         self.exchange(Some(len), body).await
     }
 
+    /// Waits here and not in a transport, so that a wrapper's checks come after the wait.
     async fn exchange(&self, len: Option<u64>, body: Body) -> Result<Response, Error> {
+        let Client {
+            backoff,
+            is_background,
+            ..
+        } = &self.client;
+        if *is_background {
+            backoff.wait().await;
+        }
+        let sent_at = Instant::now();
+        let result = self.deliver(len, body).await;
+        match &result {
+            Err(Error::Throttled { cause, retry_after }) => {
+                backoff.throttled(sent_at, *retry_after, cause)
+            }
+            Ok(_) | Err(Error::Status { .. }) if *is_background => backoff.accepted(sent_at),
+            _ => {}
+        }
+        result
+    }
+
+    async fn deliver(&self, len: Option<u64>, body: Body) -> Result<Response, Error> {
         let mut request = http::Request::builder()
             .method(&self.method)
             .uri(&self.target);
-        for (name, value) in &self.headers {
+        for (name, value) in &self.client.headers {
             request = request.header(name, value.as_bytes());
         }
         if let Some(len) = len {
             request = request.header(CONTENT_LENGTH, len);
         }
         let request = request.body(body).map_err(Error::invalid)?;
-        let (head, body) = self.transport.send(request).await?.into_parts();
+        let (head, body) = self.client.transport.send(request).await?.into_parts();
         if head.status.is_success() {
             return Ok(Response {
                 headers: head.headers,
@@ -149,6 +224,13 @@ impl Request {
 }
 
 impl Response {
+    /// Whether the service has unpacked an object that it stores with gzip. A weak ETag also shows a changed body.
+    fn was_decompressed(&self) -> bool {
+        self.header("content-encoding").is_none()
+            && (self.header("x-goog-stored-content-encoding") == Some("gzip")
+                || self.header("etag").is_some_and(|it| it.starts_with("W/")))
+    }
+
     /// A header, if it is ASCII.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
@@ -179,7 +261,7 @@ impl Response {
     }
 }
 
-async fn read_text(mut body: Body) -> Result<String, Error> {
+pub(crate) async fn read_text(mut body: Body) -> Result<String, Error> {
     let mut bytes = Vec::new();
     while let Some(piece) = body.try_next().await? {
         bytes.extend_from_slice(&piece);
@@ -203,4 +285,5 @@ fn status_error(status: StatusCode, headers: HeaderMap, body: &str) -> Error {
         message: field("Message").unwrap_or_default(),
         headers: Box::new(headers),
     }
+    .classified()
 }

@@ -5,6 +5,7 @@
 
 mod access;
 mod document;
+mod links;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,7 @@ impl Admin {
         for (name, pace) in workers.paces.context(OLD_SERVER)? {
             file.push(Entry::named("worker", &name).with("pace", Some(pace)));
         }
+        self.export_links(&mut file).await?;
         self.export_access(&mut file).await?;
         self.export_buckets(&mut file).await?;
         if self.json {

@@ -58,6 +58,7 @@ pub fn stored_attributes(
         access: None,
         initiator: None,
         has_foreign_etag: false,
+        restore_at_source: None,
         provenance: None,
         headers,
         user: user.collect(),

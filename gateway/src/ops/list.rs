@@ -135,6 +135,7 @@ fn object_entry(bucket: &BucketAccess, version: Version) -> Result<ObjectEntry, 
         return Err(corrupt(MarkerListed(version.sequence)));
     }
     Ok(ObjectEntry {
+        is_restored: super::restore::is_restored(&version),
         owner: owners::of_object(bucket, &version.attributes),
         last_modified: Timestamp::from_ms(version.last_modified_ms),
         etag: ETag::from_stored(version.etag),

@@ -76,6 +76,7 @@ fn version_entry(bucket: &BucketAccess, version: Version) -> Result<VersionEntry
         VersionKind::DeleteMarker
     } else {
         VersionKind::Object {
+            is_restored: super::restore::is_restored(&version),
             etag: convert::etag(&version.etag),
             size: version.size,
             storage_class: convert::storage_class(version.attributes.storage_class.as_deref())?,

@@ -1,8 +1,30 @@
 //! RestoreObject: an archived object counts as restored already, which AWS answers with 200.
+//!
+//! An object that is still at the source of an import has the state that the source reports.
 
+use holdfast_metadata::model::Version;
+
+use super::import::is_at_source;
 use super::{Handler, convert};
 use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::RestoreObjectInput;
+use crate::s3::op::{RestoreObjectInput, StorageClass};
+
+/// Whether the version has an archive class, and its bytes are in this store.
+pub(super) fn is_restored(version: &Version) -> bool {
+    let class = version.attributes.storage_class.as_deref();
+    !is_at_source(version) && convert::storage_class(class).is_ok_and(|it| it.is_archive())
+}
+
+/// The value of `x-amz-restore`.
+pub(super) fn status(version: &Version) -> Option<String> {
+    if is_at_source(version) {
+        return version.attributes.restore_at_source.clone();
+    }
+    is_restored(version).then(|| {
+        let until = StorageClass::RESTORED_UNTIL.http_date();
+        format!("ongoing-request=\"false\", expiry-date=\"{until}\"")
+    })
+}
 
 impl Handler {
     pub(super) async fn restore_object(&self, input: &RestoreObjectInput) -> Result<(), S3Error> {
@@ -10,10 +32,15 @@ impl Handler {
             .find(&input.bucket, &input.key, input.version_id.as_ref())
             .await?;
         let class = convert::storage_class(found.version.attributes.storage_class.as_deref())?;
-        if class.is_archive() {
+        if status(&found.version).is_some_and(|it| it.contains("\"false\"")) {
             return Ok(());
         }
-        let message = "Restore is not allowed for the object's current storage class";
+        let message = match class.is_archive() {
+            true => {
+                "The object is archived at the store from which this bucket is being imported. Restore it there."
+            }
+            false => "Restore is not allowed for the object's current storage class",
+        };
         Err(S3Error::message(ErrorCode::InvalidObjectState, message)
             .with("StorageClass", class.as_str()))
     }

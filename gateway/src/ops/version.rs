@@ -79,6 +79,7 @@ impl Found {
             version_id: self.shown_id()?,
             attributes: convert::object_attributes(stored)?,
             storage_class: convert::storage_class(stored.storage_class.as_deref())?,
+            restore: super::restore::status(&self.version),
             checksum: stored
                 .checksum
                 .as_ref()

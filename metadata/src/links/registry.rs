@@ -11,7 +11,7 @@ use crate::commands::{Apply, json, oldest_binary, sealing};
 use crate::error::MetadataError;
 use crate::identity::PlainReason;
 use crate::identity::secrets::Secrets;
-use crate::schema::OLDEST_WITH_LINKS;
+use crate::schema::{OLDEST_WITH_DIFFERENCES, OLDEST_WITH_LINKS};
 use crate::sql::{Row, Tx, values};
 
 type Result<T> = std::result::Result<T, MetadataError>;
@@ -103,6 +103,9 @@ impl Apply for PutLink {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
+        if self.settings.is_temporary || self.settings.is_virtual_hosted {
+            oldest_binary::require(tx, OLDEST_WITH_DIFFERENCES).await?;
+        }
         let is_shared =
             self.secrets.plain_reason(tx).await? != Some(PlainReason::MasterKeyNotShared);
         let master = self.secrets.wrapping().ok().filter(|_| is_shared).ok_or_else(|| {

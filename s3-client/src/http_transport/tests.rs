@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{advance, pause, resume, timeout};
 
-use super::{Endpoint, HttpTransport, STALL};
-use crate::{Body, Error, Transport};
+use super::{Credentials, Endpoint, HttpTransport, STALL};
+use crate::{Body, Error, Key, Transport};
 
 const HEAD_OF_TWO_BYTES: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n";
 
@@ -34,8 +34,14 @@ async fn begin(request: request::Builder) -> Exchange {
         },
         ca_pem: None,
         region: "us-east-1",
-        access_key: "key",
-        secret_key: "secret",
+        is_virtual_hosted: false,
+        credentials: Credentials {
+            key: Key {
+                access_key: "key".to_owned(),
+                secret_key: "secret".to_owned(),
+            },
+            session_token: None,
+        },
     })
     .unwrap();
     let (upload, body) = unbounded();
@@ -104,4 +110,19 @@ async fn a_slow_upload_does_not_time_out() {
     }
     exchange.server.write_all(HEAD_OF_TWO_BYTES).await.unwrap();
     assert_eq!(exchange.response.await.unwrap().unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn an_upload_that_a_proxy_has_buffered_gets_time_to_drain() {
+    for (len, seconds) in [(1, 30), (100 << 10, 80), (4 << 20, 300)] {
+        let mut exchange = begin(Request::put("/b/k").header("content-length", len)).await;
+        let mut bytes = vec![0_u8; len];
+        exchange
+            .upload
+            .unbounded_send(bytes.clone().into())
+            .unwrap();
+        exchange.server.read_exact(&mut bytes).await.unwrap();
+        let result = fast_forward(exchange.response).await.unwrap();
+        assert!(matches!(result, Err(Error::Stalled(after)) if after == seconds));
+    }
 }

@@ -13,6 +13,7 @@ mod bucket_access;
 mod buckets;
 pub(super) mod history;
 pub(super) mod iam;
+pub(super) mod links;
 mod nodes;
 mod policies;
 pub(super) mod regions;
@@ -27,6 +28,7 @@ use holdfast_admin::drives::DriveView;
 use holdfast_admin::endpoint::ApiRequest;
 use holdfast_admin::iam::bucket_access::BucketAccessView;
 use holdfast_admin::iam::entities::EntityView;
+use holdfast_admin::links::registry::LinkView;
 use holdfast_admin::nodes::NodeView;
 use holdfast_admin::policies::PolicyView;
 use holdfast_admin::regions::{RegionView, RegionsView};
@@ -50,6 +52,10 @@ pub(super) struct Cluster {
     pub(super) bandwidth_limits: Option<Vec<BandwidthLimitView>>,
     /// `None` if the file has no `[[worker]]`.
     pub(super) workers: Option<WorkersView>,
+    /// `None` if the file has no `[[link]]`.
+    pub(super) links: Option<Vec<LinkView>>,
+    /// The links that have the file's access key, but another secret.
+    pub(super) outdated_secrets: Vec<String>,
     /// The read modes of the buckets for which the file has one, by name.
     pub(super) read_modes: BTreeMap<String, String>,
     /// The histories of the buckets for which the file has history settings, by name.
@@ -105,6 +111,7 @@ pub(super) enum Stage {
     Bucket,
     BucketSetting,
     BucketAccess,
+    Link,
     Prune,
 }
 
@@ -137,6 +144,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed) -> P
     iam::plan(file, cluster, allowed, &mut plan);
     account_limits::plan(file, cluster, allowed, &mut plan);
     bandwidth::plan(file, cluster, allowed, &mut plan);
+    links::plan(file, cluster, allowed, &mut plan);
     workers::plan(file, cluster, allowed, &mut plan);
     plan.changes.sort_by_key(|change| change.stage);
     plan
@@ -147,6 +155,7 @@ pub(super) fn notes(file: &ClusterFile, cluster: &Cluster) -> BTreeMap<String, O
     let mut is_so = Notes::new();
     regions::note(file, cluster, &mut is_so);
     bandwidth::note(file, cluster, &mut is_so);
+    links::note(file, cluster, &mut is_so);
     workers::note(file, cluster, &mut is_so);
     nodes::note(file, cluster, &mut is_so);
     policies::note(file, cluster, &mut is_so);
@@ -178,6 +187,7 @@ fn named(file: &ClusterFile, note: &str) -> bool {
         "iam" => iam::is_named(file, note),
         "region" => regions::is_named(file, name),
         "bandwidth" => bandwidth::is_named(file, note),
+        "link" => file.link.iter().any(|it| it.name() == name),
         "worker" => file.worker.iter().any(|it| it.name() == name),
         _ => file.bucket.iter().any(|it| it.name() == name),
     }
@@ -198,6 +208,7 @@ impl Cluster {
             "iam" => self.iam.is_none() || self.entity(iam::entity_of(note)).is_some(),
             "region" => self.regions.is_none() || self.region(name).is_some(),
             "bandwidth" => bandwidth::may_exist(self, note),
+            "link" => self.links.is_none() || links::find(self, name).is_some(),
             "worker" => true,
             _ => self.buckets.iter().any(|it| it.name == name),
         }

@@ -62,6 +62,8 @@ pub struct ObjectEntry {
     pub size: u64,
     /// Its storage class.
     pub storage_class: StorageClass,
+    /// Whether it has an archive class, and is known to be readable.
+    pub is_restored: bool,
     /// Its checksum's algorithm and type.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
     /// Its owner, if that is not the bucket's owner.
@@ -178,6 +180,8 @@ pub enum VersionKind {
         size: u64,
         /// Its storage class.
         storage_class: StorageClass,
+        /// Whether it has an archive class, and is known to be readable.
+        is_restored: bool,
         /// Its checksum's algorithm and type.
         checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
     },

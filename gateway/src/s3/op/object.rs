@@ -139,6 +139,8 @@ pub struct ObjectHead {
     pub attributes: ObjectAttributes,
     /// Its storage class; `STANDARD` is not sent.
     pub storage_class: StorageClass,
+    /// The value of `x-amz-restore`.
+    pub restore: Option<String>,
     /// Its checksum. The edge sends it if asked for, and only where it covers what is sent.
     pub checksum: Option<ObjectChecksum>,
     /// How many parts it was made of: for a read by `partNumber` of a multipart object.

@@ -16,7 +16,7 @@ use super::{ResponseBody, bare};
 use crate::s3::header;
 use crate::s3::op::{
     ChecksumMode, ContentHeaders, GetObjectInput, GetObjectOutput, HeadObjectOutput, ObjectHead,
-    ResponseOverrides, Select, StorageClass,
+    ResponseOverrides, Select,
 };
 
 /// The answer of GetObject.
@@ -51,10 +51,8 @@ fn head(
     if !object.storage_class.is_standard() {
         headers.put(header::STORAGE_CLASS, object.storage_class.as_str());
     }
-    if object.storage_class.is_archive() {
-        let until = StorageClass::RESTORED_UNTIL.http_date();
-        let restored = format!("ongoing-request=\"false\", expiry-date=\"{until}\"");
-        headers.put(header::RESTORE, &restored);
+    if let Some(restore) = &object.restore {
+        headers.put(header::RESTORE, restore);
     }
     let tags = object.attributes.tags.len();
     if tags > 0 {

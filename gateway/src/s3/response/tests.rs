@@ -55,6 +55,7 @@ fn object() -> ObjectHead {
             tags: TagSet::new([("k".to_owned(), "v".to_owned())], Tagged::Object).unwrap(),
         },
         storage_class: StorageClass::standard(),
+        restore: None,
         checksum: Some(ObjectChecksum::full_object(crc)),
         parts_count: None,
         lock: ObjectLock::default(),

@@ -67,14 +67,14 @@ impl Names {
             if let Some(bucket_owner) = bucket_owner {
                 owner_element(xml, "Owner", object.owner.as_ref().unwrap_or(bucket_owner));
             }
-            class(xml, &object.storage_class);
+            class(xml, &object.storage_class, object.is_restored);
         });
     }
 }
 
-fn class(xml: &mut XmlWriter, class: &StorageClass) {
+fn class(xml: &mut XmlWriter, class: &StorageClass, is_restored: bool) {
     xml.leaf("StorageClass", class.as_str());
-    if class.is_archive() {
+    if is_restored {
         xml.element("RestoreStatus", |xml| {
             xml.boolean("IsRestoreInProgress", false);
             xml.leaf("RestoreExpiryDate", &StorageClass::RESTORED_UNTIL.iso8601());
@@ -242,8 +242,13 @@ fn version(xml: &mut XmlWriter, names: Names, entry: &VersionEntry, bucket_owner
             xml.number("Size", *size);
         }
         owner_element(xml, "Owner", entry.owner.as_ref().unwrap_or(bucket_owner));
-        if let VersionKind::Object { storage_class, .. } = &entry.kind {
-            class(xml, storage_class);
+        if let VersionKind::Object {
+            storage_class,
+            is_restored,
+            ..
+        } = &entry.kind
+        {
+            class(xml, storage_class, *is_restored);
         }
     });
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_gateway::ops::transfer::{metadata_failure, unavailable};
 use holdfast_gateway::s3::error::{ErrorCode, S3Error};
 use holdfast_metadata::MetadataError;
+use holdfast_s3_client::Error;
 
 const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];
 
@@ -13,7 +14,7 @@ const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];
 pub enum TransferError {
     /// The other store failed or refused.
     #[error("request to the other store failed: {0}")]
-    Remote(#[from] holdfast_s3_client::Error),
+    Remote(#[from] Error),
     /// This store failed or refused.
     #[error("{}", .0.text())]
     Local(S3Error),
@@ -35,9 +36,13 @@ impl TransferError {
         }
     }
 
-    /// Whether a retry may help, and the failed attempt did not already take half a minute.
+    /// Whether an immediate retry may help, and the failed attempt did not already take half a minute.
     pub(crate) fn is_brief(&self) -> bool {
-        self.is_transient() && !matches!(self, Self::Remote(holdfast_s3_client::Error::Stalled(_)))
+        self.is_transient()
+            && !matches!(
+                self,
+                Self::Remote(Error::Stalled(_) | Error::Throttled { .. } | Error::Expired)
+            )
     }
 
     pub(crate) fn is_transient(&self) -> bool {

@@ -25,14 +25,14 @@ struct Local {
 
 impl Engine {
     pub(crate) fn local_remote(&self, account: AccountId) -> Arc<Remote> {
-        Remote::new(
+        Arc::new(Remote::new(
             Client::new(Local {
                 engine: self.clone(),
                 account,
             }),
             PARALLEL,
             None,
-        )
+        ))
     }
 }
 

@@ -2,6 +2,8 @@
 
 mod description;
 mod error;
+mod limitations;
+mod line;
 mod local;
 
 use std::collections::HashMap;
@@ -15,7 +17,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_gateway::s3::header::IMPORTER;
 use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_net::Allowance;
-use holdfast_s3_client::{Client, Endpoint, HttpTransport};
+use holdfast_s3_client::{Client, Credentials, Endpoint, HttpTransport, Key};
 use http::Method;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
@@ -23,6 +25,9 @@ use tokio::time::Instant;
 pub(crate) use self::description::Description;
 pub use self::error::TransferError;
 pub(crate) use self::error::retrying;
+use self::limitations::Limitations;
+use self::line::Line;
+pub(crate) use self::line::Transfer;
 use crate::Engine;
 
 pub(crate) type Result<T> = std::result::Result<T, TransferError>;
@@ -42,6 +47,10 @@ pub struct Remote {
     /// One for each key that is being transferred.
     pub(crate) slots: Semaphore,
     pub(crate) parallel: usize,
+    pub(crate) line: Arc<Line>,
+    pub(crate) limitations: Limitations,
+    /// `None` within this process.
+    transport: Option<Arc<HttpTransport>>,
     bytes_per_second: Option<u64>,
     spent_until: Mutex<Instant>,
     /// Set once the store has been recognised as MinIO.
@@ -73,7 +82,7 @@ impl Remotes {
 impl Remote {
     /// Checks the settings. Sends nothing yet.
     #[boxed]
-    pub async fn open(settings: LinkSettings, secret_key: String) -> Result<Arc<Self>> {
+    pub async fn open(settings: LinkSettings, secret: String) -> Result<Arc<Self>> {
         let open = move || {
             let transport = HttpTransport::new(&Endpoint {
                 url: &settings.url,
@@ -84,27 +93,44 @@ impl Remote {
                 },
                 ca_pem: settings.ca_pem.as_deref(),
                 region: &settings.region,
-                access_key: &settings.access_key,
-                secret_key: &secret_key,
+                is_virtual_hosted: settings.is_virtual_hosted,
+                credentials: credentials(&settings, &secret),
             });
             let transport = transport.map_err(|error| TransferError::Refused(error.to_string()))?;
-            Ok(Self::new(
-                Client::new(transport),
-                settings.parallel,
-                settings.bytes_per_second,
-            ))
+            let transport = Arc::new(transport);
+            let client = Client::new(Arc::clone(&transport));
+            Ok(Arc::new(Self {
+                transport: Some(transport),
+                ..Self::new(client, settings.parallel, settings.bytes_per_second)
+            }))
         };
         tokio::task::spawn_blocking(open).await?
     }
 
-    fn new(client: Client, parallel: usize, bytes_per_second: Option<u64>) -> Arc<Self> {
-        Arc::new(Self {
+    fn new(client: Client, parallel: usize, bytes_per_second: Option<u64>) -> Self {
+        Self {
             client,
             slots: Semaphore::new(parallel),
             parallel,
             bytes_per_second,
             spent_until: Mutex::new(Instant::now()),
             seen_as_minio: OnceCell::new(),
+            line: Line::new(),
+            limitations: Limitations::default(),
+            transport: None,
+        }
+    }
+
+    /// Why background transfers get nowhere although they keep running, if so.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        Some(match self.client.throttling() {
+            Some(cause) => format!(
+                "no progress: the other store is throttling requests ({cause}). If this lasts, raise its quota"
+            ),
+            None => format!(
+                "no progress: {}. Check the connection, and the timeouts of proxies on the way",
+                self.line.obstacle()?
+            ),
         })
     }
 
@@ -186,6 +212,12 @@ impl Engine {
         let link = self.metadata.links(Some(name)).await?.pop();
         let link =
             link.ok_or_else(|| TransferError::Refused(format!("there is no link {name}")))?;
+        self.open_link(link).await
+    }
+
+    /// A renewed temporary key goes to the open connection, so that a transfer can outlast its key.
+    pub(crate) async fn open_link(&self, link: Link) -> Result<Arc<Remote>> {
+        let name = link.name.as_str();
         let mut open = self.remotes.open.lock().await;
         if let Some((_, remote)) = open.get(name).filter(|it| it.0 == link) {
             return Ok(Arc::clone(remote));
@@ -196,11 +228,22 @@ impl Engine {
             ))
         })?;
         let settings = &link.settings;
-        let remote = match &self.remotes.stand_in {
-            Some(client) => {
-                Remote::new(client.clone(), settings.parallel, settings.bytes_per_second)
+        let renewed = open
+            .get(name)
+            .filter(|it| it.0.without_temporary_key() == link.without_temporary_key());
+        let remote = match (renewed, &self.remotes.stand_in) {
+            (Some((_, remote)), _) => {
+                if let Some(transport) = &remote.transport {
+                    transport.renew(credentials(settings, &secret));
+                }
+                Arc::clone(remote)
             }
-            None => Remote::open(settings.clone(), secret).await?,
+            (None, Some(client)) => Arc::new(Remote::new(
+                client.clone(),
+                settings.parallel,
+                settings.bytes_per_second,
+            )),
+            (None, None) => Remote::open(settings.clone(), secret).await?,
         };
         open.insert(name.to_owned(), (link, Arc::clone(&remote)));
         Ok(remote)
@@ -214,6 +257,17 @@ impl Engine {
             .get_or_try_init(|| self.metadata.store_id())
             .await?;
         Ok(client.clone().with_header(IMPORTER.as_str(), id))
+    }
+}
+
+fn credentials(settings: &LinkSettings, secret: &str) -> Credentials {
+    let (secret_key, token) = settings.split_secret(secret);
+    Credentials {
+        key: Key {
+            access_key: settings.access_key.clone(),
+            secret_key: secret_key.to_owned(),
+        },
+        session_token: token.map(str::to_owned),
     }
 }
 

@@ -58,7 +58,7 @@ impl ClusterFile {
     }
 
     /// Whether the file is about bandwidth limits, so that `--prune` removes those that it omits.
-    pub(in crate::admin::apply) fn has_links(&self) -> bool {
+    pub(in crate::admin::apply) fn has_bandwidth(&self) -> bool {
         !self.region.is_empty() || !self.bandwidth_limit.is_empty()
     }
 

@@ -30,6 +30,7 @@ fn object(key: &str, size: u64) -> ObjectEntry {
         etag: ETag::from_text("fba9dede5f27731c9771645a39863328"),
         size,
         storage_class: StorageClass::standard(),
+        is_restored: false,
         checksum: None,
         owner: None,
     }
@@ -206,6 +207,7 @@ fn versions_and_markers_are_told_apart() {
         etag: ETag::from_text("aa"),
         size: 5,
         storage_class: StorageClass::parse("archive").unwrap(),
+        is_restored: false,
         checksum: None,
     };
     let output = ListObjectVersionsOutput {

@@ -1,0 +1,60 @@
+//! The parts of S3 that a destination has refused, as R2 and B2 do. Each process learns them from the first refusal.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::TransferError;
+
+#[derive(Default)]
+pub(crate) struct Limitations {
+    lacks_tags: AtomicBool,
+    needs_even_parts: AtomicBool,
+}
+
+impl Limitations {
+    pub(crate) fn lacks_tags(&self) -> bool {
+        self.lacks_tags.load(Ordering::Relaxed)
+    }
+
+    /// Whether the store would refuse an upload with these parts.
+    pub(crate) fn refuses(&self, parts: &[Range<u64>]) -> bool {
+        self.needs_even_parts.load(Ordering::Relaxed) && !are_even(parts)
+    }
+
+    /// [`Self::learn`] for a request that is only about tags, whose 501 need not name them.
+    pub(crate) fn learn_from_tagging(&self, error: &TransferError) -> bool {
+        let is_missing = matches!(error, TransferError::Remote(it) if it.status() == Some(501));
+        self.lacks_tags.fetch_or(is_missing, Ordering::Relaxed);
+        is_missing || self.learn(error)
+    }
+
+    /// Returns whether the error shows a limitation. A missing right or an invalid tag is none.
+    pub(crate) fn learn(&self, error: &TransferError) -> bool {
+        let TransferError::Remote(error) = error else {
+            return false;
+        };
+        let text = error.to_string().to_ascii_lowercase();
+        let limitation = match error.status() {
+            Some(501) if text.contains("tagging") => &self.lacks_tags,
+            Some(400) if text.contains("tagging") && text.contains("unsupported") => {
+                &self.lacks_tags
+            }
+            Some(400) if error.code() == "InvalidPart" && text.contains(" same ") => {
+                &self.needs_even_parts
+            }
+            _ => return false,
+        };
+        limitation.store(true, Ordering::Relaxed);
+        true
+    }
+}
+
+/// Only the last part may be shorter than the others.
+fn are_even(parts: &[Range<u64>]) -> bool {
+    let len = |part: &Range<u64>| part.end - part.start;
+    parts.split_last().is_none_or(|(last, others)| {
+        others
+            .iter()
+            .all(|it| len(it) == len(&parts[0]) && len(it) >= len(last))
+    })
+}

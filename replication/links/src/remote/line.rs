@@ -1,0 +1,244 @@
+//! Admits as many large transfers as the line to another store carries, and notices when they get nowhere.
+//!
+//! Sixteen transfers on a slow line all end late, and one interruption loses them all. So their number is the measured
+//! throughput divided by a share for each. Where the connection is the limit and not the line, as with a long round trip,
+//! the share is half of one connection's rate, so the number doubles until the line is full.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Smaller transfers never wait.
+const LARGE_FROM: u64 = 1 << 20;
+const FEWEST: u64 = 2;
+const SHARE_BYTES_PER_SECOND: u64 = 256 << 10;
+const WINDOW_SECONDS: u64 = 5;
+/// Buffers take about so much of an upload at once, which says nothing about the line.
+const BUFFERED_LEN: u64 = 2 << 20;
+const SILENCE_REPORTED_FROM: Duration = Duration::from_secs(60);
+const FAILURES_REPORTED_FROM: u32 = 3;
+const FAILURES_REPORTED_FOR: Duration = Duration::from_secs(600);
+
+pub(crate) struct Line {
+    state: Mutex<State>,
+    /// Keeps waiting transfers in order.
+    queue: tokio::sync::Mutex<()>,
+    has_capacity: Notify,
+}
+
+struct State {
+    active: u64,
+    limit: u64,
+    /// Bytes a second.
+    share: u64,
+    window_began: Instant,
+    window_bytes: u64,
+    moved_at: Instant,
+    /// Since the last large transfer that arrived.
+    failures: u32,
+    last_failure: Option<(Instant, String)>,
+}
+
+/// One admitted transfer. Dropping it admits the next.
+pub(crate) struct Transfer {
+    /// `None` for a small one.
+    line: Option<Arc<Line>>,
+    began: Instant,
+    /// So many of its first bytes count only once it has arrived.
+    buffered_len: u64,
+    moved_len: AtomicU64,
+}
+
+impl Line {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State {
+                active: 0,
+                limit: FEWEST,
+                share: SHARE_BYTES_PER_SECOND,
+                window_began: Instant::now(),
+                window_bytes: 0,
+                moved_at: Instant::now(),
+                failures: 0,
+                last_failure: None,
+            }),
+            queue: tokio::sync::Mutex::default(),
+            has_capacity: Notify::new(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn admit_upload(self: &Arc<Self>, len: u64) -> Transfer {
+        self.admit(len, len.min(BUFFERED_LEN)).await
+    }
+
+    pub(crate) async fn admit_download(self: &Arc<Self>, len: u64) -> Transfer {
+        self.admit(len, 0).await
+    }
+
+    async fn admit(self: &Arc<Self>, len: u64, buffered_len: u64) -> Transfer {
+        if len >= LARGE_FROM {
+            let _first = self.queue.lock().await;
+            while !self.state().try_start() {
+                self.has_capacity.notified().await;
+            }
+        }
+        Transfer {
+            line: (len >= LARGE_FROM).then(|| Arc::clone(self)),
+            began: Instant::now(),
+            buffered_len,
+            moved_len: AtomicU64::new(0),
+        }
+    }
+
+    /// Why large transfers get nowhere, if so.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let state = self.state();
+        if state.active > 0 && state.moved_at.elapsed() >= SILENCE_REPORTED_FROM {
+            return Some("large transfers have been silent for over a minute".to_owned());
+        }
+        let (at, cause) = state.last_failure.as_ref()?;
+        (state.failures >= FAILURES_REPORTED_FROM && at.elapsed() < FAILURES_REPORTED_FOR)
+            .then(|| format!("large transfers keep failing ({cause})"))
+    }
+}
+
+impl State {
+    fn try_start(&mut self) -> bool {
+        if self.active == 0 && self.moved_at.elapsed().as_secs() >= WINDOW_SECONDS {
+            (self.window_began, self.window_bytes) = (Instant::now(), 0);
+            self.moved_at = Instant::now();
+        }
+        let may_start = self.active < self.limit;
+        self.active += u64::from(may_start);
+        may_start
+    }
+
+    fn measure(&mut self, len: u64) {
+        self.moved_at = Instant::now();
+        self.window_bytes += len;
+        let seconds = self.window_began.elapsed().as_secs();
+        let rate = self.window_bytes / seconds.max(WINDOW_SECONDS);
+        if seconds < WINDOW_SECONDS {
+            // A lower bound already, so a fast line does not wait for the window's end.
+            self.limit = self.limit.max(rate / SHARE_BYTES_PER_SECOND);
+            return;
+        }
+        // Only a few connections show how fast one can be. More give a lower bound.
+        let least = if self.active <= FEWEST {
+            SHARE_BYTES_PER_SECOND / 8
+        } else {
+            self.share
+        };
+        self.share = (rate / self.active.max(1) / 2).clamp(least, SHARE_BYTES_PER_SECOND);
+        self.limit = FEWEST.max(rate / self.share);
+        (self.window_began, self.window_bytes) = (Instant::now(), 0);
+    }
+}
+
+impl Transfer {
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        if let Some(line) = &self.line {
+            let mut state = line.state();
+            change(&mut state);
+            if state.active < state.limit {
+                line.has_capacity.notify_one();
+            }
+        }
+    }
+
+    pub(crate) fn moved(&self, len: usize) {
+        let len = len as u64;
+        let total = self.moved_len.fetch_add(len, Ordering::Relaxed) + len;
+        self.update(|it| it.measure(len.min(total.saturating_sub(self.buffered_len))));
+    }
+
+    pub(crate) fn arrived(&self) {
+        self.update(|it| {
+            it.failures = 0;
+            // Only this window's part of them, or the line would look faster than it is.
+            let windows = self.began.elapsed().as_secs().div_ceil(WINDOW_SECONDS);
+            it.measure(self.buffered_len / windows.max(1));
+        });
+    }
+
+    pub(crate) fn failed(&self, cause: &holdfast_s3_client::Error) {
+        self.update(|it| {
+            it.failures = it.failures.saturating_add(1);
+            it.last_failure = Some((Instant::now(), cause.to_string()));
+        });
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        self.update(|it| it.active -= 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use holdfast_s3_client::Error;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const LEN: u64 = 20 << 20;
+
+    /// The most uploads that run at once, of sixteen. The rates are in bytes a second.
+    async fn peak(line_rate: u64, connection_rate: u64) -> u64 {
+        let (line, peak) = (&Line::new(), &AtomicU64::new(0));
+        let upload = |_| async move {
+            let (transfer, mut sent) = (line.admit_upload(LEN).await, 1 << 20);
+            transfer.moved(1 << 20);
+            while sent < LEN {
+                sleep(Duration::from_millis(50)).await;
+                let active = line.state().active;
+                peak.fetch_max(active, Ordering::Relaxed);
+                let len = connection_rate.min(line_rate / active) / 20;
+                transfer.moved(usize::try_from(len).unwrap());
+                sent += len;
+                assert_eq!(line.obstacle(), None);
+            }
+            transfer.arrived();
+        };
+        join_all((0..16).map(upload)).await;
+        peak.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrency_follows_the_line() {
+        for (line, connection, expected) in [
+            (125_000, u64::MAX, 2..=8),
+            (1_250_000, u64::MAX, 3..=8),
+            (125_000_000, 12_500_000, 16..=16),
+            (125_000_000, 150_000, 12..=16),
+        ] {
+            let peak = peak(line, connection).await;
+            assert!(expected.contains(&peak), "{line}, {connection}: {peak}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_and_repeated_failures_are_reported_until_a_transfer_arrives() {
+        let line = Line::new();
+        let transfer = line.admit_download(LEN).await;
+        sleep(SILENCE_REPORTED_FROM).await;
+        assert!(line.obstacle().unwrap().contains("silent"));
+        transfer.moved(1);
+        for _ in 0..FAILURES_REPORTED_FROM {
+            assert_eq!(line.obstacle(), None);
+            line.admit_upload(LEN).await.failed(&Error::Stalled(30));
+        }
+        assert!(line.obstacle().unwrap().contains("no response for 30 s"));
+        transfer.arrived();
+        assert_eq!(line.obstacle(), None);
+    }
+}

@@ -1,0 +1,138 @@
+//! The pause that all background requests to a service share after it has throttled one.
+//!
+//! After a pause, requests start one by one, so that a service that is still overloaded gets one and not all.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+const LONGEST_DELAY: Duration = Duration::from_secs(20);
+const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(900);
+/// Shorter throttling is routine.
+const REPORTED_FROM: Duration = Duration::from_secs(20);
+
+#[derive(Default)]
+pub(crate) struct Backoff(Mutex<Option<Throttling>>);
+
+struct Throttling {
+    next_request: Instant,
+    /// Doubles with each pause, and shrinks with each accepted request.
+    delay: Duration,
+    paused_at: Instant,
+    /// The first refusal since the last accepted request.
+    refusal: Option<(Instant, String)>,
+}
+
+impl Backoff {
+    fn state(&self) -> MutexGuard<'_, Option<Throttling>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns when the next request may start.
+    pub(crate) async fn wait(&self) {
+        while let Some(until) = self.blocked_until() {
+            sleep_until(until).await;
+        }
+    }
+
+    fn blocked_until(&self) -> Option<Instant> {
+        let (mut state, now) = (self.state(), Instant::now());
+        let state = state.as_mut()?;
+        if now < state.next_request {
+            return Some(state.next_request);
+        }
+        state.next_request = now + state.delay / 4;
+        None
+    }
+
+    pub(crate) fn throttled(&self, sent_at: Instant, retry_after: Option<Duration>, cause: &str) {
+        let (mut state, now) = (self.state(), Instant::now());
+        let state = state.get_or_insert(Throttling {
+            next_request: now,
+            delay: Duration::ZERO,
+            paused_at: sent_at,
+            refusal: None,
+        });
+        // Requests that were in flight together count once.
+        if sent_at >= state.paused_at {
+            state.delay = (state.delay * 2).clamp(FIRST_DELAY, LONGEST_DELAY);
+            state.paused_at = now;
+        }
+        let pause =
+            retry_after.map_or(state.delay, |it| it.clamp(FIRST_DELAY, LONGEST_RETRY_AFTER));
+        state.next_request = state.next_request.max(now + pause);
+        state.refusal.get_or_insert_with(|| (now, cause.to_owned()));
+    }
+
+    pub(crate) fn accepted(&self, sent_at: Instant) {
+        let mut guard = self.state();
+        let Some(state) = guard.as_mut().filter(|it| sent_at >= it.paused_at) else {
+            return;
+        };
+        (state.delay, state.refusal) = (state.delay * 3 / 4, None);
+        if state.delay < FIRST_DELAY / 8 && state.next_request < Instant::now() + FIRST_DELAY {
+            *guard = None;
+        }
+    }
+
+    /// The service's response, if it holds up all requests for long.
+    pub(crate) fn lasting_cause(&self) -> Option<String> {
+        let state = self.state();
+        let state = state.as_ref()?;
+        let (since, cause) = state.refusal.as_ref()?;
+        (state.next_request >= *since + REPORTED_FROM).then(|| cause.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use async_trait::async_trait;
+    use futures::{StreamExt, future, stream};
+    use http::{Method, Request, Response};
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::{Body, Client, Error, Transport};
+
+    struct Overloaded(Arc<AtomicUsize>, &'static str);
+
+    #[async_trait]
+    impl Transport for Overloaded {
+        async fn send(&self, _: Request<Body>) -> Result<Response<Body>, Error> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            sleep(Duration::from_millis(10)).await;
+            let body = stream::iter([Ok("<Error><Code>SlowDown</Code></Error>".into())]);
+            let response = Response::builder()
+                .status(503)
+                .header("date", "Thu, 01 Jan 2026 00:00:00 GMT")
+                .header("retry-after", self.1);
+            Ok(response.body(body.boxed()).unwrap())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sixteen_readers_send_one_request_after_each_pause() {
+        for (retry_after, retries) in [("5", 4), ("Thu, 01 Jan 2026 00:00:10 GMT", 2), ("", 6)] {
+            let requests = Arc::new(AtomicUsize::new(0));
+            let client =
+                Client::new(Overloaded(Arc::clone(&requests), retry_after)).in_background();
+            let readers = (0..16).map(|_| client.request(Method::GET, "b", "k").send());
+            assert!(
+                timeout(Duration::from_secs(22), future::join_all(readers))
+                    .await
+                    .is_err()
+            );
+            assert_eq!(
+                requests.load(Ordering::Relaxed),
+                16 + retries,
+                "{retry_after}"
+            );
+            assert!(client.throttling().unwrap().contains("SlowDown"));
+        }
+    }
+}
