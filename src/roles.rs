@@ -11,6 +11,7 @@ pub(crate) mod worker;
 use std::sync::Arc;
 
 use holdfast_admin::{Admin, AdminService, Api};
+use holdfast_gateway::oidc::Watched;
 use holdfast_gateway::s3::pipeline::Pipeline;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::Pressure;
@@ -75,8 +76,14 @@ impl Roles {
         // Before any worker deletes: it also records from when on the clock is trusted.
         let clock_watch = ClockWatch::start(cluster.metadata.clone()).await;
         let master_keys = Arc::new(prepared.master_keys);
-        let gateway =
-            Gateway::start(&cluster, node.fragments(), master_keys.keyring(), settings).await?;
+        let gateway = Gateway::start(
+            &cluster,
+            node.fragments(),
+            master_keys.keyring(),
+            settings,
+            Watched::All,
+        )
+        .await?;
         let ground = Ground {
             cluster: &cluster,
             blobs: &gateway.blobs,

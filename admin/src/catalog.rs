@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
+use holdfast_gateway::oidc::Issuers;
 use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_gateway::s3::sigv4::Verifier;
 use holdfast_metadata::Metadata;
@@ -31,6 +32,8 @@ pub struct Catalog {
     pub audit: AuditLog,
     /// The latest failure of this process to get a key of SSE-KMS.
     pub kms_failure: RecentFailure,
+    /// The OpenID Connect providers as this process sees them.
+    pub issuers: Arc<Issuers>,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }

@@ -160,6 +160,7 @@ impl GatewayFront {
             policies: &self.policies,
             master_keys: &self.master_keys,
             audit: self.audit(),
+            issuers: &self.catalog.catalog.issuers,
             kms_failure: &self.catalog.catalog.kms_failure,
         }
     }
@@ -417,6 +418,7 @@ mod tests {
                 reaches: Vec::new(),
                 audit_failure: None,
                 kms_failure: None,
+                provider_failures: Vec::new(),
                 slow_database: None,
                 storage: Default::default(),
                 master_keys: None,

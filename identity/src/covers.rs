@@ -7,7 +7,7 @@
 
 use std::slice;
 
-use crate::conditions::{is_principal_key, principal_value};
+use crate::conditions::{depends_on_principal, is_principal_key, principal_value};
 use crate::policy::{Effect, Pattern, PatternSet, Statement};
 use crate::{AccessPolicy, Conditions, Identity, KeyLimit, Lookup, arn};
 
@@ -120,7 +120,7 @@ fn keeps_restrictions(granter: &Identity, target: &Identity) -> Result<(), NotCo
         .filter(|deny| !s3_actions.is_outside(&deny.actions, &Granter(granter)))
         .collect();
     let has_same_limit = matches!(&granter.key_limit, Some(KeyLimit::Policy(limit))
-        if granter.key_limit == target.key_limit && !limit.condition_keys().any(is_principal_key));
+        if granter.key_limit == target.key_limit && !limit.condition_keys().any(depends_on_principal));
     possible.into_iter().try_for_each(|given| {
         check_each_right(granter, given, &receiver, |right| {
             (has_same_limit || right.is_within_key_limit())
@@ -296,7 +296,7 @@ impl Right<'_> {
     }
 
     fn is_unaffected_by(&self, deny: &Statement) -> bool {
-        let binds_receiver_too = !deny.keys().any(is_principal_key)
+        let binds_receiver_too = !deny.keys().any(depends_on_principal)
             && self.receiver.iter().any(|policy| policy.contains(deny));
         binds_receiver_too
             || self.action.is_outside(&deny.actions, &self.granter)

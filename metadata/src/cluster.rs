@@ -59,12 +59,26 @@ pub struct ClusterProcess {
     /// Why it recently could not get a key of SSE-KMS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kms_failure: Option<String>,
+    /// The OpenID Connect providers that it can't use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub provider_failures: Vec<ProviderFailure>,
     /// Empty before 0.12.0.
     #[serde(default)]
     pub storage: StorageReport,
     /// Set while its commits are slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_database: Option<SlowDatabase>,
+}
+
+/// An OpenID Connect provider that a process can't use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderFailure {
+    /// The account that registered it.
+    pub account: holdfast_identity::AccountId,
+    /// Its name.
+    pub name: String,
+    /// The error of the latest attempt, which begins with the name.
+    pub cause: String,
 }
 
 /// A PostgreSQL leader whose commits keep taking long, as one process sees it.

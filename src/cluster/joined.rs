@@ -10,6 +10,7 @@ use holdfast_admin::{AdminFacts, KeyPair};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
+use holdfast_gateway::oidc::Issuers;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, StorageReport};
 use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,
@@ -115,8 +116,8 @@ pub(super) struct Joined {
     pub(super) worker_id: Option<Uuid>,
     /// The same of its gateway.
     pub(super) gateway_id: Option<Uuid>,
-    /// Once it is set, heartbeats report the failures of the audit log and the key service, and slow drives.
-    pub(super) reported: Arc<OnceLock<(AuditLog, RecentFailure, Blobs)>>,
+    /// Once it is set, heartbeats report the failures of outside services, and slow drives.
+    pub(super) reported: Arc<OnceLock<Reported>>,
     sharing: Option<SoleServer>,
     presence: KeptPresence,
 }
@@ -171,6 +172,7 @@ impl Joined {
             reaches: Vec::new(),
             audit_failure: None,
             kms_failure: None,
+            provider_failures: Vec::new(),
             slow_database: None,
             storage: StorageReport::default(),
             master_keys: None,
@@ -309,10 +311,13 @@ fn address_of(listener: SocketAddr, is_https: bool) -> String {
     }
 }
 
+/// The parts of a gateway whose state its heartbeats carry.
+type Reported = (AuditLog, RecentFailure, Arc<Issuers>, Blobs);
+
 /// Says every few seconds that this process runs and which master keys it has, and learns which are in use.
 struct Presence {
     rows: Vec<ClusterProcess>,
-    reported: Arc<OnceLock<(AuditLog, RecentFailure, Blobs)>>,
+    reported: Arc<OnceLock<Reported>>,
     reads: Option<ReadsReporter>,
     metadata: Metadata,
     nodes: RemoteStore,
@@ -331,7 +336,8 @@ impl Presence {
             row.reaches.clone_from(&reaches);
             row.slow_database = self.metadata.slow_database();
             row.master_keys = Some(self.master_keys.names());
-            if let Some((audit, kms, blobs)) = self.reported.get() {
+            if let Some((audit, kms, issuers, blobs)) = self.reported.get() {
+                row.provider_failures = issuers.failures();
                 row.storage.slow_drives_ms = blobs.slow_drives();
                 (row.audit_failure, row.kms_failure) = (audit.failure(), kms.cause());
             }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use holdfast_admin::{LocalWorker, serve_admin};
+use holdfast_gateway::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Limits, Tls, Transport};
 use holdfast_replication::ClockWatch;
@@ -82,10 +83,18 @@ pub(super) async fn serve(
     let metadata = &joined.cluster.metadata;
     let forgotten = ForgottenWatch::start(metadata, stop).await?;
     let (fragments, keyring) = (joined.nodes.fragments(), joined.master_keys.keyring());
-    let gateway = Gateway::start(&joined.cluster, fragments, keyring, settings).await?;
+    let providers = joined
+        .gateway_id
+        .map_or(Watched::RecentlySet, |_| Watched::All);
+    let gateway = Gateway::start(&joined.cluster, fragments, keyring, settings, providers).await?;
     joined.reported.get_or_init(|| {
         let kms_failure = gateway.operations.kms_failure();
-        (gateway.audit.clone(), kms_failure, gateway.blobs.clone())
+        (
+            gateway.audit.clone(),
+            kms_failure,
+            Arc::clone(&gateway.issuers),
+            gateway.blobs.clone(),
+        )
     });
     let (mut clock_watch, mut worker) = (None, None);
     if joined.worker_id.is_some() {

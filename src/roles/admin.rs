@@ -127,6 +127,7 @@ pub(crate) fn catalog(facts: AdminFacts, cluster: &Cluster, gateway: &Gateway) -
         verifier: gateway.verifier(ADMIN_SERVICE),
         traffic: Arc::clone(&gateway.traffic),
         audit: gateway.audit.clone(),
+        issuers: Arc::clone(&gateway.issuers),
         kms_failure: gateway.operations.kms_failure(),
         clock: Arc::clone(&cluster.clock),
     })

@@ -62,10 +62,14 @@ class Provider(Background):
 
 
 class KeyServer(Background):
-    """Publishes the public halves of `keys`, which are named by their algorithms."""
+    """Publishes the public halves of `keys`, which are named by their algorithms, behind a redirect.
+
+    `userinfo` has the response for each access token. An authorization code is redeemed for itself as both tokens.
+    """
 
     def __init__(self):
         super().__init__()
+        self.userinfo = {}
         rsa = jwk.RSAKey.generate_key(2048)
         self.keys = {"RS256": rsa, "PS384": rsa, "ES256": jwk.ECKey.generate_key("P-256"),
                      "EdDSA": jwk.OKPKey.generate_key("Ed25519")}
@@ -75,10 +79,27 @@ class KeyServer(Background):
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
-                keys = [{**key.as_dict(private=False), "kid": name} for name, key in owner.keys.items()]
-                self.send_response(200)
+                if self.path == "/moved":
+                    self.reply(302, {}, Location="/keys")
+                elif self.path == "/keys":
+                    self.reply(200, {"keys": [{**key.as_dict(private=False), "kid": name} for name, key in owner.keys.items()]})
+                elif self.path == "/userinfo":
+                    claims = owner.userinfo.get(self.headers["Authorization"].removeprefix("Bearer "))
+                    self.reply(200 if claims else 401, claims)
+                else:
+                    endpoints = {f"{it}_endpoint": f"{owner.url}/{it}" for it in ["authorization", "token", "userinfo"]}
+                    self.reply(200, {"issuer": owner.url, "jwks_uri": f"{owner.url}/moved", **endpoints})
+
+            def do_POST(self):
+                [code] = urllib.parse.parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())["code"]
+                self.reply(200, {"id_token": code, "access_token": code})
+
+            def reply(self, status, document, **headers):
+                self.send_response(status)
+                for header in headers.items():
+                    self.send_header(*header)
                 self.end_headers()
-                self.wfile.write(json.dumps({"issuer": owner.url, "jwks_uri": f"{owner.url}/keys", "keys": keys}).encode())
+                self.wfile.write(json.dumps(document).encode())
 
             def log_message(self, *_):
                 pass

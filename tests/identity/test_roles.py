@@ -149,16 +149,18 @@ def test_the_iam_api_manages_a_role_and_its_trust_policy_decides(store, name):
     assert error_of(manager.update_assume_role_policy, RoleName=name, PolicyDocument=trust) == "AccessDenied"
 
 
-def test_the_cluster_file_describes_roles_and_providers_and_survives_an_export(store, name):
+def test_the_cluster_file_describes_roles_and_providers_and_survives_an_export(store, name, provider):
     text = f"""[[oidc_provider]]
-issuer = "https://{name}.example/realms/A"
+issuer = "{provider.url}/realms/A"
 audiences = ["holdfast"]
 console_client = "console"
+subject_claims = ["oid"]
+userinfo = true
 groups = {{ "/staff" = ["read-only"] }}
 
 [[role]]
 name = "{name}"
-issuer = "https://{name}.example/realms/A"
+issuer = "{provider.url}/realms/A"
 subjects = ["repo:acme/app:*"]
 max_session = "2h"
 policies = ["read-write"]
@@ -172,11 +174,12 @@ policies = ["read-write"]
         apply(text.replace('"2h"', '"24h"'))
     assert len(apply(text)) == 3 and apply(text) == []
     assert apply(text.replace("acme/app", "acme/web").replace('["holdfast"]', '["sts"]')) == [
-        f"set OpenID Connect provider https://{name}.example/realms/A", f"set the trust policy of role {name}"]
-    assert '"sts"' in store.admin(f"iam oidc-provider show https://{name}.example/realms/A")
+        f"set OpenID Connect provider {provider.url}/realms/A", f"set the trust policy of role {name}"]
+    assert '"sts"' in store.admin(f"iam oidc-provider show {provider.url}/realms/A")
     assert "repo:acme/web:*" in store.admin(f"iam role show {name}")
     exported = store.admin("export")
-    assert f"{name}.example/realms/A" in exported and 'max_session = "2h"' in exported and apply(exported) == []
+    assert 'subject_claims = ["oid"]' in exported and "userinfo = true" in exported
+    assert f"{provider.url}/realms/A" in exported and 'max_session = "2h"' in exported and apply(exported) == []
 
 
 def test_no_session_name_lets_a_role_loosen_its_own_trust(store, bucket):

@@ -84,6 +84,7 @@ fn serve() -> Facts {
         missing_keys: Vec::new(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         read_error: None,
         write_error: None,
         database: None,
@@ -169,6 +170,7 @@ impl Facts {
             storage: Default::default(),
             audit_failure: None,
             kms_failure: None,
+            provider_failures: Vec::new(),
             slow_database: None,
             master_keys: None,
         };

@@ -57,11 +57,11 @@ pub fn web_identity_trust(issuer: &str, subjects: &[String], groups: &[String]) 
     )
 }
 
-/// Creates the provider of an issuer, or replaces its settings.
-pub(super) async fn put_provider(iam: &Session, settings: &OidcSettings) -> Reply<()> {
+/// Creates the provider of an issuer, or replaces its settings. Returns a warning if it fails its test.
+pub(super) async fn put_provider(iam: &Session, settings: &OidcSettings) -> Reply<Option<String>> {
     match iam.create_provider(settings, |_| Ok(())).await {
         Err(IamError::EntityAlreadyExists(_)) => {}
-        created => return Ok(created.map(drop)?),
+        created => return Ok(iam.test_provider(&created?).await),
     }
     let replaced = iam.update_provider(
         "iam:UpdateOpenIDConnectProvider",
@@ -71,5 +71,5 @@ pub(super) async fn put_provider(iam: &Session, settings: &OidcSettings) -> Repl
             Ok(())
         },
     );
-    Ok(replaced.await?)
+    Ok(iam.test_provider(&replaced.await?).await)
 }

@@ -222,6 +222,7 @@ impl Server {
                     Default::default(),
                     Arc::clone(&clock),
                 ),
+                issuers: Arc::default(),
                 kms_failure: holdfast_gateway::kms::RecentFailure::default(),
                 audit: holdfast_gateway::audit::AuditLog::in_memory(
                     String::new(),

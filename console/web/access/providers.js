@@ -30,6 +30,13 @@ const FIELDS = [
     hint: "A name in gateway.oidc_secrets.",
   },
   { name: "groups_claim", flag: "groups-claim", label: "Groups claim", hint: "By default: groups." },
+  {
+    name: "subject_claims",
+    flag: "subject-claim",
+    label: "Subject claims",
+    isList: true,
+    hint: "Further claims by which roles may name subjects, such as oid.",
+  },
   { name: "scopes", flag: "scope", label: "Scopes", isList: true, hint: "By default: profile email." },
   { name: "keys_url", flag: "keys-url", label: "URL of the signing keys", hint: "By default it is discovered." },
   { name: "token_file", flag: "token-file", label: "Token file for the keys", hint: "A name in gateway.oidc_secrets." },
@@ -53,13 +60,19 @@ function settingsOf(values) {
   const read = (
     { name, isList },
   ) => [name, isList ? values[name].split(/\s+/).filter(Boolean) : values[name].trim() || null];
-  return { ...Object.fromEntries(FIELDS.map(read)), groups: Object.fromEntries(groups), ca: values.ca.trim() || null };
+  return {
+    ...Object.fromEntries(FIELDS.map(read)),
+    groups: Object.fromEntries(groups),
+    ca: values.ca.trim() || null,
+    userinfo: values.userinfo,
+  };
 }
 
 function command(issuer, settings) {
   const flags = FIELDS.flatMap((it) => [settings[it.name]].flat().map((value) => ({ [it.flag]: value })));
   const groups = groupLines(settings.groups).map((group) => ({ group }));
-  const line = holdfast("iam", "oidc-provider", "set", issuer, ...flags, ...groups, { ca: settings.ca && "-" });
+  const others = { userinfo: settings.userinfo, ca: settings.ca && "-" };
+  const line = holdfast("iam", "oidc-provider", "set", issuer, ...flags, ...groups, others);
   return settings.ca ? piped(settings.ca, line) : line;
 }
 
@@ -93,6 +106,7 @@ export function editProvider(old = {}) {
         value: groupLines(old.groups).join("\n"),
         hint: "For the console. One GROUP=POLICY a line.",
       },
+      { name: "userinfo", type: "checkbox", label: "Request missing claims from userinfo", value: old.userinfo },
       { name: "ca", type: "textarea", rows: 3, label: "CA certificates (PEM)", value: old.ca ?? "", hint: "Optional." },
     ],
     submit: "Save",
@@ -111,6 +125,7 @@ export function providerCard({ provider }) {
       ["Issuer", name(provider.issuer)],
       ...FIELDS.map((it) => [it.label, shown(textOf(provider[it.name]))]),
       ["Policies of groups", provider.console_client && groupLines(provider.groups).map((it) => h("div", name(it)))],
+      ["Missing claims", provider.userinfo && "Requested from userinfo"],
       ["CA certificates", provider.ca && "Its own"],
       ["Redirect URI to register", provider.console_client && h("code", location.origin + location.pathname)],
     ),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
+use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider, OidcSettings};
 use holdfast_net::Trust;
 
@@ -86,12 +87,15 @@ impl Session {
         action: &str,
         name: &str,
         edit: impl Fn(&mut OidcProvider) -> Result<()>,
-    ) -> Result<()> {
+    ) -> Result<OidcProvider> {
         self.change(action, name, || async {
             let mut provider = self.find_provider(action, name).await?;
             edit(&mut provider)?;
             let provider = self.checked_provider(provider).await?;
-            Ok(((), vec![IamChange::PutProvider(Box::new(provider))]))
+            Ok((
+                provider.clone(),
+                vec![IamChange::PutProvider(Box::new(provider))],
+            ))
         })
         .await
     }
@@ -100,11 +104,56 @@ impl Session {
     #[boxed]
     pub async fn delete_provider(&self, name: &str) -> Result<()> {
         const ACTION: &str = "iam:DeleteOpenIDConnectProvider";
-        self.change(ACTION, name, || async {
-            let provider = self.find_provider(ACTION, name).await?;
-            Ok(((), vec![IamChange::DeleteProvider(provider.id)]))
-        })
-        .await
+        let id = self
+            .change(ACTION, name, || async {
+                let provider = self.find_provider(ACTION, name).await?;
+                Ok((
+                    provider.id.clone(),
+                    vec![IamChange::DeleteProvider(provider.id)],
+                ))
+            })
+            .await?;
+        self.iam.issuers.forget_failure(&id);
+        Ok(())
+    }
+
+    /// Contacts a provider that was just saved, and returns a warning if it can't be used. That is no error, because
+    /// deployments register providers that they start later.
+    #[boxed]
+    pub async fn test_provider(&self, provider: &OidcProvider) -> Option<String> {
+        let error = self.iam.issuers.test(provider).await.err()?;
+        tracing::warn!(%error, "saved an OpenID Connect provider that can't be used");
+        // The cause can name internal addresses, and quote the provider's response.
+        let cause = match self.caller.account.id.is_first() {
+            true => error.to_string().replace(char::is_control, " "),
+            false => format!("provider {}: the server's log has the cause", provider.name),
+        };
+        Some(format!(
+            "can't use {cause}. The settings are saved; check the issuer, its CA and the network"
+        ))
+    }
+
+    /// Checks that a trust policy names subjects by claims that their providers' settings allow for that.
+    pub(super) async fn check_subject_claims(&self, trust: &str) -> Result<()> {
+        let providers = self
+            .metadata()
+            .iam_list::<OidcProvider>(self.account, "/", None, limits::PROVIDERS_PER_ACCOUNT)
+            .await?;
+        let is_configured = |name: &str, claim: &str| {
+            let named = providers
+                .iter()
+                .filter(|it| it.name.eq_ignore_ascii_case(name));
+            let mut claims = named.flat_map(|it| {
+                it.settings
+                    .subject_claims
+                    .iter()
+                    .chain(&it.settings.groups_claim)
+            });
+            claims.any(|it| it.eq_ignore_ascii_case(claim))
+        };
+        AccessPolicy::parse_stored(trust, PolicyKind::Trust)
+            .check_subject_claims(is_configured)
+            .map_err(|error| IamError::MalformedPolicyDocument(error.to_string()))
     }
 
     pub(super) async fn find_provider(&self, action: &str, text: &str) -> Result<OidcProvider> {
@@ -203,7 +252,12 @@ fn check_addresses(provider: &OidcProvider) -> Result<(), String> {
 
 fn check_names(provider: &OidcProvider) -> Result<()> {
     let settings = &provider.settings;
-    let lists = [&settings.audiences, &settings.scopes, &provider.thumbprints];
+    let lists = [
+        &settings.audiences,
+        &settings.scopes,
+        &settings.subject_claims,
+        &provider.thumbprints,
+    ];
     for list in lists {
         limits::check("ItemsPerProvider", list.len(), limits::ITEMS_PER_PROVIDER)?;
     }

@@ -108,6 +108,7 @@ impl Session {
             let count = self.metadata().iam_count::<IamRole>(self.account).await?;
             limits::check("RolesPerAccount", count + 1, limits::ROLES_PER_ACCOUNT)?;
             self.check_may_act_as(&identity).await?;
+            self.check_subject_claims(&role.trust).await?;
             Ok((role.clone(), vec![IamChange::PutRole(role.clone())]))
         })
         .await
@@ -134,7 +135,11 @@ impl Session {
             .trust
             .map_or(UPDATE, |_| "iam:UpdateAssumeRolePolicy");
         self.change(action, name, || async {
-            let role = update.applied_to(self.find(action, name).await?)?;
+            let old: IamRole = self.find(action, name).await?;
+            let role = update.applied_to(old.clone())?;
+            if role.trust != old.trust {
+                self.check_subject_claims(&role.trust).await?;
+            }
             if update.description.is_some() || update.max_session_seconds.is_some() {
                 self.authorize(UPDATE, &role.arn())?;
             }

@@ -1,8 +1,7 @@
-//! The claims of a verified token, and the condition keys that they become.
+//! Decides which claims of a verified token and of the userinfo endpoint are trusted.
 
-use std::borrow::Cow;
-
-use holdfast_identity::{Conditions, Lookup};
+use holdfast_identity::{Lookup, TokenClaims};
+use holdfast_metadata::identity::OidcProvider;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -12,75 +11,165 @@ use super::OidcError;
 const MAX_TOKEN_LEN: usize = 20_000;
 /// By OpenID Connect Core, section 2.
 const MAX_SUBJECT_LEN: usize = 255;
+/// Far below the depth at which a stored session could no longer be parsed.
+const MAX_DEPTH: usize = 16;
+/// Many providers let users enter any value for these, and confirm it in the claim `NAME_verified`. A client can
+/// also withhold them by its choice of scopes.
+const SELF_DECLARED: [&str; 2] = ["email", "phone_number"];
+const GROUPS: &str = "groups";
+/// An object with `principal_tags` and `transitive_tag_keys`.
+pub(crate) const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
 
-/// The claims of a token whose signature, issuer, audience and time were checked.
+/// A token whose signature, issuer, audience and time were checked.
 #[derive(Debug, Clone)]
 pub struct Claims {
     /// The claim `sub`.
     pub subject: String,
-    all: Map<String, Value>,
+    /// The accepted audience that it was issued for.
+    pub audience: String,
+    /// All its claims.
+    pub all: TokenClaims,
 }
 
 impl Claims {
-    pub(super) fn new(mut all: Map<String, Value>) -> Result<Self, OidcError> {
+    /// Checks the subject and the audience.
+    pub(super) fn new(
+        provider: &OidcProvider,
+        payload: Map<String, Value>,
+        audiences: &[String],
+    ) -> Result<Self, OidcError> {
         let is_valid =
             |it: &&str| (1..=MAX_SUBJECT_LEN).contains(&it.len()) && !it.contains(char::is_control);
-        let Some(subject) = all
-            .get("sub")
-            .and_then(Value::as_str)
-            .filter(is_valid)
-            .map(str::to_owned)
-        else {
+        let subject = payload.get("sub").and_then(Value::as_str).filter(is_valid);
+        let Some(subject) = subject.map(str::to_owned) else {
             let message =
                 "The token's claim sub must have 1 to 255 bytes and no control characters.";
             return Err(OidcError::Invalid(message.to_owned()));
         };
-        // Many providers let users enter any address.
-        if all
-            .get("email_verified")
-            .is_none_or(|it| *it != true && *it != "true")
-        {
-            all.remove("email");
-        }
-        Ok(Self { subject, all })
+        let listed = match payload.get("aud") {
+            Some(Value::Array(items)) => items.clone(),
+            single => Vec::from_iter(single.cloned()),
+        };
+        let audience = accepted_audience(
+            &listed,
+            payload.get("azp").and_then(Value::as_str),
+            audiences,
+        )?;
+        let mut all = trusted(provider, payload);
+        // As at AWS, `oaud` is the token's own `aud`, and `aud` has the client that it was accepted for.
+        let client = Some(Value::from(audience)).filter(|it| !listed.contains(it));
+        all.known.insert(
+            "aud".to_owned(),
+            listed.iter().cloned().chain(client).collect(),
+        );
+        all.known.insert("oaud".to_owned(), listed.into());
+        Ok(Self {
+            subject,
+            audience: audience.to_owned(),
+            all,
+        })
     }
 
-    /// The values of a claim that is a text, a number, a boolean or a list of those. A name such as
-    /// `realm_access.roles` that is no claim itself is a path.
-    #[must_use]
-    pub fn values(&self, name: &str) -> Vec<Cow<'_, str>> {
-        // Only this spelling of `email` was checked against `email_verified`.
-        let found = if name == "email" {
-            self.all.get(name)
-        } else {
-            find(&self.all, name)
-        };
-        let items = match found {
-            Some(Value::Array(items)) => items.as_slice(),
-            Some(single) => std::slice::from_ref(single),
-            None => &[],
-        };
-        let texts = items.iter().filter_map(|item| match item {
-            Value::String(text) => Some(Cow::from(text)),
-            Value::Number(_) | Value::Bool(_) => Some(item.to_string().into()),
-            _ => None,
-        });
-        texts.collect()
+    /// Adds the claims of a userinfo response that the token lacks.
+    pub(super) fn add_userinfo(
+        &mut self,
+        provider: &OidcProvider,
+        mut response: Map<String, Value>,
+    ) {
+        // Only a token has session tags, because its bearer could shed these with an invalid access token.
+        response.retain(|name, _| !name.starts_with(TAGS_CLAIM));
+        let (own, more) = (&mut self.all, trusted(provider, response));
+        for (name, value) in more.known {
+            own.known.entry(name).or_insert(value);
+        }
+        own.unknown.extend(more.unknown);
+        own.unknown.retain(|name| !own.known.contains_key(name));
+    }
+
+    /// The claims for policies, in which `groups` also has the values of the provider's `groups_claim`.
+    pub(crate) fn for_policies(&self, provider: &OidcProvider) -> TokenClaims {
+        let (mut claims, name) = (self.all.clone(), groups_claim(provider));
+        if self.all.get(name) == Lookup::Unknown {
+            claims.unknown.push(GROUPS.to_owned());
+        } else if name != GROUPS {
+            let mut groups = [GROUPS, name].map(|it| self.all.values(it)).concat();
+            groups.sort();
+            groups.dedup();
+            claims.known.insert(GROUPS.to_owned(), groups.into());
+        }
+        claims
     }
 }
 
-/// Names may contain dots themselves. Case is ignored, because condition keys are put in lower case.
-fn find<'v>(object: &'v Map<String, Value>, path: &str) -> Option<&'v Value> {
-    let below = |(name, value): (&String, &'v Value)| {
-        let (_, rest) = path
-            .split_at_checked(name.len())
-            .filter(|it| it.0.eq_ignore_ascii_case(name))?;
-        match rest {
-            "" => Some(value),
-            _ => find(value.as_object()?, rest.strip_prefix('.')?),
+/// The name of the claim with a person's groups.
+pub(crate) fn groups_claim(provider: &OidcProvider) -> &str {
+    provider.settings.groups_claim.as_deref().unwrap_or(GROUPS)
+}
+
+/// Keycloak names the client only in `azp`. Kubernetes lists several audiences without `azp`.
+fn accepted_audience<'a>(
+    listed: &[Value],
+    party: Option<&str>,
+    accepted: &'a [String],
+) -> Result<&'a str, OidcError> {
+    let by_party = accepted.iter().find(|it| party == Some(it.as_str()));
+    let by_list = accepted
+        .iter()
+        .find(|it| listed.iter().any(|own| own.as_str() == Some(it.as_str())));
+    if !listed.iter().all(Value::is_string) {
+        return Err(OidcError::Invalid(
+            "The token's claim aud has the wrong type.".to_owned(),
+        ));
+    }
+    if let (Some(party), None, 2..) = (party, by_party, listed.len()) {
+        return Err(OidcError::Invalid(format!(
+            "The token has several audiences, and was issued to the client `{party:.255}` (claim azp). To accept it, add \
+             that client to the provider's audiences."
+        )));
+    }
+    by_list.or(by_party).map(String::as_str).ok_or_else(|| {
+        OidcError::Invalid("The token's audience is not among those of the provider.".to_owned())
+    })
+}
+
+fn trusted(provider: &OidcProvider, mut known: Map<String, Value>) -> TokenClaims {
+    let is_true = |value: Option<&Value>| value.is_some_and(|it| *it == true || *it == "true");
+    // Claims that must be fetched elsewhere (OpenID Connect Core, 5.6.2). Their sources can hold access tokens.
+    known.remove("_claim_sources");
+    let elsewhere = known.get("_claim_names").and_then(Value::as_object);
+    let mut unknown: Vec<String> = elsewhere.into_iter().flat_map(Map::keys).cloned().collect();
+    // Entra ID sends this in place of a long list.
+    if is_true(known.get("hasgroups")) {
+        unknown.push(GROUPS.to_owned());
+    }
+    for name in SELF_DECLARED {
+        if known.contains_key(name) && is_true(known.get(&format!("{name}_verified"))) {
+            known.retain(|own, _| own == name || !own.eq_ignore_ascii_case(name));
+        } else {
+            unknown.push(name.to_owned());
         }
+    }
+    let too_deep = known.iter().filter(|(_, value)| depth(value) > MAX_DEPTH);
+    unknown.extend(too_deep.map(|(name, _)| name.clone()));
+    for name in &unknown {
+        known.remove(name);
+    }
+    TokenClaims {
+        account: provider.account,
+        provider: provider.name.clone(),
+        known,
+        unknown,
+        is_partial: false,
+    }
+}
+
+fn depth(value: &Value) -> usize {
+    let deepest = match value {
+        Value::Array(items) => items.iter().map(depth).max(),
+        Value::Object(members) => members.values().map(depth).max(),
+        _ => None,
     };
-    object.get(path).or_else(|| object.iter().find_map(below))
+    deepest.map_or(0, |it| it + 1)
 }
 
 /// The issuer that a token names, before anything is verified.
@@ -97,26 +186,4 @@ pub(crate) fn claimed_issuer(token: &str) -> Result<String, OidcError> {
                 .to_owned(),
         )
     })
-}
-
-/// The keys `PROVIDER:CLAIM`, and the request's own.
-pub(crate) struct ClaimConditions<'a> {
-    pub(crate) provider: &'a str,
-    pub(crate) claims: &'a Claims,
-    pub(crate) request: &'a dyn Conditions,
-}
-
-impl Conditions for ClaimConditions<'_> {
-    fn get(&self, key: &str) -> Lookup<'_> {
-        let parts = key.split_at_checked(self.provider.len());
-        let own = parts.filter(|(provider, _)| provider.eq_ignore_ascii_case(self.provider));
-        let Some(claim) = own.and_then(|(_, rest)| rest.strip_prefix(':')) else {
-            return self.request.get(key);
-        };
-        let mut values = self.claims.values(claim);
-        match values.len() {
-            1 => Lookup::One(values.remove(0)),
-            _ => Lookup::Many(values),
-        }
-    }
 }

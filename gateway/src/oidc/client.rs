@@ -7,16 +7,20 @@ use std::path::Path;
 
 use bytes::Bytes;
 use holdfast_metadata::identity::OidcProvider;
-use holdfast_net::{Allowance, HttpUrl, Trust, Wire, fetch};
+use holdfast_net::{Allowance, Credentials, HttpUrl, Trust, Wire, fetch, fetch_following};
 use http::header::{ACCEPT, AUTHORIZATION};
-use http::{Request, Response, request};
+use http::{Method, Request, Response, request};
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 use super::OidcError;
+use super::health::Failures;
 
 const MAX_KEYS: usize = 64;
+/// Each session stores the claims.
+const MAX_USERINFO_LEN: usize = 64 << 10;
 
 /// A provider's configuration and signing keys.
 #[derive(Debug, Default, Deserialize)]
@@ -24,6 +28,7 @@ const MAX_KEYS: usize = 64;
 pub(super) struct Discovered {
     issuer: String,
     jwks_uri: String,
+    pub(super) userinfo_endpoint: Option<String>,
     pub(super) authorization_endpoint: String,
     pub(super) token_endpoint: String,
     pub(super) token_endpoint_auth_methods_supported: Vec<String>,
@@ -33,12 +38,13 @@ pub(super) struct Discovered {
 
 #[derive(Deserialize)]
 struct KeySet {
-    keys: Vec<serde_json::Value>,
+    keys: Vec<Value>,
 }
 
 pub(super) struct Client<'a> {
     pub(super) provider: &'a OidcProvider,
     pub(super) secrets: Option<&'a Path>,
+    pub(super) failures: &'a Failures,
 }
 
 /// An address of a provider: HTTPS, or HTTP on this machine.
@@ -59,7 +65,7 @@ impl Client<'_> {
         let settings = &self.provider.settings;
         let issuer = settings.issuer.trim_end_matches('/');
         let mut found = Discovered::default();
-        if settings.keys_url.is_none() || settings.console_client.is_some() {
+        if settings.keys_url.is_none() || settings.console_client.is_some() || settings.userinfo {
             found = self
                 .get(&format!("{issuer}/.well-known/openid-configuration"))
                 .await?;
@@ -82,6 +88,25 @@ impl Client<'_> {
         Ok(found)
     }
 
+    /// The claims that the provider gives to the bearer of `access_token`, who must be `subject`.
+    pub(super) async fn userinfo(
+        &self,
+        url: &str,
+        access_token: &str,
+        subject: &str,
+    ) -> Result<Map<String, Value>, OidcError> {
+        let request = Request::builder().header(AUTHORIZATION, format!("Bearer {access_token}"));
+        let response = self.send(url, request, Bytes::new()).await?;
+        if response.body().len() > MAX_USERINFO_LEN {
+            return Err(self.unreachable(format!("the response of {url} exceeds 64 KiB")));
+        }
+        let claims: Map<String, Value> = self.parse(url, &response)?;
+        if claims.get("sub").and_then(Value::as_str) != Some(subject) {
+            return Err(self.unreachable(format!("{url} describes another subject than the token")));
+        }
+        Ok(claims)
+    }
+
     async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, OidcError> {
         // Kubernetes serves its keys only as the second type.
         let mut request =
@@ -93,6 +118,14 @@ impl Client<'_> {
             );
         }
         let response = self.send(url, request, Bytes::new()).await?;
+        self.parse(url, &response)
+    }
+
+    fn parse<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        response: &Response<Bytes>,
+    ) -> Result<T, OidcError> {
         if !response.status().is_success() {
             return Err(self.unreachable(format!("{url} responded with {}", response.status())));
         }
@@ -126,7 +159,12 @@ impl Client<'_> {
             loopback: is_operator,
             link_local: false,
         };
-        let response = fetch((&url, &wire, allowance), request, body).await;
+        let target = (&url, &wire, allowance);
+        // The body of a POST can hold the client's secret, which must not follow a redirect.
+        let response = match request.method_ref() == Some(&Method::GET) {
+            true => fetch_following(target, request, body, Credentials::FirstOrigin).await,
+            false => fetch(target, request, body).await,
+        };
         response.map_err(|error| failed(&error))
     }
 

@@ -11,7 +11,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Claims, Issuers, OidcError, check_url};
+use super::{Claims, Issuers, OidcError, check_url, groups_claim};
 use crate::s3::sigv4::encode_query_component;
 
 const DEFAULT_SCOPES: [&str; 2] = ["profile", "email"];
@@ -42,6 +42,7 @@ pub struct AuthorizationCode {
 #[serde(default)]
 struct TokenResponse {
     id_token: Option<String>,
+    access_token: Option<String>,
     error: String,
     error_description: String,
 }
@@ -138,11 +139,16 @@ impl Issuers {
                 reply.error_description
             )));
         };
-        let claims = self.verify(provider, &token, &[id.to_owned()]).await?;
-        if claims.values("nonce") != [nonce(&code.verifier)] {
+        let mut claims = self.verify(provider, &token, &[id.to_owned()]).await?;
+        if claims.all.values("nonce") != [nonce(&code.verifier)] {
             return Err(OidcError::Invalid(
                 "The ID token belongs to another sign-in. Start again.".to_owned(),
             ));
+        }
+        let lacks_groups = claims.all.values(groups_claim(provider)).is_empty();
+        if provider.settings.userinfo || (lacks_groups && found.userinfo_endpoint.is_some()) {
+            let access_token = reply.access_token.as_ref().unwrap_or(&token);
+            self.add_userinfo(provider, &mut claims, access_token).await;
         }
         Ok(claims)
     }

@@ -8,6 +8,7 @@
 mod claims;
 mod client;
 mod code_flow;
+mod health;
 mod signatures;
 
 use std::collections::HashMap;
@@ -19,10 +20,12 @@ use holdfast_metadata::identity::{OidcProvider, OidcSettings};
 use tokio::time::{Instant, sleep_until};
 
 pub use self::claims::Claims;
-pub(crate) use self::claims::{ClaimConditions, claimed_issuer};
+pub(crate) use self::claims::{TAGS_CLAIM, claimed_issuer, groups_claim};
 pub(crate) use self::client::check_url;
 use self::client::{Client, Discovered};
 pub use self::code_flow::{Authorization, AuthorizationCode};
+use self::health::Failures;
+pub use self::health::Watched;
 
 const REFRESH_AFTER: Duration = Duration::from_secs(300);
 const USABLE_FOR: Duration = Duration::from_secs(3600 + 300);
@@ -50,6 +53,8 @@ pub enum OidcError {
 #[derive(Debug, Default)]
 pub struct Issuers {
     secrets: Option<PathBuf>,
+    watched: Watched,
+    failures: Failures,
     /// By the provider's id, with the settings that were used.
     known: Mutex<HashMap<String, (OidcSettings, Arc<Slot>)>>,
 }
@@ -91,7 +96,7 @@ impl Slot {
         ));
         let found = client.discover().await.map(Arc::new);
         *attempt = Some((began, found.as_ref().err().cloned()));
-        let found = found?;
+        let found = found.inspect_err(|error| client.failures.record(client.provider, error))?;
         *self.found.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((began, Arc::clone(&found)));
         Ok(found)
@@ -118,10 +123,11 @@ impl Slot {
 impl Issuers {
     /// `secrets` is the folder in which providers' `token_file` and `client_secret_file` are.
     #[must_use]
-    pub fn new(secrets: Option<PathBuf>) -> Self {
+    pub fn new(secrets: Option<PathBuf>, watched: Watched) -> Self {
         Self {
             secrets,
-            known: Mutex::default(),
+            watched,
+            ..Self::default()
         }
     }
 
@@ -134,7 +140,10 @@ impl Issuers {
     ) -> Result<Claims, OidcError> {
         let (slot, client) = (self.slot(provider), self.client(provider));
         let verify = |found: Arc<Discovered>| {
-            signatures::verify(token, &found.keys, &provider.settings.issuer, audiences)
+            let payload = signatures::verify(token, &found.keys, &provider.settings.issuer)?;
+            payload
+                .map(|it| Claims::new(provider, it, audiences))
+                .transpose()
         };
         if let Some(claims) = verify(slot.current(&client).await?)? {
             return Ok(claims);
@@ -147,10 +156,34 @@ impl Issuers {
         })
     }
 
+    /// Adds the claims of the userinfo endpoint. If that fails, all claims that the token lacks are unknown.
+    pub(crate) async fn add_userinfo(
+        &self,
+        provider: &OidcProvider,
+        claims: &mut Claims,
+        access_token: &str,
+    ) {
+        let client = self.client(provider);
+        let response = async {
+            let found = self.slot(provider).current(&client).await?;
+            let url = found.userinfo_endpoint.as_deref();
+            let url = url.ok_or_else(|| client.unreachable("it has no userinfo endpoint"))?;
+            client.userinfo(url, access_token, &claims.subject).await
+        };
+        match response.await {
+            Ok(response) => claims.add_userinfo(provider, response),
+            Err(error) => {
+                tracing::warn!(%error, "can't read userinfo, so the claims that a token lacks are unknown");
+                claims.all.is_partial = true;
+            }
+        }
+    }
+
     fn client<'a>(&'a self, provider: &'a OidcProvider) -> Client<'a> {
         Client {
             provider,
             secrets: self.secrets.as_deref(),
+            failures: &self.failures,
         }
     }
 

@@ -14,8 +14,9 @@ use ring::signature::{
     self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
     VerificationAlgorithm,
 };
+use serde_json::{Map, Value};
 
-use super::{Claims, OidcError};
+use super::OidcError;
 
 /// How far the provider's clock may differ from ours.
 const LEEWAY_SECONDS: u64 = 60;
@@ -26,13 +27,12 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// `None` if no key verifies the signature.
+/// The payload, whose audience is not checked yet. `None` if no key verifies the signature.
 pub(super) fn verify(
     token: &str,
     keys: &[Jwk],
     issuer: &str,
-    audiences: &[String],
-) -> Result<Option<Claims>, OidcError> {
+) -> Result<Option<Map<String, Value>>, OidcError> {
     // It fails if it was installed before.
     let _ = RING.install_default();
     let header = decode_header(token)
@@ -43,9 +43,9 @@ pub(super) fn verify(
     })?;
     let issuer = issuer.trim_end_matches('/');
     let mut validation = Validation::new(header.alg);
-    validation.set_required_spec_claims(&["iss", "aud", "exp", "sub"]);
+    validation.set_required_spec_claims(&["iss", "exp", "sub"]);
     validation.set_issuer(&[issuer, &format!("{issuer}/")]);
-    validation.set_audience(audiences);
+    validation.validate_aud = false;
     (validation.leeway, validation.validate_nbf) = (LEEWAY_SECONDS, true);
     let candidates = keys.iter().filter(|key| {
         let common = &key.common;
@@ -60,12 +60,9 @@ pub(super) fn verify(
     });
     for key in candidates.filter_map(|key| DecodingKey::from_jwk(key).ok()) {
         let reason = match decode(token, &key, &validation).map_err(Error::into_kind) {
-            Ok(token) => return Claims::new(token.claims).map(Some),
+            Ok(token) => return Ok(Some(token.claims)),
             Err(ErrorKind::InvalidSignature | ErrorKind::InvalidKeyFormat) => continue,
             Err(ErrorKind::ExpiredSignature) => return Err(OidcError::Expired),
-            Err(ErrorKind::InvalidAudience) => {
-                "The token's audience is not among those of the provider.".to_owned()
-            }
             Err(ErrorKind::InvalidIssuer) => {
                 "The token's issuer is not that of the provider.".to_owned()
             }

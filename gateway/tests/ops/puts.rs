@@ -324,6 +324,7 @@ async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
         storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         slow_database: None,
         master_keys: None,
     };

@@ -41,13 +41,14 @@ impl<'a> TrustedRole<'a> {
     }
 }
 
-/// Decides `sts:AssumeRole`.
+/// Decides `sts:AssumeRole` or `sts:TagSession`.
 pub fn evaluate_assume_role<'a>(
     caller: &'a Identity,
+    action: &'a str,
     role: TrustedRole<'a>,
     conditions: &'a dyn Conditions,
 ) -> Decision<'a> {
-    let evaluation = role.evaluation("sts:AssumeRole", Some(caller), conditions);
+    let evaluation = role.evaluation(action, Some(caller), conditions);
     if caller.released_limit().is_some() {
         return evaluation.decision(Reason::NotForReleasedKeys);
     }
@@ -68,14 +69,15 @@ pub fn evaluate_assume_role<'a>(
     evaluation.decision(reason)
 }
 
-/// Decides `sts:AssumeRoleWithWebIdentity` for a verified token of `provider`, which is in the role's account. The
-/// token's claims are among the `conditions`.
+/// Decides `sts:AssumeRoleWithWebIdentity` or `sts:TagSession` for a verified token of `provider`, which is in the
+/// role's account. The token's claims and tags are among the `conditions`.
 pub fn evaluate_web_identity<'a>(
     provider: &'a str,
+    action: &'a str,
     role: TrustedRole<'a>,
     conditions: &'a dyn Conditions,
 ) -> Decision<'a> {
-    let mut evaluation = role.evaluation("sts:AssumeRoleWithWebIdentity", None, conditions);
+    let mut evaluation = role.evaluation(action, None, conditions);
     evaluation.search.provider = Some((role.account, provider));
     let search = &evaluation.search;
     let reason = search.deny([role.policy()]).unwrap_or_else(|| {

@@ -23,6 +23,7 @@ fn session(statements: &Value, session_policies: &[Vec<Value>]) -> Identity {
     identity.session = Some(SessionFacts {
         origin: SessionOrigin::Key("key".to_owned()),
         issued_ms: 0,
+        claims: None,
     });
     let parsed: Vec<_> = session_policies
         .iter()
@@ -96,7 +97,7 @@ fn assuming_a_role_needs_its_trust_and_unless_named_a_right() {
             arn: &role,
             trust: &trust,
         };
-        let decision = evaluate_assume_role(&caller, role, &NoConditions);
+        let decision = evaluate_assume_role(&caller, "sts:AssumeRole", role, &NoConditions);
         assert_eq!(decision.is_allowed(), expected, "{trusted}: {decision}");
     }
 }
@@ -144,7 +145,7 @@ fn a_token_needs_the_trusted_provider_and_subject() {
     let is_allowed = |provider, subject: &str| {
         let claims =
             ConditionValues::from_iter([("id.example:sub".to_owned(), subject.to_owned())]);
-        evaluate_web_identity(provider, role, &claims).is_allowed()
+        evaluate_web_identity(provider, "sts:AssumeRoleWithWebIdentity", role, &claims).is_allowed()
     };
     assert!(is_allowed("id.example", "repo:acme/app"));
     assert!(

@@ -145,6 +145,12 @@ pub(crate) async fn list(
     .await
 }
 
+pub(crate) async fn of_all_accounts(tx: &mut Tx<'_>, kind: &str) -> Result<Vec<String>> {
+    let sql = "SELECT detail FROM iam_entities WHERE account_id IN (SELECT account_id FROM accounts) AND kind = $1 \
+               ORDER BY account_id";
+    texts(tx, sql, values![kind]).await
+}
+
 pub(crate) async fn entity_count(tx: &mut Tx<'_>, scope: Scope) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM iam_entities WHERE account_id = $1 AND kind = $2";
     count(tx, sql, values![&scope.account.to_string(), scope.kind]).await

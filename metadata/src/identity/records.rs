@@ -162,7 +162,7 @@ impl OidcProvider {
 pub struct OidcSettings {
     /// The claim `iss` of its tokens.
     pub issuer: String,
-    /// A token for STS must have one of these in its claim `aud`.
+    /// A token for STS must have one of these in its claim `aud` or `azp`.
     pub audiences: Vec<String>,
     /// The PEM certificates that its TLS certificate is checked against, in place of the machine's.
     pub ca: Option<String>,
@@ -178,6 +178,12 @@ pub struct OidcSettings {
     pub scopes: Vec<String>,
     /// The claim with a person's groups.
     pub groups_claim: Option<String>,
+    /// Further claims by which a trust policy may name subjects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub subject_claims: Vec<String>,
+    /// Whether claims that a token lacks are requested from the userinfo endpoint.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub userinfo: bool,
     /// The ARNs of the policies of each group.
     pub groups: BTreeMap<String, Vec<String>>,
 }

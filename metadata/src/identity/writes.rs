@@ -18,7 +18,7 @@ use super::{
 use crate::commands::{Apply, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::AccessKey;
-use crate::schema::{OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
+use crate::schema::{OLDEST_WITH_CLAIMS, OLDEST_WITH_IDENTITY, OLDEST_WITH_SESSIONS};
 use crate::sql::{Tx, Value, values};
 
 type Result<T = ()> = std::result::Result<T, MetadataError>;
@@ -324,6 +324,9 @@ impl<'e> EntityRow<'e> {
 /// The attachments put the documents into the contexts of its sessions, and keep the policies from being deleted.
 async fn put_provider(tx: &mut Tx<'_>, provider: &OidcProvider) -> Result {
     oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
+    if provider.settings.userinfo || !provider.settings.subject_claims.is_empty() {
+        oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
+    }
     let id = &provider.id;
     let row = EntityRow::new(provider, id, provider.account, &provider.name, "/")?;
     row.put(tx).await?;

@@ -380,6 +380,7 @@ fn rules_are_refused_while_a_gateway_runs_that_would_ignore_them() {
             storage: Default::default(),
             audit_failure: None,
             kms_failure: None,
+            provider_failures: Vec::new(),
             slow_database: None,
             master_keys: None,
         };

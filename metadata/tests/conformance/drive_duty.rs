@@ -249,6 +249,7 @@ async fn a_drive_keeps_its_class_whoever_reports_its_state(world: World) {
         storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         slow_database: None,
         master_keys: None,
     };

@@ -154,6 +154,7 @@ fn older_gateway() -> ClusterProcess {
         storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         slow_database: None,
         master_keys: None,
     }

@@ -30,6 +30,7 @@ fn process(number: u128, keys: &[&str]) -> ClusterProcess {
         storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         slow_database: None,
         master_keys: Some(keys.iter().map(|&key| key.to_owned()).collect()),
     }

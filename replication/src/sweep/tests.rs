@@ -137,6 +137,7 @@ async fn announce(world: &World, reads: Option<ReadsReport>) {
         storage: Default::default(),
         audit_failure: None,
         kms_failure: None,
+        provider_failures: Vec::new(),
         slow_database: None,
         master_keys: None,
     };

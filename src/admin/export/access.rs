@@ -110,6 +110,8 @@ fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
         .with("client_secret_file", it.client_secret_file)
         .with("scopes", list(it.scopes))
         .with("groups_claim", it.groups_claim)
+        .with("subject_claims", list(it.subject_claims))
+        .with("userinfo", it.userinfo.then_some(true))
         .with("groups", Some(groups).filter(|it| !it.is_empty()))
         .with("ca", it.ca)
 }

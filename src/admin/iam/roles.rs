@@ -51,7 +51,7 @@ pub(super) struct RoleArgs {
     /// A value of the claim `sub`, in which * and ? are wildcards. May be repeated.
     #[arg(long, value_name = "SUBJECT", requires = "issuer")]
     subject: Vec<String>,
-    /// A value of the claim `groups`. May be repeated.
+    /// A value of the claim `groups`, or of the provider's --groups-claim. May be repeated.
     #[arg(long, value_name = "GROUP", requires = "issuer")]
     group: Vec<String>,
     /// The longest duration of a session, from 1h to 12h [default: 1h].
@@ -64,7 +64,7 @@ pub(super) struct RoleArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ProviderCommand {
-    /// Accept the tokens of an issuer. If it is known already, all its settings are replaced.
+    /// Accept the tokens of an issuer, and test it. If it is known already, all its settings are replaced.
     Set(Box<ProviderArgs>),
     /// List the providers.
     List,
@@ -78,7 +78,7 @@ pub(super) enum ProviderCommand {
 pub(super) struct ProviderArgs {
     /// Its URL, exactly as the claim `iss` of its tokens has it.
     issuer: String,
-    /// A value that the claim `aud` of a token for STS may have. May be repeated.
+    /// A value that the claim `aud` or `azp` of a token for STS may have. May be repeated.
     #[arg(
         long,
         value_name = "AUDIENCE",
@@ -106,6 +106,12 @@ pub(super) struct ProviderArgs {
     /// The claim with a person's groups [default: groups].
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
+    /// A further claim by which trust policies may name subjects, such as `oid`. May be repeated.
+    #[arg(long, value_name = "CLAIM")]
+    subject_claim: Vec<String>,
+    /// Request the claims that a token lacks from the userinfo endpoint.
+    #[arg(long)]
+    userinfo: bool,
     /// A scope that the console requests beside `openid`. May be repeated [default: profile, email].
     #[arg(long, value_name = "SCOPE")]
     scope: Vec<String>,
@@ -193,6 +199,8 @@ impl ProviderArgs {
             client_secret_file: self.client_secret_file,
             scopes: self.scope,
             groups_claim: self.groups_claim,
+            subject_claims: self.subject_claim,
+            userinfo: self.userinfo,
             groups,
         })
     }

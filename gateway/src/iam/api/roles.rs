@@ -56,7 +56,7 @@ impl<'a> Request<'a> {
             | "TagOpenIDConnectProvider"
             | "UntagOpenIDConnectProvider" => {
                 let action = format!("iam:{}", self.action);
-                session.update_provider(&action, form.required(PROVIDER_ARN)?, |it| self.edit_provider(it)).await?
+                session.update_provider(&action, form.required(PROVIDER_ARN)?, |it| self.edit_provider(it)).await.map(drop)?
             },
         })
     }
@@ -99,6 +99,8 @@ impl<'a> Request<'a> {
             Ok(())
         });
         let created = created.await?;
+        // The response has no place for a warning, so a failure shows only as a finding.
+        self.session.test_provider(&created).await;
         Ok(xml::output(move |xml| {
             xml.leaf(PROVIDER_ARN, &created.arn());
             tags(xml, &created.tags);

@@ -14,9 +14,7 @@ use crate::s3::xml::XmlWriter;
 pub(super) const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
 
 /// Policies could rely on these, so they are refused instead of ignored.
-const UNSUPPORTED: [&str; 7] = [
-    "Tags",
-    "TransitiveTagKeys",
+const UNSUPPORTED: [&str; 5] = [
     "SourceIdentity",
     "SerialNumber",
     "TokenCode",
@@ -26,7 +24,7 @@ const UNSUPPORTED: [&str; 7] = [
 
 /// Makes a signed call.
 pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
-    refuse_unsupported(form)?;
+    refuse_unsupported(action, form)?;
     let issued = match action {
         "GetCallerIdentity" => return Ok(caller_identity(session)),
         "AssumeRole" => {
@@ -54,25 +52,20 @@ pub(super) async fn web_identity(
     form: &Form,
     connection: &Connection,
 ) -> Result<Output> {
-    refuse_unsupported(form)?;
+    refuse_unsupported(WEB_IDENTITY, form)?;
     let (asked, token) = (assume_role(form)?, form.required("WebIdentityToken")?);
     let (issued, provider, claims) = iam
-        .assume_role_with_web_identity(&asked, token, connection)
+        .assume_role_with_web_identity(
+            &asked,
+            (token, form.get("WebIdentityAccessToken")),
+            connection,
+        )
         .await?;
     Ok(xml::output(move |xml| {
         credentials(xml, &issued);
         xml.leaf("SubjectFromWebIdentityToken", &claims.subject);
         xml.leaf("Provider", &provider.settings.issuer);
-        let is_in_token = |it: &&String| claims.values("aud").iter().any(|own| own == *it);
-        xml.leaf_if(
-            "Audience",
-            provider
-                .settings
-                .audiences
-                .iter()
-                .find(is_in_token)
-                .map(String::as_str),
-        );
+        xml.leaf("Audience", &claims.audience);
     }))
 }
 
@@ -87,10 +80,15 @@ fn caller_identity(session: &Session) -> Output {
     })
 }
 
-fn refuse_unsupported(form: &Form) -> Result<()> {
+fn refuse_unsupported(action: &str, form: &Form) -> Result<()> {
+    if action != "AssumeRole" && (form.has("Tags") || form.has("TransitiveTagKeys")) {
+        return Err(IamError::Validation(
+            "Only AssumeRole takes session tags as parameters. A web identity has them in its token.".to_owned(),
+        ));
+    }
     match UNSUPPORTED.iter().find(|name| form.has(name)) {
         Some(name) => Err(IamError::Validation(format!(
-            "The parameter {name} is not supported: there are no session tags, source identities or MFA devices. Leave it out."
+            "The parameter {name} is not supported: there are no source identities or MFA devices. Leave it out."
         ))),
         None => Ok(()),
     }
@@ -103,6 +101,8 @@ fn assume_role(form: &Form) -> Result<AssumeRole<'_>> {
         duration_seconds: form.number("DurationSeconds")?,
         policy: form.get("Policy"),
         policy_arns: form.policy_arns()?,
+        tags: form.tags()?,
+        transitive_tag_keys: form.list("TransitiveTagKeys")?,
     })
 }
 

@@ -1,0 +1,170 @@
+//! The claims of a token as the condition keys `ISSUER:CLAIM` and `jwt:CLAIM`.
+//!
+//! A claim has values, is absent, or is unknown. A Deny applies to an unknown claim, and an Allow does not.
+//! Any account can register any issuer with signing keys of its choice. So the claims are unknown to the policies of
+//! all other accounts.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::{AccountId, Lookup};
+
+/// Keys of these services describe the request, even if a provider has such a name.
+const SERVICES: [&str; 7] = ["admin", "aws", "holdfast", "iam", "kms", "s3", "sts"];
+
+/// The claims that a provider made about a subject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenClaims {
+    /// The account that registered the provider.
+    pub account: AccountId,
+    /// The provider's name.
+    pub provider: String,
+    /// The trusted claims.
+    pub known: Map<String, Value>,
+    /// The names of claims that the provider withheld or did not verify.
+    pub unknown: Vec<String>,
+    /// Whether all claims outside `known` are unknown instead of absent.
+    pub is_partial: bool,
+}
+
+impl TokenClaims {
+    /// For a session that was stored without claims.
+    #[must_use]
+    pub fn only_subject(account: AccountId, provider: &str, subject: &str) -> Self {
+        Self {
+            account,
+            provider: provider.to_owned(),
+            known: Map::from_iter([("sub".to_owned(), subject.into())]),
+            unknown: Vec::new(),
+            is_partial: true,
+        }
+    }
+
+    /// The value of a condition key in a policy of `account`. `None` if the key is not about this token.
+    #[must_use]
+    pub fn condition(&self, key: &str, account: AccountId) -> Option<Lookup<'_>> {
+        let name = claim_in(key, &self.provider)?;
+        Some(match account == self.account {
+            true => self.get(name),
+            false => Lookup::Unknown,
+        })
+    }
+
+    /// A claim by its name, or by a path such as `realm_access.roles`. An object can't be compared, so it is unknown.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Lookup<'_> {
+        let is_below = |parent: &String| {
+            strip_prefix(name, parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        if self.unknown.iter().any(is_below) {
+            return Lookup::Unknown;
+        }
+        let items = match find(&self.known, name) {
+            None if self.is_partial => return Lookup::Unknown,
+            None => return Lookup::Absent,
+            Some(Value::Array(items)) => items.as_slice(),
+            Some(single) => std::slice::from_ref(single),
+        };
+        let mut texts = Vec::with_capacity(items.len());
+        for item in items {
+            match item {
+                Value::String(text) => texts.push(Cow::from(text)),
+                Value::Number(_) | Value::Bool(_) => texts.push(item.to_string().into()),
+                Value::Null => {}
+                Value::Array(_) | Value::Object(_) => return Lookup::Unknown,
+            }
+        }
+        match texts.len() {
+            0 => Lookup::Absent,
+            1 => Lookup::One(texts.remove(0)),
+            _ => Lookup::Many(texts),
+        }
+    }
+
+    /// The values of a claim. Empty if it is absent or unknown.
+    #[must_use]
+    pub fn values(&self, name: &str) -> Vec<Cow<'_, str>> {
+        match self.get(name) {
+            Lookup::One(value) => vec![value],
+            Lookup::Many(values) => values,
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Whether some token could give the key a value.
+pub(crate) fn may_be_claim(key: &str) -> bool {
+    key.split_once(':')
+        .is_some_and(|(service, _)| !SERVICES.contains(&service))
+}
+
+/// The claim of `provider` that a condition key names. The issuer may be spelled as in the claim `iss`.
+pub(crate) fn claim_in<'k>(key: &'k str, provider: &str) -> Option<&'k str> {
+    let by_issuer = || {
+        let rest = strip_prefix(without_scheme(key), provider)?;
+        rest.trim_start_matches('/').strip_prefix(':')
+    };
+    key.strip_prefix("jwt:")
+        .or_else(by_issuer)
+        .filter(|_| may_be_claim(key))
+}
+
+/// An issuer as providers are named: without its scheme and its final slash.
+pub(crate) fn issuer_name(issuer: &str) -> &str {
+    without_scheme(issuer).trim_end_matches('/')
+}
+
+fn without_scheme(text: &str) -> &str {
+    (strip_prefix(text, "https://").or_else(|| strip_prefix(text, "http://"))).unwrap_or(text)
+}
+
+/// Ignores case, because condition keys are put in lower case.
+fn strip_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    start.eq_ignore_ascii_case(prefix).then_some(rest)
+}
+
+/// Names may contain dots themselves.
+fn find<'v>(object: &'v Map<String, Value>, path: &str) -> Option<&'v Value> {
+    let below = |(name, value): (&String, &'v Value)| match strip_prefix(path, name)? {
+        "" => Some(value),
+        rest => find(value.as_object()?, rest.strip_prefix('.')?),
+    };
+    object.get(path).or_else(|| object.iter().find_map(below))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_names_a_claim_of_its_own_provider_only() {
+        for (key, provider, expected) in [
+            (
+                "id.example/A:cognito:groups",
+                "id.example/a",
+                Some("cognito:groups"),
+            ),
+            ("https://id.example/:sub", "id.example", Some("sub")),
+            (
+                "id.example:https://app/roles",
+                "id.example",
+                Some("https://app/roles"),
+            ),
+            ("id.example/other:sub", "id.example", None),
+            ("id.example.org:sub", "id.example", None),
+            ("aws:sourceip", "aws", None),
+        ] {
+            assert_eq!(claim_in(key, provider), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_session_without_stored_claims_knows_only_its_subject() {
+        let claims = TokenClaims::only_subject(AccountId::FIRST, "id.example", "ann");
+        assert_eq!(claims.get("sub"), Lookup::One("ann".into()));
+        assert_eq!(claims.get("groups"), Lookup::Unknown);
+    }
+}
