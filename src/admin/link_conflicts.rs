@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args, ValueEnum};
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::links::differences::{LinkDifferenceView, Resolution, ResolvedView};
-use holdfast_admin::links::routes::ConflictsView;
+use holdfast_admin::links::routes::{ConflictsView, RouteView};
 use holdfast_admin::units::count;
 use holdfast_metadata::links::{Choice, DifferenceKind};
 use serde::Serialize;
@@ -95,6 +95,29 @@ impl Admin {
                 );
             }
         }
+    }
+
+    /// Whether the source may have a state that this store lacks. Left-out objects are safe here.
+    pub(super) async fn has_mirror_conflict(&self, mirror: &RouteView) -> anyhow::Result<bool> {
+        let (mut after, mut has_more) = (None::<String>, mirror.differences > 0);
+        while has_more {
+            let page = self
+                .fetch(
+                    api::ListLinkDifferences::new(&mirror.bucket)
+                        .after(after)
+                        .request(),
+                )
+                .await?;
+            let mut own = page
+                .differences
+                .iter()
+                .filter(|it| it.destination.as_ref() == Some(&mirror.destination));
+            if own.any(|it| it.kind != DifferenceKind::LeftOut && it.keep != Some(Choice::Both)) {
+                return Ok(true);
+            }
+            (has_more, after) = (page.next.is_some(), page.next);
+        }
+        Ok(false)
     }
 
     pub(super) async fn resolve(&self, args: ResolveArgs) -> anyhow::Result<()> {

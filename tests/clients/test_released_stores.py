@@ -75,7 +75,7 @@ def check_links(store, ids):
 
 
 def check_roles(store, role, provider):
-    stored = json.loads(store.admin("iam", "oidc-provider", "show", "id.example/a", "--json"))
+    [stored] = json.loads(store.admin("iam", "oidc-provider", "list", "--json"))["entities"]
     assert provider.items() <= stored["provider"].items()
     key = store.client("sts").assume_role(RoleArn=role, RoleSessionName="later")["Credentials"]
     s3 = store.client("s3", (key["AccessKeyId"], key["SecretAccessKey"], key["SessionToken"]))

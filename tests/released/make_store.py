@@ -125,7 +125,9 @@ def fill_roles(store: Served) -> dict[str, Any]:
     """Stores a role and a provider."""
     store.admin("iam", "role", "create", "reader")
     store.admin("iam", "role", "attach", "reader", "read-only")
-    store.admin("iam", "oidc-provider", "set", "https://id.example/a", "--console-client", "console", "--group", "staff=admin")
+    # A new provider is contacted, so it gets the store's own loopback address.
+    issuer = store.s3.meta.endpoint_url.replace("http:", "https:") + "/a"
+    store.admin("iam", "oidc-provider", "set", issuer, "--console-client", "console", "--group", "staff=admin")
     [provider] = json.loads(store.admin("iam", "oidc-provider", "list", "--json"))["entities"]
     return {"role": "arn:aws:iam::100000000001:role/reader", "provider": provider["provider"]}
 
@@ -142,7 +144,7 @@ def fill_links(store: Served) -> dict[str, str]:
         store.environment["HOLDFAST_REMOTE_SECRET_KEY"] = SECRET
         store.admin("import", "start", "imported", "--link", "old", "--from", source.s3.meta.endpoint_url, "--allow-loopback",
                     "--remote-access-key", KEY)
-        store.admin("import", "status", "--watch")
+        store.admin("import", "sync", "imported", "--switched")
         s3.delete_object(Bucket="imported", Key="a", VersionId=deleted)
         source.stop()
     s3.put_bucket_replication(Bucket="sent", ReplicationConfiguration={

@@ -200,11 +200,14 @@ impl Admin {
             .await?
             .routes
         {
-            if route.is_mirror && route.failed > 0 && buckets.contains(&route.bucket) {
+            if route.is_mirror
+                && route.failed + route.differences > 0
+                && buckets.contains(&route.bucket)
+            {
                 let keys = problem_lines(&route.bucket, &route.failures, route.failed);
                 eprint!("warning: these keys differ at the source:\n{keys}");
                 ensure!(
-                    yes || route.differences == 0,
+                    yes || !self.has_mirror_conflict(&route).await?,
                     "nothing was changed: the source may have the only copy of an object in bucket {0}. Decide with \
                      `holdfast admin link resolve {0}`, or add --yes",
                     route.bucket
