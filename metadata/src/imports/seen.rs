@@ -271,6 +271,10 @@ impl Apply for Relabel {
         tx.execute_all(&writes).await?;
         if own.is_current {
             self.notify_mirror(tx, bucket).await?;
+        } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
+            // A new record would say that clients have seen it, and end a conflict without a choice.
+            let writing = Writing { bucket, key, head };
+            return refresh(tx, &writing, &own.version_id, &self.at_source).await;
         }
         tx.execute(
             UPSERT,

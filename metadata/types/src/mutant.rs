@@ -118,6 +118,10 @@ pub enum Mutant {
     LinkIgnoresGap,
     /// A replica always becomes the current version.
     LastArrivalWins,
+    /// A link or a mirror replaces an object that it has never seen.
+    LinkReplacesUnseen,
+    /// An import stores bytes without comparing them with their ETag.
+    ImportIgnoresBytes,
     /// A segment leaves out the transactions that were running during the previous one.
     JournalSkipsRunning,
     /// The journal's queue waits only for the region that is furthest ahead.
@@ -190,6 +194,8 @@ impl Mutant {
             Self::LinkDropsChange => "link-drops-change",
             Self::LinkIgnoresGap => "link-ignores-gap",
             Self::LastArrivalWins => "last-arrival-wins",
+            Self::LinkReplacesUnseen => "link-replaces-unseen",
+            Self::ImportIgnoresBytes => "import-ignores-bytes",
             Self::JournalSkipsRunning => "journal-skips-running",
             Self::JournalTrimsUnread => "journal-trims-unread",
             Self::JournalIgnoresNumbers => "journal-ignores-numbers",

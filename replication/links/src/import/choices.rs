@@ -33,6 +33,10 @@ pub(super) enum Cause {
     Absent,
     /// It is lost here, and can't be imported again.
     Lost,
+    /// An old version of a mirrored key that only the source has. It has no place among the versions here.
+    Unknown,
+    /// An old version that the mirror sent has got these tags or this lock at the source.
+    RelabelledCopy(Seen),
 }
 
 pub(super) struct Finding {
@@ -59,8 +63,13 @@ impl Finding {
             | Cause::Labels {
                 is_conflict: false, ..
             } => DifferenceKind::Mismatch,
+            Cause::Unknown | Cause::RelabelledCopy(_) => DifferenceKind::LeftOut,
             _ => DifferenceKind::Conflict,
         }
+    }
+
+    const fn is_only_here(&self) -> bool {
+        matches!(self.cause, Cause::Absent | Cause::Older(_))
     }
 
     fn reason(&self) -> String {
@@ -77,6 +86,12 @@ impl Finding {
                 "its tags or object lock were changed on both sides, or the source's lock has become weaker"
             }
             Cause::Absent => "the source has deleted or lost it, so this may be the only copy",
+            Cause::Unknown => {
+                "it was written directly to the source, and is an old version there by now: download it if you need it, then accept the difference with --keep both"
+            }
+            Cause::RelabelledCopy(_) => {
+                "this old version has tags or an object lock only at the source: set them on the version with the same ETag here, or accept the difference with --keep both"
+            }
             Cause::Lost => &format!(
                 "{UNREADABLE}, and the key was changed here: unless the region comes back, \
                  download it from the source and upload it here. The source may have it under the key that it was \
@@ -92,7 +107,7 @@ impl Finding {
 
     fn theirs(&self) -> Seen {
         match &self.cause {
-            Cause::Labels { theirs, .. } => theirs.clone(),
+            Cause::Labels { theirs, .. } | Cause::RelabelledCopy(theirs) => theirs.clone(),
             _ => Seen::from(&self.version),
         }
     }
@@ -142,9 +157,11 @@ impl KeySync<'_> {
             ..self.source.clone()
         };
         let is_kept = record.is_some_and(|it| keeps_here(it) && !is_left_out(it));
+        // Without an attempt to copy it, a verification would report an accepted key as missing.
+        let is_given_up = record.is_some_and(|it| keeps_here(it) && is_left_out(it));
         let mode = Mode {
             depth: record.map_or(self.mode.depth, |_| Depth::Bytes),
-            repairs: self.mode.repairs && !is_kept,
+            repairs: self.mode.repairs && !is_kept || is_given_up,
             deletes: self.mode.deletes && !is_kept,
             ..self.mode
         };
@@ -187,6 +204,9 @@ impl KeySync<'_> {
                     for finding in findings {
                         sync.keep_here(finding).await?;
                     }
+                    if findings.iter().any(Finding::is_only_here) {
+                        metadata.compare_mirrored_key(pair.bucket, self.key).await?;
+                    }
                     continue;
                 }
                 Some(Choice::There) if is_first => {
@@ -206,6 +226,21 @@ impl KeySync<'_> {
             break;
         }
         Ok(outcome)
+    }
+
+    /// Records that the source lacks an imported version. Other differences are left to the next pass.
+    pub(super) async fn record_loss_at_source(&self) -> Result<()> {
+        let (metadata, pair) = (&self.engine.metadata, Pair::import(self.source.bucket));
+        let findings = self.run(None).boxed().await?.findings;
+        if findings.iter().any(Finding::is_only_here) {
+            let record = metadata
+                .difference(pair, &Subject::Key(self.key.to_owned()))
+                .await?;
+            if let Some(difference) = self.summary(&findings, record.as_ref()) {
+                metadata.record_difference(pair, difference).await?;
+            }
+        }
+        Ok(())
     }
 
     fn summary(
@@ -240,6 +275,21 @@ impl KeySync<'_> {
             fingerprint: digest(&versions.iter().map(|it| json!(listed_fields(it))).collect()),
         };
         let is_accepted = metadata.record_difference(pair, difference).await? == Some(Choice::Both);
+        if is_accepted && !error.is_transient() {
+            let mode = Mode {
+                skips_refused: true,
+                ..Mode::FETCH_ALL
+            };
+            let rest = KeySync { mode, ..*self };
+            if let Err(error) = rest.run(None).boxed().await
+                && error.is_transient()
+            {
+                return Ok(Outcome {
+                    problem: Some(error.to_string()),
+                    ..Outcome::default()
+                });
+            }
+        }
         Ok(Outcome {
             problem: (!is_accepted).then_some(reason),
             ..Outcome::default()
@@ -249,7 +299,9 @@ impl KeySync<'_> {
     async fn keep_here(&self, finding: &Finding) -> Result<()> {
         let sighting = match finding.cause {
             // The difference stays on record, as an accepted one.
-            Cause::Lost | Cause::Outdated(_) => return Ok(()),
+            Cause::Lost | Cause::Unknown | Cause::RelabelledCopy(_) | Cause::Outdated(_) => {
+                return Ok(());
+            }
             // With versioning, the source's object still arrives as an older version.
             Cause::BothWrote => Sighting::Latest,
             _ => Sighting::Rejected,

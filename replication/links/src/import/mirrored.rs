@@ -2,19 +2,105 @@
 
 use std::time::Duration;
 
-use holdfast_metadata::imports::{Import, ImportPhase};
-use holdfast_metadata::links::{Choice, DifferenceKind, Subject};
+use holdfast_metadata::imports::{Import, ImportPhase, KeyState, Seen, Sighting};
+use holdfast_metadata::links::{Choice, DifferenceKind, Receipt, Subject};
+use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
+use http::Method;
 use uuid::Uuid;
 
+use super::choices::Cause;
 use super::pass::add_problem;
+use super::read_through::unless_ended;
 use super::source::PAGE_LEN;
+use super::sync_key::{Depth, KeySync};
 use crate::Engine;
 use crate::remote::Result;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const POLLS_BEFORE_NOTICE: u32 = 100;
 
+/// Whether a client wrote this version of a mirrored key directly to the source, and its bytes never came here.
+pub(super) fn is_unknown(theirs: &Version, state: &KeyState) -> bool {
+    let id = &theirs.version_id.0;
+    state.is_detached()
+        && !theirs.is_delete_marker
+        && !state.seen.contains_key(id)
+        && !state.overrides.contains_key(id)
+        && state.versions.iter().all(|it| it.etag != theirs.etag)
+}
+
+/// Whether `known` has the tags of `theirs`, and at least its lock. Some stores keep whole seconds.
+fn covers(known: &Seen, theirs: &Seen) -> bool {
+    let until = |it: &Seen| it.lock.retention.map(|it| it.until_ms / 1000);
+    let is_held = |it: &Seen| it.lock.legal_hold == Some(true);
+    (theirs.tags.is_empty() || known.tags == theirs.tags)
+        && is_held(known) >= is_held(theirs)
+        && until(known) >= until(theirs)
+}
+
+impl KeySync<'_> {
+    /// Compares a noncurrent version of the source that is not imported, if its key is mirrored.
+    pub(super) async fn old_mirrored_difference(
+        &self,
+        theirs: &Version,
+        state: &KeyState,
+    ) -> Result<Option<Cause>> {
+        if is_unknown(theirs, state) {
+            return Ok(Some(Cause::Unknown));
+        }
+        if !state.is_detached() || theirs.is_delete_marker || self.mode.depth == Depth::Listing {
+            return Ok(None);
+        }
+        let copies = state.versions.iter().filter(|it| it.etag == theirs.etag);
+        let mut known: Vec<_> = copies.map(Seen::from).collect();
+        if known.is_empty() {
+            return Ok(None);
+        }
+        known.extend(state.seen.get(&theirs.version_id.0).cloned());
+        let (description, _) = self.source.open(Method::HEAD, theirs).await?;
+        let found = Seen {
+            etag: theirs.etag.clone(),
+            tags: description.stored().tags,
+            lock: description.lock,
+        };
+        Ok((!known.iter().any(|it| covers(it, &found))).then_some(Cause::RelabelledCopy(found)))
+    }
+}
+
 impl Engine {
+    /// Records a version of the source that the mirror has written, or may replace.
+    pub(crate) async fn note_mirrored(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        receipt: &Receipt,
+    ) -> Result<()> {
+        let version = Version {
+            uid: Uuid::nil(),
+            bucket,
+            key: key.into(),
+            sequence: 0,
+            version_id: receipt.id.clone().map_or_else(VersionId::null, VersionId),
+            is_current: true,
+            is_delete_marker: false,
+            size: 0,
+            etag: receipt.etag.clone(),
+            last_modified_ms: 0,
+            parts: None,
+            attributes: Attributes {
+                tags: receipt.tags.clone(),
+                ..Attributes::default()
+            },
+            lock: VersionLock::Known(receipt.lock),
+        };
+        unless_ended(
+            self.metadata
+                .record_import_seen(&version, (&version).into(), Sighting::Latest)
+                .await,
+        )
+        .map(drop)
+    }
+
     /// Adds the mirror's differences to the tally. An object that can't be sent is safe here, and does not count.
     pub(super) async fn count_mirrored_differences(&self, import: &mut Import) -> Result<()> {
         let routes = self.metadata.routes(Some(import.bucket)).await?;

@@ -9,13 +9,14 @@ use futures::{FutureExt, TryStreamExt};
 use holdfast_gateway::s3::checksum::ChecksumHasher;
 use holdfast_gateway::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use holdfast_metadata::foreign::ImportPlace;
-use holdfast_metadata::imports::{KeyState, Seen};
+use holdfast_metadata::imports::{KeyState, Seen, Sighting};
 use holdfast_metadata::model::{RetentionMode, Version};
 use http::Method;
 
 use super::choices::{Cause, Finding};
 use super::copy::Placement;
 use super::labels;
+use super::mirrored::is_unknown;
 use super::source::Source;
 use crate::Engine;
 use crate::remote::{Description, Result, TransferError, retrying};
@@ -39,6 +40,8 @@ pub(super) struct Mode {
     /// The operator has confirmed that the versions which the source lacks were deleted on purpose.
     pub(super) allows_empty: bool,
     pub(super) is_current_only: bool,
+    /// Gives up noncurrent versions that can't be copied, so that the older ones arrive.
+    pub(super) skips_refused: bool,
 }
 
 impl Mode {
@@ -48,6 +51,7 @@ impl Mode {
         deletes: false,
         allows_empty: false,
         is_current_only: false,
+        skips_refused: false,
     };
     pub(super) const FETCH_CURRENT: Self = Self {
         is_current_only: true,
@@ -94,15 +98,19 @@ impl KeySync<'_> {
                 }
             }
             let state = self.state().await?;
-            let comparison = self
+            let mut comparison = self
                 .attempt(&self.at_source(&state).await?, &state)
                 .boxed()
                 .await?;
-            // The difference may be a change that was mirrored after the state was read.
-            if !comparison.findings.is_empty()
-                && self.state().await?.is_detached() != state.is_detached()
-            {
-                return Err(TransferError::Changed);
+            if !comparison.findings.is_empty() {
+                // The difference may be a change that was mirrored after the state was read.
+                let later = self.state().await?;
+                if later.is_detached() != state.is_detached() {
+                    return Err(TransferError::Changed);
+                }
+                comparison.findings.retain(|it| {
+                    !matches!(it.cause, Cause::Unknown) || is_unknown(&it.version, &later)
+                });
             }
             Ok(comparison)
         })
@@ -181,23 +189,29 @@ impl KeySync<'_> {
         for theirs in at_source {
             let (id, own) = (&theirs.version_id, here.remove(&theirs.version_id));
             if own.map_or(state.is_overridden(&id.0), |it| !it.is_imported()) {
+                // The mirror compares the current one.
+                if !theirs.is_current
+                    && let Some(cause) = self.old_mirrored_difference(theirs, state).boxed().await?
+                {
+                    result.findings.push(Finding {
+                        cause,
+                        version: theirs.clone(),
+                        own: None,
+                    });
+                }
                 continue;
             }
             let place = ImportPlace {
-                beneath,
+                beneath: beneath.clone(),
                 newest,
                 replaces: own.map(|it| it.uid),
                 ..ImportPlace::default()
             };
             match self.difference(theirs, own, state, &place).await? {
                 Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
-                    if newest.is_some() && place.beneath.is_none() {
-                        self.source.check_identity().await?;
+                    if !self.copy(theirs, state, place).boxed().await? {
+                        continue;
                     }
-                    self.engine
-                        .copy_version(self.source, theirs, Placement::Import(place))
-                        .boxed()
-                        .await?;
                 }
                 Some(cause) => result.findings.push(Finding {
                     cause,
@@ -227,6 +241,35 @@ impl KeySync<'_> {
             }
         }
         Ok(result)
+    }
+
+    /// Returns false if the version was given up.
+    async fn copy(&self, theirs: &Version, state: &KeyState, place: ImportPlace) -> Result<bool> {
+        let source = self.source;
+        // A pass takes the copy of an old version as proof that the source is the same.
+        let is_proof = !source.is_throttled && source.is_earlier(theirs);
+        if place.beneath.is_none() && (place.newest.is_some() || is_proof) {
+            source.check_identity().await?;
+        }
+        let is_noncurrent =
+            place.beneath.is_some() || state.versions.first().is_some_and(|it| !it.is_imported());
+        let may_skip = self.mode.skips_refused && is_noncurrent && place.replaces.is_none();
+        match self
+            .engine
+            .copy_version(source, theirs, Placement::Import(place))
+            .await
+        {
+            Err(error) if may_skip && !error.is_transient() => {
+                source.probe().await?;
+                self.engine
+                    .metadata
+                    .record_import_seen(theirs, theirs.into(), Sighting::Rejected)
+                    .await?;
+                tracing::warn!(%error, bucket = source.name.as_str(), key = self.key, version = theirs.version_id.0, "an import has left out a version, as accepted");
+                Ok(false)
+            }
+            copied => copied.map(|()| true),
+        }
     }
 
     /// The source's objects that a client's change here hides, although this store never saw them.
@@ -438,11 +481,11 @@ pub(super) fn listed_fields(version: &Version) -> (&str, bool, u64, &str, u64) {
     )
 }
 
-/// Compares with the result of a HEAD, whose date has whole seconds.
+/// Compares with the result of a HEAD, whose date has whole seconds. It may have none for a delete marker.
 pub(super) fn is_same_write(own: &Version, theirs: &Version) -> bool {
     own.version_id == theirs.version_id
         && own.etag == theirs.etag
-        && own.last_modified_ms / 1000 == theirs.last_modified_ms / 1000
+        && (own.is_delete_marker || own.last_modified_ms / 1000 == theirs.last_modified_ms / 1000)
 }
 
 async fn checksum(mut bytes: ByteStream) -> Result<Checksum> {

@@ -68,7 +68,10 @@ impl<'a> Reconciler<'a> {
     async fn send_replica(&mut self, version: &'a Version) -> Result<()> {
         self.visit.check_sendable(version, false).await?;
         let id = replica_id(version);
-        let looks_first = version.size >= LOOK_FIRST_FROM
+        // An earlier attempt may have arrived without them, and announcing them would hide that.
+        let has_tags_or_lock = !Receipt::default().is_up_to_date(version);
+        let looks_first = has_tags_or_lock
+            || version.size >= LOOK_FIRST_FROM
             || self.report.sends_replicas
             || self.receipts.contains_key(&Receipt::IN_FLIGHT);
         // An imported version may be going back to its source.
@@ -77,7 +80,7 @@ impl<'a> Reconciler<'a> {
         {
             return Ok(());
         }
-        if !Receipt::default().is_up_to_date(version) {
+        if has_tags_or_lock {
             self.announce(version).await?;
         }
         let class = self.rule_for(version).and_then(|it| it.class.as_deref());
