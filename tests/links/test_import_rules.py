@@ -1,6 +1,7 @@
 """An import replaces only what it has seen, and reports a difference until it is repaired or decided."""
 
 import json
+import sqlite3
 
 import pytest
 import urllib3
@@ -9,6 +10,7 @@ from stores import (
     TAGS,
     EncryptingMinio,
     code,
+    differing,
     finish,
     listing,
     new_bucket,
@@ -122,6 +124,31 @@ def test_a_late_legal_hold_arrives(store, other, name, options):
     assert options or store.s3.get_object_tagging(**at["tagged"])["TagSet"] == TAGS["TagSet"]
 
 
+def test_an_old_version_of_a_mirrored_key_that_only_the_source_has_is_reported(store, other, name):
+    new_bucket(other, name)
+    copy(store, other, name, "--mirror-back")
+    sent = store.s3.put_object(Bucket=name, Key="sent", Body=b"first")["VersionId"]
+    settle(store, name)
+    put(store, name, ["direct", "sent"])
+    store.s3.delete_object(Bucket=name, Key="sent", VersionId=sent)
+    settle(store, name)
+    put(other, name, ["direct"], b"only there")
+    for side in [other, store]:
+        side.s3.delete_object(Bucket=name, Key="direct")
+    assert problems(store, name, "verify") == ["direct"]
+    store.admin(f"link resolve {name} --key direct --keep both")
+    finish(store, name)
+
+
+def test_a_rename_keeps_late_tags(store, other, name):
+    new_bucket(other, name, versioned=False)
+    put(other, name, "a")
+    copy(store, other, name)
+    other.s3.put_object_tagging(Bucket=name, Key="a", Tagging=TAGS)
+    store.s3.rename_object(Bucket=name, Key="b", RenameSource=f"/{name}/a")
+    assert store.s3.get_object_tagging(Bucket=name, Key="b")["TagSet"] == TAGS["TagSet"]
+
+
 def test_settings_follow_the_source(store, other, name):
     new_bucket(other, name, versioned=False)
     expire(other, name, "logs/")
@@ -181,13 +208,85 @@ def test_a_source_that_went_back_in_time_takes_nothing_away(store, second, name,
     assert objects(store, name) == (ours if keep == "here" else objects(second, name))
 
 
+@pytest.mark.parametrize("versioned", [False, True])
+def test_the_way_back_restores_what_the_source_has_lost(store, second, name, versioned):
+    new_bucket(second, name, versioned)
+    put(second, name, ["changed", "old"])
+    second.shell(f"cp -a data/{name} {name}")
+    put(second, name, ["changed", "new"], b"2")
+    copy(store, second, name, "--mirror-back")
+    second.shell(f"rm -r data/{name}/* && cp -a {name}/* data/{name}")
+    store.admin(f"link compare {name}")
+    assert "only copy" in refused(store, f"import revert {name}")
+    store.admin(f"link resolve {name} --all --keep here")
+    wait("the choices", lambda: state(store, name)["phase"] == "copied")
+    assert differing(store, name) == ["changed", "new"]
+    store.admin(f"link resolve {name} --all --keep here")
+    settle(store, name)
+    store.admin(f"import revert {name}")
+    assert objects(second, name) == {"changed": b"2", "new": b"2", "old": b"1"}
+
+
+def test_an_accepted_version_holds_up_nothing(store, other, proxy, name):
+    new_bucket(other, name)
+    ids = [other.s3.put_object(Bucket=name, Key=key)["VersionId"] for key in ["middle"] * 3 + ["top"] * 2]
+    proxy.fault = lambda _, path: 403 if ids[1] in path or ids[4] in path else None
+    start(store, proxy, name, "--mirror-back")
+    assert problems(store, name, "status --watch") == ["middle", "top"]
+    store.admin(f"link resolve {name} --all --keep both")
+    store.admin(f"import status --watch {name}")
+    put(store, name, ["middle"], b"new")
+    settle(store, name)
+    finish(store, name)
+    assert objects(store, name) == {"middle": other.read(name, "middle")} == {"middle": b"new"}
+    assert [it[0] for it in versions(store, name)["middle"][1:]] == [ids[2], ids[0]]
+
+
+def test_the_delete_marker_of_an_unlisted_key_arrives(store, other, name):
+    new_bucket(other, name)
+    put(other, name, ["a", "a/b"])
+    copy(store, other, name)
+    assert store.read(name, "a/b") == b"1"
+    store.admin(f"import sync {name}")
+    other.s3.delete_object(Bucket=name, Key="a/b")
+    assert code(store.s3.get_object, Bucket=name, Key="a/b") == "NoSuchKey"
+    store.admin(f"import sync {name} --switched --delete")
+    finish(store, name)
+    assert listing(store, name) == ["a"] and len(versions(store, name)["a/b"]) == 2
+
+
+def test_an_import_of_an_older_release_continues(other, name):
+    new_bucket(other, name, versioned=False)
+    put(other, name, ["gone"])
+    expire(other, name, "logs/")
+    put(other, name, ["kept"])
+    with Serve() as store:
+        copy(store, other, name)
+        store.stop()
+        database = sqlite3.connect(store.folder / "data/metadata/holdfast.db")
+        database.executescript("DELETE FROM import_settings; UPDATE imports SET job = json_remove(job, '$.source')")
+        database.close()
+        store.restart()
+        other.s3.delete_object(Bucket=name, Key="gone")
+        other.s3.delete_bucket_lifecycle(Bucket=name)
+        assert problems(store, name, "sync --switched --delete") == ["setting lifecycle"]
+        store.admin(f"link resolve {name} --all --keep there")
+        for step in ["sync --switched", "verify"]:
+            store.admin(f"import {step} {name}")
+        assert "MinIO does not list" in store.admin(f"import finish {name} 2>&1")
+        assert listing(store, name) == ["kept"]
+
+
 def test_another_store_at_the_address_replaces_nothing(store, other, second, proxy, name):
     for side, body in [(other, b"ours"), (second, b"foreign")]:
         new_bucket(side, name, versioned=False)
         put(side, name, "a", body)
+    put(second, name, "x")
+    put(other, name, "z")
     copy(store, proxy, name)
     original, proxy.target = proxy.target, second.s3_url.removeprefix("http://")
-    assert code(store.client("s3", retries={"total_max_attempts": 1}).get_object, Bucket=name, Key="a") == "ServiceUnavailable"
+    once = store.client("s3", retries={"total_max_attempts": 1})
+    assert code(once.get_object, Bucket=name, Key="a") == code(once.put_object_tagging, Bucket=name, Key="x", Tagging=TAGS) == "ServiceUnavailable"
     store.admin(f"import sync {name} >/dev/null 2>&1 &")
     assert "check its address" in wait("the error", lambda: state(store, name)["error"])
     proxy.target = original

@@ -50,6 +50,7 @@ def test_a_write_that_depends_on_a_stale_copy_sees_the_source(store, other, name
     store.s3.rename_object(Bucket=name, Key="d", RenameSource=f"/{name}/c")
     settle(store, name)
     assert {side.read(name, key) for side in [store, other] for key in "abd"} == {b"new"}
+    store.admin(f"import sync {name}")
     finish(store, name)
 
 

@@ -204,7 +204,7 @@ def test_a_source_that_has_lost_its_bucket_takes_nothing_away(store, other, clus
     store.admin(f"import sync {name}")
     proxy.target = cluster.s3_url.removeprefix("http://")
     assert code(store.client("s3", retries={"total_max_attempts": 1}).get_object, Bucket=name, Key="unknown") == "ServiceUnavailable"
-    new_bucket(cluster, name)
+    new_bucket(cluster, name, ObjectLockEnabledForBucket=True)
     cluster.s3.put_object(Bucket=name, Key="new")
     with held_as_emptied(store, name, "sync --delete"):
         assert listing(store, name) == ["locked", "new", "plain"]

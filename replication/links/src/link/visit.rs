@@ -69,8 +69,9 @@ impl<'a> Visit<'a> {
             (false, Some(_)) => key.send_replicas().boxed().await?,
             (false, None) => key.send_in_order().boxed().await?,
         }
-        if versions.is_empty()
-            && !route.plan.is_mirror()
+        if !route.plan.is_mirror()
+            && key.sends_no_current()
+            && !key.report.has_conflict()
             && (self.queued.is_compared || key.report.has_record())
         {
             key.check_extra_key().boxed().await?;
@@ -139,6 +140,15 @@ impl<'a> Reconciler<'a> {
         changes.retain(|(uid, receipt)| self.receipts.get(uid) != receipt.as_ref());
         if changes.is_empty() {
             return Ok(());
+        }
+        let (to, bucket) = (self.visit.to, &self.visit.bucket.bucket);
+        if bucket.history.is_importing
+            && let Some((_, Some(seen))) = changes.iter().find(|it| it.0 == Receipt::SEEN)
+        {
+            to.engine
+                .note_mirrored(bucket.id, self.visit.key, seen)
+                .boxed()
+                .await?;
         }
         self.visit
             .metadata()
