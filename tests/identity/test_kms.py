@@ -268,6 +268,24 @@ def test_a_narrow_token_behind_a_standby_is_checked_and_renewed(vault):
         assert "could not use KMS key main" in store.admin("status")
 
 
+def test_a_token_is_judged_by_its_rights_in_the_mount(vault):
+    vault.post("sys/policies/acl/holdfast", policy='path "transit/datakey/plaintext/main" { capabilities = ["update"] }')
+    vault.post("auth/token/revoke", token=vault.issue_token("1h"))
+    with Serve(vault.config(0)) as store:
+        s3 = client(store, "s3")
+        s3.create_bucket(Bucket="data")
+        wait("a finding", lambda: "has expired" in store.admin("status"))
+        vault.issue_token("1h", no_default_policy=True)
+        wait("the end of the finding", lambda: "Vault" not in store.admin("status"))
+        s3.put_object(Bucket="data", Key="a", **KMS)
+        assert error_of(s3.put_object, Bucket="data", Key="a", **KMS, SSEKMSKeyId="team") == "InvalidArgument"
+        assert "Vault" not in store.admin("status")
+        vault.post("sys/policies/acl/holdfast", policy='path "other/*" { capabilities = ["update"] }')
+        vault.issue_token("1h")
+        assert error_of(s3.put_object, Bucket="data", Key="a", **KMS, SSEKMSKeyId="team") == "ServiceUnavailable"
+        assert "has no rights in the mount transit" in store.admin("status")
+
+
 def test_a_cached_key_outlasts_an_outage_of_vault(vault):
     with Serve(vault.config(3600)) as store:
         store.s3.create_bucket(Bucket="data")

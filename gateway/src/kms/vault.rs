@@ -139,7 +139,7 @@ impl Vault {
             ))),
             // Vault gives this status both for a bad token and for a name outside the token's policy.
             StatusCode::FORBIDDEN => {
-                self.look_up(&token).await.map_err(unavailable)?;
+                self.require_mount(&token).await.map_err(unavailable)?;
                 Err(KmsError::Denied(described(format!(
                     "the token's policy does not allow {path}"
                 ))))

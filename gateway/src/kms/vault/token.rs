@@ -20,7 +20,7 @@ const LAST_PART: u64 = 20;
 
 /// A token's life, in seconds. Both times are 0 if it never expires.
 #[derive(Deserialize)]
-pub(super) struct Lease {
+struct Lease {
     ttl: u64,
     creation_ttl: u64,
     #[serde(default)]
@@ -38,13 +38,16 @@ impl Vault {
         token.map_err(|_| format!("{file} must hold only the token"))
     }
 
-    /// Fails unless Vault accepts the token.
-    pub(super) async fn look_up(&self, token: &HeaderValue) -> Result<Lease, String> {
-        let reply = self
-            .token_call("auth/token/lookup-self", token, None)
-            .await?;
-        Lease::deserialize(&reply["data"])
-            .map_err(|error| format!("its description of the token can't be read: {error}"))
+    /// Fails unless the token is valid and has some right in the mount. This call needs no right of its own.
+    pub(super) async fn require_mount(&self, token: &HeaderValue) -> Result<(), String> {
+        let (file, mount) = (self.token_file.display(), self.mount.trim_matches('/'));
+        let path = format!("sys/internal/ui/mounts/{mount}");
+        match self.token_call(&path, token, None).await? {
+            Some(_) => Ok(()),
+            None => Err(format!(
+                "the token in {file} has expired, was revoked, or has no rights in the mount {mount}"
+            )),
+        }
     }
 
     pub(super) async fn maintain_token(&self, failure: &RecentFailure) {
@@ -74,11 +77,19 @@ impl Vault {
 
     /// Renews the token after a third of its life. Returns the time until the next check.
     async fn check(&self, token: &HeaderValue) -> Result<Duration, String> {
+        let Some(reply) = self
+            .token_call("auth/token/lookup-self", token, None)
+            .await?
+        else {
+            // A token without Vault's `default` policy works, but its expiry is unknown.
+            return self.require_mount(token).await.map(|()| CHECK_PERIOD);
+        };
         let Lease {
             mut ttl,
             creation_ttl,
             renewable,
-        } = self.look_up(token).await?;
+        } = Lease::deserialize(&reply["data"])
+            .map_err(|error| format!("its description of the token can't be read: {error}"))?;
         if creation_ttl == 0 {
             return Ok(CHECK_PERIOD);
         }
@@ -91,7 +102,8 @@ impl Vault {
                 )
                 .await;
             let reply = reply.map_err(|cause| format!("can't renew the token: {cause}"))?;
-            ttl = reply["auth"]["lease_duration"].as_u64().unwrap_or(ttl);
+            let renewed = reply.and_then(|it| it["auth"]["lease_duration"].as_u64());
+            ttl = renewed.unwrap_or(ttl);
         }
         if ttl < creation_ttl / LAST_PART {
             let (file, minutes) = (self.token_file.display(), ttl / 60 + 1);
@@ -102,19 +114,19 @@ impl Vault {
         Ok(CHECK_PERIOD.min(Duration::from_secs(ttl / 4)))
     }
 
+    /// `None` if Vault forbids it.
     async fn token_call(
         &self,
         path: &str,
         token: &HeaderValue,
         body: Option<Value>,
-    ) -> Result<Value, String> {
+    ) -> Result<Option<Value>, String> {
         let response = self.send(path, token, body).await?;
         match response.status() {
-            StatusCode::OK => Ok(serde_json::from_slice(response.body()).unwrap_or_default()),
-            StatusCode::FORBIDDEN => Err(format!(
-                "the token in {} has expired or was revoked, or its policy does not allow {path}",
-                self.token_file.display()
+            StatusCode::OK => Ok(Some(
+                serde_json::from_slice(response.body()).unwrap_or_default(),
             )),
+            StatusCode::FORBIDDEN => Ok(None),
             status => Err(format!("{status}: {:.300}", Reply::of(&response).errors())),
         }
     }
