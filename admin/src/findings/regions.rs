@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Severity::{Critical, Info, Warning};
 use super::{Code, Facts, Finding, Subject, listed};
-use crate::regions::metadata_loss::is_stretched;
+use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
 use crate::status::DatabaseRole;
 use crate::units::{bytes, count};
 
@@ -82,7 +82,8 @@ fn database_in_one_region(facts: &Facts) -> Option<Finding> {
     let region = servers.first()?.region.as_ref();
     // A managed service has one address, and its standbys can't be listed. A warning could never be cleared.
     let is_own = |site: &str| facts.regions().iter().any(|it| it.as_str() == site);
-    if let Some(site) = region.filter(|it| it.as_str() == "global" && !is_own("global")) {
+    if let Some(site) = region.filter(|it| it.as_str() == MANAGED_REGION && !is_own(MANAGED_REGION))
+    {
         return Some(Finding::new(
             Info,
             Code::DatabaseInOneRegion,

@@ -17,6 +17,9 @@ use crate::units::{count, duration};
 /// The journal's promise. An idle store's journal is 0 s behind, but the loss may come under load.
 const JOURNAL_WINDOW_SECONDS: u64 = 10;
 
+/// The region in `[metadata] servers` of a managed database that fails over between regions.
+pub(crate) const MANAGED_REGION: &str = "global";
+
 /// The effect of a loss on the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -53,6 +56,8 @@ pub(crate) struct MetadataCopies {
     probe: Option<DatabaseProbe>,
     /// The region of this process.
     here: Region,
+    /// All regions of the store.
+    regions: Vec<Region>,
     /// Copies in these regions don't count, because they are declared down.
     down: Vec<Region>,
     /// The age in ms of the complete journal of PostgreSQL in each region that can be read.
@@ -76,6 +81,7 @@ impl MetadataCopies {
         Ok(Self {
             probe,
             here: admin.facts.region.clone(),
+            regions: admin.regions().await?,
             down: down.into_iter().map(|it| it.0).collect(),
             journals: points
                 .into_iter()
@@ -179,6 +185,15 @@ impl MetadataCopies {
             .iter()
             .find(|name| !servers.iter().any(|it| it.name.eq_ignore_ascii_case(name)));
         let was_stretched = is_stretched(&servers);
+        if let Some(site) = probe.servers.first().and_then(|it| it.region.as_ref())
+            && !was_stretched
+            && site.as_str() != MANAGED_REGION
+            && !self.regions.contains(site)
+        {
+            return unknown(&format!(
+                "`[metadata] servers` places it in {site}, which is no region of this store"
+            ));
+        }
         servers.retain(|server| {
             let mut gone = self.down.iter().chain([lost]);
             matches!(server.role, DatabaseRole::Leader | DatabaseRole::Standby)
@@ -269,6 +284,7 @@ mod tests {
                 servers: listed.enumerate().map(server).collect(),
             }),
             here: region("east"),
+            regions: ["east", "west", "down"].map(region).into(),
             down: vec![region("down")],
             journals: vec![(region("east"), 1000), (region("down"), 2000)],
             sqlite_journal_drives: 0,
@@ -288,6 +304,8 @@ mod tests {
             ("east west witness!", Stops),
             ("east west witness", Survives),
             ("west", Survives),
+            ("global", Survives),
+            ("esat", Unknown),
         ] {
             assert_eq!(
                 copies(servers).region_loss(&region("east")).database,
