@@ -94,10 +94,11 @@ impl TokenClaims {
     }
 }
 
-/// Whether some token could give the key a value.
+/// Whether some token could give the key a value. In `iam:8443/realm:sub`, `iam` is a host.
 pub(crate) fn may_be_claim(key: &str) -> bool {
-    key.split_once(':')
-        .is_some_and(|(service, _)| !SERVICES.contains(&service))
+    key.split_once(':').is_some_and(|(service, rest)| {
+        !SERVICES.contains(&service) || rest.starts_with(|it: char| it.is_ascii_digit())
+    })
 }
 
 /// The claim of `provider` that a condition key names. The issuer may be spelled as in the claim `iss`.

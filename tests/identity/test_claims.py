@@ -14,6 +14,7 @@ from calls import (
     policy,
     refusal,
     role_arn,
+    warnings_of,
 )
 from issuers import KeyServer
 from lab import fetch, wait
@@ -56,7 +57,8 @@ class Role:
         self.store.admin(f"iam oidc-provider set {self.issuer.url} --audience holdfast {flags}")
 
     def trust(self, *statements):
-        self.iam.update_assume_role_policy(RoleName=self.name, PolicyDocument=policy(*[self.bearers | it for it in statements]))
+        document = policy(*[self.bearers | it for it in statements])
+        return warnings_of(self.iam.update_assume_role_policy(RoleName=self.name, PolicyDocument=document))
 
     def may(self, *statements):
         self.iam.put_role_policy(RoleName=self.name, PolicyName="own", PolicyDocument=policy(*statements))
@@ -149,7 +151,9 @@ def test_session_tags_need_their_action_and_only_transitive_ones_are_inherited(s
     role.trust(role.subjects | {"Action": WEB}, account)
     assert TAG in refusal(role.chain, key=user, Tags=tags)["Error"]["Message"]
     assert TAG in refusal(role.assume, **tagged("blue"))["Error"]["Message"]
-    assert not role.reads(role.chain(user))
+    role.trust(role.subjects | {"Action": "sts:*"}, account | {"Action": "sts:*"})
+    assert TAG in refusal(role.chain, key=user, Tags=tags)["Error"]["Message"]
+    assert role.reads(role.assume(**tagged("blue"))) and not role.reads(role.chain(user))
 
     role.trust(role.subjects, account, account | {"Action": TAG} | equals("aws:RequestTag/team", "blue"),
                account | deny("aws:TagKeys", "Admin"), account | deny("sts:TransitiveTagKeys", "Branch"))
@@ -172,6 +176,29 @@ def test_subjects_can_be_named_by_the_claims_of_the_providers_settings(store, ro
     assert [passes(role.assume, **it) for it in tokens] == [True, False, True, False]
     store.admin(f"iam role update {role.name} --issuer {role.issuer.url} --group staff")
     assert [passes(role.assume, **it) for it in tokens] == [False, False, True, True]
+    role.trust(equals(f"{role.provider}:groups", "staff"))
+    assert [passes(role.assume, **it) for it in tokens] == [False, False, False, True]
+    (store.folder / "claims.toml").write_text(f"""
+        oidc_provider = [{{issuer = "{role.issuer.url}", audiences = ["holdfast"], groups_claim = "realm_access.roles"}}]
+        role = [{{name = "{role.name}", issuer = "{role.issuer.url}", groups = ["staff"]}}]""")
+    store.admin("apply claims.toml --yes")
+    assert [passes(role.assume, **it) for it in tokens] == [False, False, True, True]
+
+
+def test_a_deny_in_a_trust_policy_applies_or_gets_a_warning(role):
+    arn = f"arn:aws:iam::{ACCOUNT}:oidc-provider/{role.provider}"
+    for statement, warning in [
+        (deny(f"{role.provider}:sub", "jo*"), "StringLike"),
+        (deny(f"{role.provider}:sub", "job "), "white space"),
+        (deny("sts:ExternalId", "xx"), "never matches"),
+        ({"Effect": "Deny", "Principal": {"AWS": ACCOUNT}, "Action": WEB}, "Federated"),
+        ({"Effect": "Deny", "Principal": {"Federated": arn.replace(ACCOUNT, "111122223333")}}, "does not exist"),
+        ({"Principal": {"Federated": "iam:8443/a"}} | equals("iam:8443/a:sub", "job"), "no provider"),
+    ]:
+        assert warning in role.trust(role.subjects, statement)
+    for provider, expected in [(arn, False), (f"{arn}/other", True)]:
+        assert not role.trust(role.subjects, {"Action": TAG}, deny("aws:FederatedProvider", provider))
+        assert passes(role.assume) == expected
 
 
 def test_the_client_may_be_in_azp_and_must_be_accepted_among_several_audiences(role):

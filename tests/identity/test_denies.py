@@ -132,6 +132,30 @@ def test_only_a_deny_matches_a_principal_without_its_path(store, bucket, user):
     assert not is_allowed(client(store, "iam", user.key).update_user, UserName=bucket, NewUserName=bucket + "x")
 
 
+def test_only_a_deny_resolves_the_name_of_a_role_or_user(store, bucket, user):
+    trust, sts = policy({"Action": "sts:AssumeRole", "Principal": {"AWS": ACCOUNT}}), client(store, "sts", user.key)
+    arn = user.iam.create_role(RoleName=bucket, Path="/eng/", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    for statements, expected in [
+        ([EVERYTHING, deny("sts:*", role_arn(bucket[1:]))], True),
+        ([EVERYTHING, deny("sts:*", role_arn(bucket))], False),
+        ([EVERYTHING, deny("sts:*", arn)], False),
+        ([{"Action": "sts:*", "Resource": role_arn(bucket)}], False),
+        ([EVERYTHING, deny("*", StringEquals={"aws:username": bucket.upper()})], False),
+        ([allow(StringEquals={"aws:username": bucket.upper()})], False),
+    ]:
+        assert not user.has(*statements)
+        assert is_allowed(sts.assume_role, RoleArn=arn, RoleSessionName="run") == expected, statements
+
+
+def test_an_impossible_resource_or_source_gets_a_warning(user):
+    for statement, wrong, right in [
+        (lambda it: deny("kms:*", f"arn:aws:kms:us-east-1:{it}:key/*"), "111122223333", ACCOUNT),
+        (lambda it: deny("iam:*", f"arn:aws:iam::{ACCOUNT}:{it}/ann"), "users", "user"),
+        (lambda it: deny("s3:*", StringLike={"s3:x-amz-copy-source": it}), "/films/*", "films/*"),
+    ]:
+        assert user.has(statement(wrong)) and not user.has(statement(right)), wrong
+
+
 def test_only_a_deny_ignores_the_case_of_a_tag(user):
     tags = ["class=secret", "Class=secret", "class=open&CLASS=secret", "Class=open", "class=open", "other=secret"]
     assert all(user.puts(it, Tagging=it) for it in tags)
@@ -193,7 +217,7 @@ def test_every_condition_key_is_supplied_or_reported(store, bucket, user, provid
     store.s3.put_object(Bucket=bucket, Key="a", Tagging="sub=x")
     store.admin(f"iam oidc-provider set {provider.url} --audience holdfast")
     issuer = provider.url.split("://")[1]
-    trust = policy({"Action": "sts:*", "Principal": {"AWS": ACCOUNT}},
+    trust = policy({"Action": ["sts:AssumeRole", "sts:TagSession"], "Principal": {"AWS": ACCOUNT}},
                    {"Action": "sts:*", "Principal": {"Federated": issuer}, "Condition": {"StringEquals": {f"{issuer}:sub": "job"}}})
     assert not warnings_of(root.create_role(RoleName=bucket, AssumeRolePolicyDocument=trust, Tags=tags))
     root.put_role_policy(RoleName=bucket, PolicyName="own", PolicyDocument=policy(EVERYTHING))

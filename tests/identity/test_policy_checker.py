@@ -43,7 +43,7 @@ def test_a_bucket_policy_with_an_invalid_deny_is_refused(store, bucket):
         error = refusal(put, Bucket=bucket, Policy=for_all(statement))["Error"]
         assert error["Code"] == "MalformedPolicy" and advice in error["Message"]
         output = apply(store, f"[[bucket]]\nname = '{bucket}'\naccess_policy = '{for_all(statement)}'")
-        assert advice in output and "exit 1" in output
+        assert advice in output and "will be refused" in output and "exit 1" in output
     assert error_of(store.s3.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
     for statement, warning in [
         ({**TYPO, "Effect": "Allow", "Principal": {"AWS": ACCOUNT}}, SUGGESTION),

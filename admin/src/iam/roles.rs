@@ -31,26 +31,32 @@ impl RoleSettings {
 }
 
 /// The trust policy for the tokens of `issuer` that have one of these subjects, or one of these groups. In a subject,
-/// `*` and `?` are wildcards.
+/// `*` and `?` are wildcards. The groups may be in the claim `groups` or in the provider's `groups_claim`.
 #[must_use]
-pub fn web_identity_trust(issuer: &str, subjects: &[String], groups: &[String]) -> String {
+pub fn web_identity_trust(
+    issuer: &str,
+    subjects: &[String],
+    groups: &[String],
+    groups_claim: Option<&str>,
+) -> String {
     let name = provider_name(issuer);
     let tests = [
         ("StringLike", "sub", subjects),
         ("ForAnyValue:StringEquals", "groups", groups),
     ];
-    let statements =
-        tests
-            .into_iter()
-            .filter(|it| !it.2.is_empty())
-            .map(|(operator, claim, values)| {
-                json!({
-                    "Effect": "Allow",
-                    "Principal": {"Federated": name},
-                    "Action": "sts:AssumeRoleWithWebIdentity",
-                    "Condition": {operator: {format!("{name}:{claim}"): values}},
-                })
-            });
+    let custom = groups_claim.filter(|it| *it != "groups");
+    let statements = tests
+        .into_iter()
+        .chain(custom.map(|claim| ("ForAnyValue:StringEquals", claim, groups)))
+        .filter(|it| !it.2.is_empty())
+        .map(|(operator, claim, values)| {
+            json!({
+                "Effect": "Allow",
+                "Principal": {"Federated": name},
+                "Action": "sts:AssumeRoleWithWebIdentity",
+                "Condition": {operator: {format!("{name}:{claim}"): values}},
+            })
+        });
     format!(
         "{:#}",
         json!({"Version": "2012-10-17", "Statement": statements.collect::<Vec<_>>()})

@@ -287,7 +287,7 @@ impl Session {
             return Err(refusal(ACTION, ""));
         }
         if !attributes.tags.is_empty() && !is_allowed(TAG_SESSION) {
-            let advice = ". Allow that action in the role's trust policy and the caller's policies, or pass no session tags.";
+            let advice = ". Name that action in the role's trust policy and allow it to the caller, or pass no session tags.";
             return Err(refusal(TAG_SESSION, advice));
         }
         let new = self.iam.role_session(&role, asked, attributes).await?;

@@ -53,7 +53,7 @@ impl Iam {
             refused("the role does not exist".to_owned());
             return Err(refusal());
         };
-        let attributes = session_tags::of_token(claims.for_policies(&provider))
+        let attributes = session_tags::of_token(claims.all.clone())
             .inspect_err(|error| refused(error.to_string()))?;
         let is_allowed = |action: &str| {
             let own = [("sts:RoleSessionName", Some(asked.session_name))];
@@ -174,7 +174,7 @@ impl Iam {
             account: provider.account,
             arn: identity.arn(),
             rights: SessionRights::Groups { name, groups },
-            attributes: session_tags::of_token(claims.for_policies(&provider))?,
+            attributes: session_tags::of_token(claims.all.clone())?,
             seconds,
         };
         self.issue((new, parent(&provider, &claims)), Some(random), connection)

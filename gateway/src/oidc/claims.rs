@@ -1,6 +1,6 @@
 //! Decides which claims of a verified token and of the userinfo endpoint are trusted.
 
-use holdfast_identity::{Lookup, TokenClaims};
+use holdfast_identity::TokenClaims;
 use holdfast_metadata::identity::OidcProvider;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -84,20 +84,6 @@ impl Claims {
         }
         own.unknown.extend(more.unknown);
         own.unknown.retain(|name| !own.known.contains_key(name));
-    }
-
-    /// The claims for policies, in which `groups` also has the values of the provider's `groups_claim`.
-    pub(crate) fn for_policies(&self, provider: &OidcProvider) -> TokenClaims {
-        let (mut claims, name) = (self.all.clone(), groups_claim(provider));
-        if self.all.get(name) == Lookup::Unknown {
-            claims.unknown.push(GROUPS.to_owned());
-        } else if name != GROUPS {
-            let mut groups = [GROUPS, name].map(|it| self.all.values(it)).concat();
-            groups.sort();
-            groups.dedup();
-            claims.known.insert(GROUPS.to_owned(), groups.into());
-        }
-        claims
     }
 }
 

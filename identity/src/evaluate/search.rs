@@ -1,9 +1,10 @@
 //! Finds the statement that allows or denies a request.
 
+use crate::arn::IAM_PREFIX;
 use crate::conditions::Context;
 use crate::decision::{Cited, NearMiss, Reason};
 use crate::policy::{Effect, Extent, Named, Statement, Truth};
-use crate::{AccessPolicy, AccountId, Conditions, Lookup};
+use crate::{AccessPolicy, AccountId, BaseBucket, Conditions, Lookup};
 
 /// A policy with its name for explanations.
 pub(super) type Sourced<'a> = (&'a str, &'a AccessPolicy);
@@ -12,6 +13,8 @@ pub(super) struct Search<'a> {
     pub(super) action: &'a str,
     pub(super) resource: &'a str,
     pub(super) extent: Extent,
+    /// For a resource in a fork: the buckets whose restrictions on reading hold for it.
+    pub(super) bases: &'a [BaseBucket],
     pub(super) context: Context<'a>,
     /// The account and the name of the provider whose token the sender has, in place of an identity.
     pub(super) provider: Option<(AccountId, &'a str)>,
@@ -26,6 +29,9 @@ impl Conditions for StatementValues<'_, '_> {
         // The bearer of a token has no identity yet. Its tags are those that it brings.
         if let (Some(_), Some(name)) = (self.0.provider, key.strip_prefix("aws:principaltag/")) {
             return context.request.get(&format!("aws:requesttag/{name}"));
+        }
+        if let (Some((account, name)), "aws:federatedprovider") = (self.0.provider, key) {
+            return Some(format!("{IAM_PREFIX}{account}:oidc-provider/{name}")).into();
         }
         let claim = context.identity.and_then(|identity| {
             let of_resource = context
@@ -107,12 +113,16 @@ impl<'a> Search<'a> {
         statements
             .filter(move |cited| match self.provider {
                 Some((account, name)) => cited.statement.names_provider(account, name) >= named,
-                None => cited.statement.names(self.context.identity) >= named,
+                None => {
+                    cited.statement.names(self.context.identity) >= named
+                        && !cited.statement.must_name(self.action)
+                }
             })
             .filter_map(move |cited| {
                 let statement = cited.statement;
                 let values = StatementValues(self, statement);
                 let is_about = statement.is_about(self.action, self.resource, self.extent, &values);
+                let is_about = Truth::all([is_about, self.includes_bases(statement, &values)]);
                 let applies = || Truth::all([is_about, statement.conditions_hold(&values)]);
                 (is_about != Truth::No).then(|| (cited, applies()))
             })

@@ -19,6 +19,7 @@ use crate::conditions::normalize;
 
 /// Only this many warnings get a suggestion, which costs a comparison with every name.
 const MAX_SUGGESTIONS: usize = 20;
+const WEB_IDENTITY: &str = "sts:AssumeRoleWithWebIdentity";
 
 /// A part of a policy that does not have the effect that it appears to have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +86,7 @@ impl AccessPolicy {
         }
     }
 
-    /// The ARNs of the accounts, users and roles in its principals and conditions.
+    /// The ARNs of the accounts, users and roles in its principals and conditions, and of its resources' accounts.
     #[must_use]
     pub fn named_principals(&self) -> BTreeSet<String> {
         self.statements
@@ -96,7 +97,15 @@ impl AccessPolicy {
                     .conditions
                     .iter()
                     .flat_map(conditions::principal_arns);
-                entries.filter_map(arn_of).chain(tested.map(str::to_owned))
+                let owners = statement
+                    .resources
+                    .patterns
+                    .iter()
+                    .filter_map(resources::owner);
+                entries
+                    .filter_map(arn_of)
+                    .chain(tested.map(str::to_owned))
+                    .chain(owners)
             })
             .collect()
     }
@@ -235,7 +244,8 @@ impl Checker<'_> {
         } else {
             "Principal"
         };
-        let is_trust = self.actions.contains(&"sts:AssumeRoleWithWebIdentity");
+        let is_for_tokens =
+            self.actions.contains(&WEB_IDENTITY) || self.actions == ["sts:TagSession"];
         for entry in &principals.entries {
             let (impact, cause) = match (entry, malformed(entry)) {
                 (_, Some(text)) => (
@@ -254,7 +264,17 @@ impl Checker<'_> {
                         "`{text}` sends no requests to Holdfast; name an account, user or role of this store"
                     ),
                 ),
-                (Entry::Provider(_, name), _) if !is_trust => (
+                (Entry::Account(_) | Entry::User(..) | Entry::Role(..) | Entry::Session(_), _)
+                    if self.actions == [WEB_IDENTITY] =>
+                {
+                    (
+                        self.unmatched(is_negated),
+                        format!(
+                            "the caller of `{WEB_IDENTITY}` is no account, user or role; name its provider as `Federated`"
+                        ),
+                    )
+                }
+                (Entry::Provider(_, name), _) if !is_for_tokens => (
                     self.unmatched(is_negated),
                     format!(
                         "the provider `{name}` matches only for `sts:AssumeRoleWithWebIdentity`; name a role"
@@ -309,7 +329,7 @@ fn matched(pattern: &Pattern, actions: &[&'static str]) -> impl Iterator<Item = 
 
 fn arn_of(entry: &Entry) -> Option<String> {
     match entry {
-        Entry::Account(account) => Some(arn::root(*account)),
+        Entry::Account(account) | Entry::Provider(Some(account), _) => Some(arn::root(*account)),
         Entry::User(account, name) => Some(arn::user(*account, "", name)),
         Entry::Role(account, name) => Some(arn::role(*account, "", name)),
         _ => None,

@@ -167,7 +167,7 @@ impl Condition {
         }
     }
 
-    /// A Deny also matches the name of a tag in another letter case, and a principal with another path.
+    /// A Deny also matches the name of a tag or user in another letter case, and a principal with another path.
     fn compare(
         &self,
         value: &str,
@@ -187,6 +187,7 @@ impl Condition {
                     pattern.is_fixed() && arn::is_same_entity(pattern.text(), value)
                 }
                 "s3:requestobjecttagkeys"
+                | "aws:username"
                 | "aws:tagkeys"
                 | "sts:transitivetagkeys"
                 | "kms:encryptioncontextkeys" => operator.matches(

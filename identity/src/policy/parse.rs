@@ -37,7 +37,7 @@ pub(super) fn document(text: &str, kind: PolicyKind) -> Result<Vec<Statement>, P
     check_limit(variables, POLICY_VARIABLES, "variables")?;
     statements
         .iter_mut()
-        .for_each(super::spellings::resolve_denied_keys);
+        .for_each(super::spellings::resolve_denied_names);
     if kind == PolicyKind::Trust {
         super::trust::check_subjects(&statements)?;
     }

@@ -1,7 +1,8 @@
-//! A KMS key has many spellings, in requests and in policies. Its name alone selects it.
+//! A KMS key, a user and a role have many spellings, in requests and in policies. The name alone selects each.
 
 use super::pattern::{Syntax, Token};
 use super::{Effect, Pattern, Statement};
+use crate::arn::IAM_PREFIX;
 
 /// The tokens for the key's name in `NAME`, `alias/NAME` or an ARN. `None` if they are only wildcards, since such a
 /// pattern selects keys by their region or account.
@@ -33,12 +34,24 @@ fn key_in_any_account(resource: &Pattern) -> Option<Pattern> {
         .then_some(pattern)
 }
 
-/// Makes a Deny apply to the keys that its resources select. An Allow must have the key's own ARN.
-pub(super) fn resolve_denied_keys(statement: &mut Statement) {
+/// The patterns for a user or role with any path, if the resource has its full name.
+fn entity_with_any_path(resource: &Pattern) -> Option<[Pattern; 2]> {
+    let (kind, path) = resource.text().strip_prefix(IAM_PREFIX)?.split_once('/')?;
+    let name = path.rsplit('/').next()?;
+    let is_entity = kind.ends_with(":user") || kind.ends_with(":role");
+    let is_named = !name.is_empty() && !path.contains(['*', '?', '$', ' ']) && !kind.contains('$');
+    (is_entity && is_named)
+        .then(|| ["/", "/*/"].map(|path| Pattern::glob(&format!("{IAM_PREFIX}{kind}{path}{name}"))))
+}
+
+/// Makes a Deny apply to the keys, users and roles that its resources select. An Allow must have their own ARNs.
+pub(super) fn resolve_denied_names(statement: &mut Statement) {
     if statement.effect == Effect::Deny && !statement.resources.is_negated {
-        for resource in &mut statement.resources.patterns {
-            if let Some(resolved) = key_in_any_account(resource) {
-                *resource = resolved;
+        let patterns = &mut statement.resources.patterns;
+        for resource in std::mem::take(patterns) {
+            match entity_with_any_path(&resource) {
+                Some(both) => patterns.extend(both),
+                None => patterns.push(key_in_any_account(&resource).unwrap_or(resource)),
             }
         }
     }

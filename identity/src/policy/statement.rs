@@ -79,6 +79,16 @@ impl Statement {
             || self.denies_as_part_of_s3(action)
     }
 
+    /// Whether it lacks an action that a trust policy allows only by name. Callers who choose their own tags can pass
+    /// every condition on `aws:PrincipalTag`, so a wildcard must not give them that right.
+    pub(crate) fn must_name(&self, action: &str) -> bool {
+        let mut actions = self.actions.patterns.iter();
+        action == "sts:TagSession"
+            && self.effect == Effect::Allow
+            && self.principals.is_some()
+            && !actions.any(|it| it.text().eq_ignore_ascii_case(action))
+    }
+
     /// A Deny of `s3:*`, such as one for other networks, is meant to cover every request to the S3 endpoint.
     fn denies_as_part_of_s3(&self, action: &str) -> bool {
         let mut actions = self.actions.patterns.iter();

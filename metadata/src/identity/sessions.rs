@@ -70,7 +70,14 @@ impl SessionRecord {
             SessionSource::Key(_) => None,
             SessionSource::WebIdentity {
                 provider, subject, ..
-            } => Some(TokenClaims::only_subject(self.account, provider, subject)),
+            } => {
+                let mut claims = TokenClaims::only_subject(self.account, provider, subject);
+                // A chained session may come from a provider of another account.
+                if self.parent_session.is_some() {
+                    claims.known.clear();
+                }
+                Some(claims)
+            }
         };
         SessionFacts {
             origin: self.source.origin(),
@@ -201,7 +208,9 @@ impl Apply for CreateSession {
         let (Self(new, salt), now_ms) = (self, tx.now_ms());
         let source = new.source.text();
         oldest_binary::require(tx, OLDEST_WITH_SESSIONS).await?;
-        if !new.attributes.tags.is_empty() {
+        // An older gateway accepts the same token without its tags, so refusing it here would protect nothing.
+        let is_from_token = new.attributes.claims.is_some() && new.parent_session.is_none();
+        if !new.attributes.tags.is_empty() && !is_from_token {
             oldest_binary::require(tx, OLDEST_WITH_CLAIMS).await?;
         }
         let excess =

@@ -271,7 +271,7 @@ impl Admin {
             IamCommand::Account(command) => command.task(),
             IamCommand::User(command) => command.task(EntityKind::User)?,
             IamCommand::Group(command) => command.task()?,
-            IamCommand::Role(command) => command.task()?,
+            IamCommand::Role(command) => command.task(self, account).await?,
             IamCommand::OidcProvider(command) => command.task()?,
             IamCommand::Session(command) => return self.iam_session(account, command).await,
             IamCommand::Policy(command) => command.task()?,

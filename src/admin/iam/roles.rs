@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
+use holdfast_admin::api;
+use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest};
 use holdfast_admin::iam::entities::EntityKind;
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
@@ -14,6 +16,7 @@ use holdfast_metadata::identity::OidcSettings;
 
 use super::document::{read_document, read_text};
 use super::{PoliciesCommand, Task};
+use crate::admin::Admin;
 use crate::units;
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +54,7 @@ pub(super) struct RoleArgs {
     /// A value of the claim `sub`, in which * and ? are wildcards. May be repeated.
     #[arg(long, value_name = "SUBJECT", requires = "issuer")]
     subject: Vec<String>,
-    /// A value of the claim `groups`, or of the provider's --groups-claim. May be repeated.
+    /// A value of the claim `groups`, or of the provider's current --groups-claim. May be repeated.
     #[arg(long, value_name = "GROUP", requires = "issuer")]
     group: Vec<String>,
     /// The longest duration of a session, from 1h to 12h [default: 1h].
@@ -118,16 +121,16 @@ pub(super) struct ProviderArgs {
 }
 
 impl RoleCommand {
-    pub(super) fn task(self) -> anyhow::Result<Task> {
+    pub(super) async fn task(self, admin: &Admin, account: Option<&str>) -> anyhow::Result<Task> {
         Ok(Task::Change(match self {
             Self::List => return Ok(Task::List(EntityKind::Role)),
             Self::Show { name } => return Ok(Task::Show(EntityKind::Role, name)),
             Self::Create { name, settings } => IamRequest::CreateRole {
                 name,
-                settings: settings.read()?,
+                settings: settings.read(admin, account).await?,
             },
             Self::Update { name, settings } => {
-                let settings = settings.read()?;
+                let settings = settings.read(admin, account).await?;
                 if settings == RoleSettings::default() {
                     bail!(
                         "nothing to change: give --trust, --issuer, --max-session or --description"
@@ -142,7 +145,17 @@ impl RoleCommand {
 }
 
 impl RoleArgs {
-    fn read(self) -> anyhow::Result<RoleSettings> {
+    async fn read(self, admin: &Admin, account: Option<&str>) -> anyhow::Result<RoleSettings> {
+        let mut groups_claim = None;
+        if let Some(issuer) = self.issuer.as_ref().filter(|_| !self.group.is_empty()) {
+            let get = api::GetIamEntity::new(EntityKind::OidcProvider, provider_name(issuer));
+            match admin.fetch(get.account(account).request()).await {
+                Ok(found) => groups_claim = found.provider.and_then(|it| it.groups_claim),
+                Err(error) => eprintln!(
+                    "warning: can't read the provider, so --group tests only the claim `groups`: {error:#}"
+                ),
+            }
+        }
         let trust = match (&self.trust, &self.issuer) {
             (Some(file), _) => Some(read_document(file, PolicyKind::Trust)?),
             (None, Some(_)) if self.subject.is_empty() && self.group.is_empty() => {
@@ -150,9 +163,9 @@ impl RoleArgs {
                     "--issuer needs a --subject or a --group: otherwise anyone with a token could assume the role"
                 )
             }
-            (None, issuer) => issuer
-                .as_ref()
-                .map(|it| web_identity_trust(it, &self.subject, &self.group)),
+            (None, issuer) => issuer.as_ref().map(|it| {
+                web_identity_trust(it, &self.subject, &self.group, groups_claim.as_deref())
+            }),
         };
         Ok(RoleSettings {
             trust,

@@ -43,7 +43,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Returns the key if it is listed and some requests have it.
+    /// Returns the key if some requests have it.
     fn check_key(
         &mut self,
         element: &str,
@@ -56,7 +56,7 @@ impl Checker<'_> {
         let has_issuer = start.contains(['.', '/'])
             || rest.starts_with(|c: char| c == '/' || c.is_ascii_digit());
         if key.is_some_and(|it| !it.actions.is_empty()) || is_claim.unwrap_or(has_issuer) {
-            return key;
+            return key.or_else(|| Key::find("jwt:CLAIM"));
         }
         let mut impact = self.unmatched(holds_if_absent);
         let cause = if key.is_some() || names::is_of_other_service(text) {
@@ -146,6 +146,11 @@ impl Checker<'_> {
                 }) =>
             {
                 "is the ARN of an account, user or role; name one of those".to_owned()
+            }
+            "s3:x-amz-copy-source"
+                if any_text(&|it| it.starts_with('/') || it.starts_with("arn:")) =>
+            {
+                "has the form `BUCKET/KEY`; begin the value with the bucket's name".to_owned()
             }
             _ if any_text(&|it| it.trim() != it) => {
                 "is compared with a value that begins or ends with white space; remove the space"

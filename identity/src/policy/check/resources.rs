@@ -1,6 +1,7 @@
 //! Resources that nothing can have as its ARN, and actions that apply to none of their statement's resources.
 
 use super::{Checker, Impact, matched, names};
+use crate::arn;
 use crate::policy::{ActionTarget, Pattern};
 
 const BUCKET: &str = "arn:aws:s3:::BUCKET";
@@ -10,6 +11,15 @@ const ANY_S3: &str = "arn:aws:s3:::*";
 const KEY: &str = "arn:aws:kms:REGION:ACCOUNT:key/NAME";
 const ENTITY: &str = "arn:aws:iam::ACCOUNT:KIND/NAME";
 const STORE: &str = "*";
+const ENTITY_KINDS: [&str; 7] = [
+    "user/",
+    "group/",
+    "role/",
+    "policy/",
+    "oidc-provider/",
+    "mfa/",
+    "root",
+];
 
 impl Checker<'_> {
     pub(super) fn check_resources(&mut self) {
@@ -31,6 +41,8 @@ impl Checker<'_> {
                     false => self.unmatched(resources.is_negated),
                 };
                 self.warn(element, impact, &format!("`{text}` {reason}"));
+            } else if let Some(owner) = owner(resource) {
+                self.check_exists(element, &owner, resources.is_negated);
             }
         }
         if self.warnings.len() == before
@@ -57,6 +69,12 @@ impl Checker<'_> {
             [_, "aws", "s3", _, _, path] => self.mistake_in_path(path)?.to_owned(),
             [_, _, "kms", ..] if !is_key_arn(text, region) => {
                 format!("write `arn:aws:kms:{region}:ACCOUNT:key/NAME`")
+            }
+            [_, _, "iam", "", _, name] if !is_entity(name) => {
+                format!(
+                    "an IAM entity begins with one of `{}`",
+                    ENTITY_KINDS.join("`, `")
+                )
             }
             _ if forms_of(resource).next().is_none() => {
                 "name a bucket, an object, a KMS key or an IAM entity in the partition `aws`"
@@ -105,6 +123,18 @@ impl Checker<'_> {
             }
         }
     }
+}
+
+/// The ARN of the account in a resource's ARN.
+pub(super) fn owner(resource: &Pattern) -> Option<String> {
+    arn::account_of(resource.text()).map(arn::root)
+}
+
+fn is_entity(name: &str) -> bool {
+    let start = name.split(['*', '?', '$']).next().unwrap_or_default();
+    ENTITY_KINDS
+        .iter()
+        .any(|kind| start.starts_with(kind) || kind.starts_with(start))
 }
 
 fn is_key_arn(text: &str, region: &str) -> bool {

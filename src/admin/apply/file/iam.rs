@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
 use holdfast_gateway::iam::provider_name;
-use holdfast_identity::{AccessPolicy, PolicyKind, StoreFacts, builtin};
+use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
@@ -195,12 +195,14 @@ pub(super) fn load(
     }
     let policy =
         AccessPolicy::parse(document, kind).map_err(|error| anyhow!("{title}: {error}"))?;
-    warnings.extend(
-        policy
-            .warnings(&StoreFacts::default())
-            .iter()
-            .map(|it| format!("{title}: {it}")),
-    );
+    warnings.extend(policy.warnings(&StoreFacts::default()).iter().map(|it| {
+        match (kind, it.impact) {
+            (PolicyKind::Bucket, Impact::Invalid) => {
+                format!("{title} will be refused, unless it already has this statement: {it}")
+            }
+            _ => format!("{title}: {it}"),
+        }
+    }));
     Ok(policy)
 }
 

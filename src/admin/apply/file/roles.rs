@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
-use holdfast_gateway::iam::MAX_SESSION_SECONDS;
+use holdfast_gateway::iam::{MAX_SESSION_SECONDS, provider_name};
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::OidcSettings;
 use serde::{Deserialize, Deserializer};
@@ -33,6 +33,9 @@ pub(in crate::admin::apply) struct RoleEntry {
     subjects: Vec<String>,
     #[serde(default)]
     groups: Vec<String>,
+    /// That of the issuer's entry in the same file.
+    #[serde(skip)]
+    groups_claim: Option<String>,
     description: Option<String>,
     #[serde(default, deserialize_with = "max_session")]
     max_session: Option<u32>,
@@ -76,10 +79,14 @@ impl RoleEntry {
     }
 
     pub(in crate::admin::apply) fn settings(&self) -> RoleSettings {
-        let of_issuer = self
-            .issuer
-            .as_ref()
-            .map(|it| web_identity_trust(it, &self.subjects, &self.groups));
+        let of_issuer = self.issuer.as_ref().map(|it| {
+            web_identity_trust(
+                it,
+                &self.subjects,
+                &self.groups,
+                self.groups_claim.as_deref(),
+            )
+        });
         RoleSettings {
             trust: of_issuer.or_else(|| self.trust.clone()),
             description: self.description.clone(),
@@ -95,7 +102,7 @@ impl RoleEntry {
                 Err("`issuer` needs `subjects` or `groups`: otherwise anyone with a token could assume the role".to_owned())
             }
             (Some(issuer), None) => {
-                let trust = web_identity_trust(issuer, &self.subjects, &self.groups);
+                let trust = web_identity_trust(issuer, &self.subjects, &self.groups, None);
                 AccessPolicy::parse(&trust, PolicyKind::Trust).map(drop).map_err(|error| error.to_string())
             }
             (None, _) if has_subjects => Err("`subjects` and `groups` need an `issuer`".to_owned()),
@@ -145,9 +152,15 @@ impl ClusterFile {
         }
     }
 
-    /// Replaces the names of files with trust policies and certificates by their contents.
+    /// Replaces the names of files with trust policies and certificates by their contents, and completes the roles
+    /// that name an issuer.
     pub(super) fn load_trust(&mut self, folder: &Path) -> anyhow::Result<()> {
         for role in &mut self.role {
+            let name = role.issuer.as_deref().map(provider_name);
+            let provider = self.oidc_provider.iter().find(|it| {
+                it.account == role.account && name == Some(provider_name(it.issuer.get_ref()))
+            });
+            role.groups_claim = provider.and_then(|it| it.groups_claim.clone());
             if let Some(trust) = &mut role.trust {
                 let title = format!("trust of role {}", role.name.get_ref());
                 load(&title, trust, folder, PolicyKind::Trust, &mut self.warnings)?;
