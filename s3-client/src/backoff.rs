@@ -2,9 +2,11 @@
 //!
 //! After a pause, requests start one by one, so that a service that is still overloaded gets one and not all.
 
+use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use http::Method;
 use tokio::time::{Instant, sleep_until};
 
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -12,6 +14,8 @@ const LONGEST_DELAY: Duration = Duration::from_secs(20);
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(900);
 /// Shorter throttling is routine.
 const REPORTED_FROM: Duration = Duration::from_secs(20);
+/// From the end of its pause.
+const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct Backoff(Mutex<Option<Throttling>>);
@@ -21,8 +25,22 @@ struct Throttling {
     /// Doubles with each pause, and shrinks with each accepted request.
     delay: Duration,
     paused_at: Instant,
-    /// The first refusal since the last accepted request.
-    refusal: Option<(Instant, String)>,
+    /// By method, because a service may accept every HEAD and no PUT.
+    refusals: HashMap<Method, Refusal>,
+}
+
+/// Throttled requests without an accepted one between them.
+struct Refusal {
+    since: Instant,
+    /// The end of the last one's pause.
+    until: Instant,
+    cause: String,
+}
+
+impl Refusal {
+    fn is_recent(&self) -> bool {
+        self.until.elapsed() < REFUSAL_KEPT_FOR
+    }
 }
 
 impl Backoff {
@@ -47,13 +65,19 @@ impl Backoff {
         None
     }
 
-    pub(crate) fn throttled(&self, sent_at: Instant, retry_after: Option<Duration>, cause: &str) {
+    pub(crate) fn throttled(
+        &self,
+        method: &Method,
+        sent_at: Instant,
+        retry_after: Option<Duration>,
+        cause: &str,
+    ) {
         let (mut state, now) = (self.state(), Instant::now());
         let state = state.get_or_insert(Throttling {
             next_request: now,
             delay: Duration::ZERO,
             paused_at: sent_at,
-            refusal: None,
+            refusals: HashMap::new(),
         });
         // Requests that were in flight together count once.
         if sent_at >= state.paused_at {
@@ -63,26 +87,38 @@ impl Backoff {
         let pause =
             retry_after.map_or(state.delay, |it| it.clamp(FIRST_DELAY, LONGEST_RETRY_AFTER));
         state.next_request = state.next_request.max(now + pause);
-        state.refusal.get_or_insert_with(|| (now, cause.to_owned()));
+        let earlier = state.refusals.get(method).filter(|it| it.is_recent());
+        let refusal = Refusal {
+            since: earlier.map_or(now, |it| it.since),
+            until: state.next_request,
+            cause: cause.to_owned(),
+        };
+        state.refusals.insert(method.clone(), refusal);
     }
 
-    pub(crate) fn accepted(&self, sent_at: Instant) {
+    pub(crate) fn accepted(&self, method: &Method, sent_at: Instant) {
         let mut guard = self.state();
         let Some(state) = guard.as_mut().filter(|it| sent_at >= it.paused_at) else {
             return;
         };
-        (state.delay, state.refusal) = (state.delay * 3 / 4, None);
-        if state.delay < FIRST_DELAY / 8 && state.next_request < Instant::now() + FIRST_DELAY {
+        state.delay = state.delay * 3 / 4;
+        state
+            .refusals
+            .retain(|refused, it| refused != method && it.is_recent());
+        if state.refusals.is_empty()
+            && state.delay < FIRST_DELAY / 8
+            && state.next_request < Instant::now() + FIRST_DELAY
+        {
             *guard = None;
         }
     }
 
-    /// The service's response, if it holds up all requests for long.
+    /// The service's response, if it holds up all requests of one method for long.
     pub(crate) fn lasting_cause(&self) -> Option<String> {
         let state = self.state();
-        let state = state.as_ref()?;
-        let (since, cause) = state.refusal.as_ref()?;
-        (state.next_request >= *since + REPORTED_FROM).then(|| cause.clone())
+        let refusals = state.as_ref()?.refusals.values();
+        let lasting = refusals.filter(|it| it.is_recent() && it.until >= it.since + REPORTED_FROM);
+        lasting.min_by_key(|it| it.since).map(|it| it.cause.clone())
     }
 }
 
@@ -93,7 +129,7 @@ mod tests {
 
     use async_trait::async_trait;
     use futures::{StreamExt, future, stream};
-    use http::{Method, Request, Response};
+    use http::{Request, Response};
     use tokio::time::{sleep, timeout};
 
     use super::*;

@@ -189,9 +189,11 @@ impl Request {
         let result = self.deliver(len, body).await;
         match &result {
             Err(Error::Throttled { cause, retry_after }) => {
-                backoff.throttled(sent_at, *retry_after, cause)
+                backoff.throttled(&self.method, sent_at, *retry_after, cause)
             }
-            Ok(_) | Err(Error::Status { .. }) if *is_background => backoff.accepted(sent_at),
+            Ok(_) | Err(Error::Status { .. }) if *is_background => {
+                backoff.accepted(&self.method, sent_at)
+            }
             _ => {}
         }
         result
@@ -224,11 +226,13 @@ impl Request {
 }
 
 impl Response {
-    /// Whether the service has unpacked an object that it stores with gzip. A weak ETag also shows a changed body.
+    /// Whether the service has unpacked an object that it stores with gzip. A weak ETag also shows a changed body,
+    /// except that of a listing, which has no date.
     fn was_decompressed(&self) -> bool {
         self.header("content-encoding").is_none()
             && (self.header("x-goog-stored-content-encoding") == Some("gzip")
-                || self.header("etag").is_some_and(|it| it.starts_with("W/")))
+                || self.header("etag").is_some_and(|it| it.starts_with("W/"))
+                    && self.header("last-modified").is_some())
     }
 
     /// A header, if it is ASCII.

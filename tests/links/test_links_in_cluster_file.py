@@ -38,5 +38,4 @@ def test_links_are_added_changed_exported_and_pruned(serve):
         assert "update link a: secret" in output and "SignatureDoesNotMatch" in output
         secret.write_text("\n")
         assert "secret is empty" in refused(store, "apply cluster.toml")
-        (store.folder / "cluster.toml").write_text(exported)
-        assert "needs `access_key` and `secret_file`" in refused(store, "apply cluster.toml")
+        assert apply(exported.replace(ROOT_KEY[0], "ANOTHERKEY")) == ([], ["link a", "link b"])

@@ -93,6 +93,12 @@ def test_a_link_waits_for_retry_after_and_is_a_finding(store, vendor, name, link
     assert [it.command for it in vendor.requests].index("PUT") == len(vendor.requests) - 1
 
 
+def test_throttled_writes_are_reported_although_reads_are_accepted(store, vendor, name, linked):
+    vendor.respond = lambda it: it.command == "PUT" and error(503, "SlowDown", headers={"retry-after": "10"})
+    store.s3.put_object(Bucket=name, Key="k")
+    assert "throttling" in wait("the report", lambda: route(store, name)["error"])
+
+
 def test_large_transfers_that_keep_failing_are_reported(store, other, vendor, name, linked):
     vendor.respond = lambda it: it.command == "PUT" and (504, {}, b"")
     put_parts(store, name, "k", [1 << 20])
@@ -101,6 +107,22 @@ def test_large_transfers_that_keep_failing_are_reported(store, other, vendor, na
     settle(store, name)
     wait("the end of the report", lambda: not route(store, name)["error"])
     assert other.read(name, "k") == store.read(name, "k")
+
+
+def test_silent_uploads_do_not_hold_up_the_others(store, other, vendor, name, linked):
+    ended = threading.Event()
+    vendor.respond = lambda it: it.command == "PUT" and it.key.startswith("silent") and not ended.wait()
+    try:
+        for key in ["silent-1", "silent-2"]:
+            store.s3.put_object(Bucket=name, Key=key, Body=bytes(1 << 20))
+        wait("both uploads", lambda: sum(it.command == "PUT" for it in vendor.requests) == 2)
+        store.s3.put_object(Bucket=name, Key="next", Body=bytes(1 << 20))
+        wait("the next object", lambda: other.keys(name) == ["next"])
+    finally:
+        ended.set()
+    store.s3.put_object(Bucket=name, Key="last", Body=bytes(1 << 20))
+    settle(store, name)
+    assert len(other.keys(name)) == 4
 
 
 def test_an_archived_object_has_the_state_that_the_source_reports(store, other, vendor, name):
@@ -140,6 +162,9 @@ def test_a_gzip_object_is_imported_as_it_is_stored(store, other, vendor, name):
         if "accept-encoding" in request.headers["authorization"]:
             return error(403, "SignatureDoesNotMatch")
         status, headers, body = request.forward()
+        if not request.key:
+            # As web frameworks add it to every document.
+            headers["etag"] = 'W/"listing"'
         if headers.get("content-encoding") != "gzip" or request.headers["accept-encoding"] == "gzip":
             return status, headers, body
         return 200, {"etag": headers["etag"], "x-goog-stored-content-encoding": "gzip"}, gzip.decompress(packed)

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Smaller transfers never wait.
 const LARGE_FROM: u64 = 1 << 20;
@@ -18,6 +18,8 @@ const SHARE_BYTES_PER_SECOND: u64 = 256 << 10;
 const WINDOW_SECONDS: u64 = 5;
 /// Buffers take about so much of an upload at once, which says nothing about the line.
 const BUFFERED_LEN: u64 = 2 << 20;
+/// A silent upload times out only after minutes, so the next transfers start beside it.
+const SILENCE_OVERTAKEN_FROM: Duration = Duration::from_secs(10);
 const SILENCE_REPORTED_FROM: Duration = Duration::from_secs(60);
 const FAILURES_REPORTED_FROM: u32 = 3;
 const FAILURES_REPORTED_FOR: Duration = Duration::from_secs(600);
@@ -32,6 +34,9 @@ pub(crate) struct Line {
 struct State {
     active: u64,
     limit: u64,
+    /// Active transfers that fell silent and don't count against the limit. They are those of an earlier generation.
+    overtaken: u64,
+    generation: u64,
     /// Bytes a second.
     share: u64,
     window_began: Instant,
@@ -46,6 +51,7 @@ struct State {
 pub(crate) struct Transfer {
     /// `None` for a small one.
     line: Option<Arc<Line>>,
+    generation: u64,
     began: Instant,
     /// So many of its first bytes count only once it has arrived.
     buffered_len: u64,
@@ -58,6 +64,8 @@ impl Line {
             state: Mutex::new(State {
                 active: 0,
                 limit: FEWEST,
+                overtaken: 0,
+                generation: 0,
                 share: SHARE_BYTES_PER_SECOND,
                 window_began: Instant::now(),
                 window_bytes: 0,
@@ -83,13 +91,16 @@ impl Line {
     }
 
     async fn admit(self: &Arc<Self>, len: u64, buffered_len: u64) -> Transfer {
+        let mut generation = 0;
         if len >= LARGE_FROM {
             let _first = self.queue.lock().await;
             while !self.state().try_start() {
-                self.has_capacity.notified().await;
+                let _either = timeout(Duration::from_secs(1), self.has_capacity.notified()).await;
             }
+            generation = self.state().generation;
         }
         Transfer {
+            generation,
             line: (len >= LARGE_FROM).then(|| Arc::clone(self)),
             began: Instant::now(),
             buffered_len,
@@ -110,12 +121,22 @@ impl Line {
 }
 
 impl State {
+    const fn is_full(&self) -> bool {
+        self.active >= self.limit + self.overtaken
+    }
+
     fn try_start(&mut self) -> bool {
         if self.active == 0 && self.moved_at.elapsed().as_secs() >= WINDOW_SECONDS {
             (self.window_began, self.window_bytes) = (Instant::now(), 0);
             self.moved_at = Instant::now();
         }
-        let may_start = self.active < self.limit;
+        // One generation at a time, because a slow line is also silent while its buffers drain.
+        let is_silent = self.moved_at.elapsed() >= SILENCE_OVERTAKEN_FROM;
+        if is_silent && self.is_full() && self.overtaken == 0 {
+            self.overtaken = self.active;
+            self.generation += 1;
+        }
+        let may_start = !self.is_full();
         self.active += u64::from(may_start);
         may_start
     }
@@ -147,7 +168,7 @@ impl Transfer {
         if let Some(line) = &self.line {
             let mut state = line.state();
             change(&mut state);
-            if state.active < state.limit {
+            if !state.is_full() {
                 line.has_capacity.notify_one();
             }
         }
@@ -178,7 +199,10 @@ impl Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.update(|it| it.active -= 1);
+        self.update(|it| {
+            it.active -= 1;
+            it.overtaken -= u64::from(self.generation != it.generation);
+        });
     }
 }
 

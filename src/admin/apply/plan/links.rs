@@ -14,8 +14,11 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
         let Some(link) = find(cluster, name) else {
             if !allowed.by_hand && was_applied(cluster, name) {
                 plan.leave_by_hand(what, "it was removed by hand");
-            } else if fields.access_key.is_none() || fields.secret_key.is_none() {
-                plan.warn(what, "a new link needs `access_key` and `secret_file`");
+            } else if fields.secret_key.is_none() {
+                // An export has no secrets, and applying it to another store must succeed.
+                plan.leave(what, "a new link needs `secret_file`");
+            } else if fields.access_key.is_none() {
+                plan.warn(what, "a new link needs `access_key`");
             } else {
                 let request = api::AddLink::new(name).with(&fields);
                 plan.changes
@@ -30,7 +33,7 @@ pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan
             names.push("secret");
         }
         if names.contains(&"access_key") && fields.secret_key.is_none() {
-            plan.warn(what, "another `access_key` needs its `secret_file`");
+            plan.leave(what, "another `access_key` needs its `secret_file`");
         } else if !names.is_empty() {
             let words = format!("update {what}: {}", names.join(", "));
             let request = api::UpdateLink::new(name).with(&only(fields, &names));
