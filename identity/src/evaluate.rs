@@ -58,7 +58,11 @@ pub fn evaluate_prefix<'a>(query: &Query<'a>) -> Decision<'a> {
 /// Decides an action on an object that the same request creates, such as `s3:PutObjectAcl` for an
 /// upload with `x-amz-acl`. WRITE on the bucket includes setting the new object's ACL and tags.
 pub fn evaluate_new_object<'a>(query: &Query<'a>) -> Decision<'a> {
-    Evaluation::of(query, AclRight::for_new_object(query.action)).decide()
+    let mut evaluation = Evaluation::of(query, AclRight::for_new_object(query.action));
+    if evaluation.is_action(&bases::OPENS_OBJECT) {
+        evaluation.search.bases = &[];
+    }
+    evaluation.decide()
 }
 
 /// Decides an action that involves no bucket, such as those of `iam:` and `admin:`.
@@ -110,6 +114,7 @@ impl<'a> Evaluation<'a> {
                 action: query.action,
                 resource: query.resource,
                 extent: Extent::Exact,
+                bases: bucket.map_or(&[], |it| it.bases.as_slice()),
                 context: Context {
                     identity,
                     resource_account: owner.map(|owner| owner.id),
@@ -129,6 +134,7 @@ impl<'a> Evaluation<'a> {
                 action,
                 resource,
                 extent: Extent::Exact,
+                bases: &[],
                 context,
                 provider: None,
             },

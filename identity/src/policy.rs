@@ -130,6 +130,28 @@ impl AccessPolicy {
         self.with_effect(Effect::Deny).next().is_some()
     }
 
+    /// A copy without the Denies that hold for every caller alike and test only a write's encryption. The other
+    /// statements keep their indexes.
+    #[must_use]
+    pub fn without_encryption_requirements(&self) -> Self {
+        let mut rest = self.clone();
+        for statement in &mut rest.statements {
+            let is_for_all = (statement.principals.as_ref())
+                .is_some_and(|it| !it.is_negated && it.include_everyone());
+            let tests_encryption = !statement.conditions.is_empty()
+                && statement
+                    .keys()
+                    .all(|it| it.starts_with("s3:x-amz-server-side-encryption"));
+            if statement.effect == Effect::Deny && is_for_all && tests_encryption {
+                statement.actions = PatternSet {
+                    patterns: Vec::new(),
+                    is_negated: false,
+                };
+            }
+        }
+        rest
+    }
+
     /// The indexes of the Denies that can apply, for some caller, to the action on `resource`. A final `*` in
     /// `resource` stands for any text.
     #[must_use]

@@ -67,6 +67,7 @@ def test_a_mistake_is_inspected_restored_undone_and_forked(store, tab, new_tab, 
     store.shell(tab.confirm())
     expect(tab.dialog.locator("dl")).to_have_text(
         f"Overwrites1 object (6 B)docs/editedDeletes1 object (6 B)docs/newBrings back1 object (7 B){ODD}")
+    expect(tab.dialog).to_contain_text("tags, encryption or ACL of 1 object (6 B)docs/edited")
     assert contents(store, bucket) == after
     restore_command = tab.confirm()
     expect(tab.region("Latest restore")).to_contain_text("Done")

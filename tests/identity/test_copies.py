@@ -4,7 +4,7 @@ import json
 import sqlite3
 
 from calls import ACCOUNT, client, error_of, everywhere, policy, refusal
-from lab import ROOT_KEY, Serve, wait
+from lab import ROOT_KEY, BareCluster, Serve, free_port, wait
 
 ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
 SECRET = {"TagSet": [{"Key": "class", "Value": "secret"}]}
@@ -79,6 +79,96 @@ def test_a_fork_keeps_the_denies_of_its_base_until_they_are_dropped(store, bucke
     assert is_denied(ann, fork) and is_denied(store.s3, fork, "tagged")
     store.admin(f"fork denies {fork} drop")
     assert read(ann, fork, "tagged") == b"x"
+
+
+def fork_of(store, bucket):
+    store.admin(f"snapshot create {bucket} v1")
+    store.admin(f"fork create {bucket} v1 {bucket}-fork")
+    return f"{bucket}-fork"
+
+
+def test_an_allow_of_everything_but_the_base_leaves_out_the_fork(store, bucket):
+    store.s3.put_object(Bucket=bucket, Key="secret/a", Body=b"x")
+    fork, ann = fork_of(store, bucket), user(store, bucket, "s3:ListAllMyBuckets")
+    others = {"Effect": "Allow", "Action": "s3:*", "NotResource": f"arn:aws:s3:::{bucket}/secret/*"}
+    restrict(store, bucket, others)
+    assert read(ann, fork) == b"content" and is_denied(ann, fork, "secret/a")
+    ann.put_object(Bucket=fork, Key="secret/new")
+    restrict(store, bucket, others, deny("s3:GetObject", fork) | {"Effect": "Allow"})
+    assert read(ann, fork, "secret/a") == b"x"
+
+
+def test_a_writer_of_the_fork_cannot_retag_what_the_base_denies(store, bucket):
+    fork = fork_of(store, bucket)
+    ann = client(store, "s3", store.new_user(bucket, ("s3:*", f"arn:aws:s3:::{fork}/*")))
+    guard(store, bucket, "s3:GetObject", Condition={"StringNotEquals": {"s3:ExistingObjectTag/class": "public"}})
+    public = {"TagSet": [{"Key": "class", "Value": "public"}]}
+    assert error_of(ann.put_object_tagging, Bucket=fork, Key="a", Tagging=public) == "AccessDenied"
+    ann.put_object(Bucket=fork, Key="own", Tagging="class=public")
+    ann.put_object_tagging(Bucket=fork, Key="own", Tagging=SECRET)
+    assert error_of(ann.delete_object_tagging, Bucket=fork, Key="own") == "AccessDenied"
+
+
+def test_a_header_of_the_request_that_saves_a_rule_says_nothing_about_its_copies(store, bucket):
+    copy, ann = destination(store, bucket), user(store, bucket)
+    restrict(store, bucket, deny("s3:PutObject", copy, Condition={"Null": {"s3:if-none-match": "true"}}))
+    ann.meta.events.register("before-sign.s3", lambda request, **_: request.headers.add_header("If-None-Match", "*"))
+    ann.put_object(Bucket=copy, Key="a")
+    assert error_of(ann.put_bucket_replication, **rule(bucket)) == "AccessDenied"
+
+
+def test_a_destination_that_requires_encryption_of_everyone_accepts_a_rule(store, bucket):
+    copy, ann = destination(store, bucket), user(store, bucket)
+    plain = {"Null": {"s3:x-amz-server-side-encryption": "true"}}
+    guard(store, copy, "s3:PutObject", Condition=plain | {"StringEquals": {"aws:username": bucket}})
+    assert error_of(ann.put_bucket_replication, **rule(bucket)) == "AccessDenied"
+    guard(store, copy, "s3:PutObject", Condition=plain)
+    store.s3.put_object(Bucket=bucket, Key="encrypted", ServerSideEncryption="AES256")
+    ann.put_bucket_replication(**rule(bucket, ExistingObjectReplication=ON))
+    wait("the replica", lambda: store.keys(copy))
+    wait("the refusal", lambda: "Guard" in store.admin(f"link status {bucket} || true"))
+    assert store.keys(copy) == ["encrypted"] and bucket not in bypasses(store)
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
+def test_the_right_to_use_keys_through_s3_is_enough_for_a_rule(store, bucket):
+    destination(store, bucket)
+    ann = user(store, bucket, ["s3:*", "holdfast:*"])
+    assert error_of(ann.put_bucket_replication, **rule(bucket)) == "AccessDenied"
+    through_s3 = {"StringEquals": {"kms:ViaService": "s3.us-east-1.amazonaws.com"}}
+    restrict(store, bucket, {"Effect": "Allow", "Action": "kms:*", "Resource": "*", "Condition": through_s3})
+    ann.put_bucket_replication(**rule(bucket))
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
+def test_a_deny_of_plain_http_does_not_stop_a_rule_of_root(store, bucket):
+    for name in [destination(store, bucket), bucket]:
+        guard(store, name, ["s3:GetObject", "s3:PutObject"], Condition={"Bool": {"aws:SecureTransport": "false"}})
+    store.s3.put_bucket_replication(**rule(bucket, ExistingObjectReplication=ON))
+    wait("the replica", lambda: store.keys(f"{bucket}-copy"))
+    assert bucket not in bypasses(store)
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
+def test_a_tag_in_another_letter_case_does_not_pass_a_deny_by_a_rules_filter(store, bucket):
+    copy, ann = destination(store, bucket), user(store, bucket)
+    restrict(store, bucket, deny("s3:GetObject", bucket, Condition=IS_SECRET))
+    ann.put_bucket_replication(**rule(bucket, Filter={"Tag": {"Key": "class", "Value": "open"}}))
+    for key, tags in {"both": "class=open&CLASS=secret", "open": "class=open"}.items():
+        store.s3.put_object(Bucket=bucket, Key=key, Tagging=tags)
+    assert is_denied(ann, bucket, "both") and "ReplicationStatus" not in store.s3.head_object(Bucket=bucket, Key="both")
+    wait("the replica", lambda: store.keys(copy) == ["open"])
+    store.s3.delete_bucket_replication(Bucket=bucket)
+
+
+def test_a_later_deny_of_the_authors_address_is_a_finding(store, bucket):
+    destination(store, bucket)
+    user(store, bucket).put_bucket_replication(**rule(bucket))
+    guard(store, bucket, "s3:GetObject", Condition=OUTSIDE)
+    wait("the finding", lambda: bucket in bypasses(store))
+    guard(store, bucket, "s3:GetObject", Condition={"NotIpAddress": {"aws:SourceIp": "127.0.0.0/8"}})
+    wait("the end of the finding", lambda: bucket not in bypasses(store))
+    store.s3.delete_bucket_replication(Bucket=bucket)
 
 
 @everywhere
@@ -174,6 +264,19 @@ def test_the_preview_and_explain_name_protections_that_history_lacks(store, buck
             assert (f"without its current {lost}" in explained) == bool(lost)
 
 
+def test_an_older_process_that_may_only_hang_holds_up_a_fork_that_keeps_denies():
+    with BareCluster() as store:
+        s3, admin = free_port(), free_port()
+        store.s3_url, store.admin_url = store.url(s3), store.url(admin)
+        store.start_role("gateway", "g", admin, f'[gateway]\nlisten = "127.0.0.1:{s3}"')
+        store.s3.create_bucket(Bucket="payroll")
+        store.admin("snapshot create payroll v1")
+        store.database.run("psql", "-d", store.database.url, "-Xc", """INSERT INTO processes (id, detail, seen_ms)
+            SELECT 'older', detail::jsonb || '{"version": "0.12.0"}', seen_ms - 600000 FROM processes""")
+        assert "may serve again" in store.admin("fork create payroll v1 fork 2>&1; test $? = 1")
+        store.admin("fork create payroll v1 fork --drop-denies")
+
+
 def test_rules_and_forks_of_older_releases_keep_working_with_a_finding():
     with Serve() as store:
         store.s3.create_bucket(Bucket="payroll")
@@ -193,6 +296,9 @@ def test_rules_and_forks_of_older_releases_keep_working_with_a_finding():
         restrict(store, "ann", deny("s3:GetObject", "payroll"))
         wait("the findings", lambda: all(it in bypasses(store) for it in ["fork old-fork", f"to {copy}"]))
         assert read(ann, "old-fork") == b"x"
+        ann.put_bucket_replication(**rule("payroll"))
+        assert error_of(ann.put_bucket_replication, **rule("payroll", ExistingObjectReplication=ON)) == "AccessDenied"
+        assert "unknown author" in bypasses(store)
         store.s3.put_object(Bucket="payroll", Key="new")
         wait("the replica", lambda: "new" in store.keys(copy))
         store.admin("fork denies old-fork keep")

@@ -198,6 +198,14 @@ async fn compare(catalog: &Catalog, call: &Call<api::CompareLinks>) -> Reply<Don
 
 async fn conflicts(catalog: &Catalog, call: &Call<api::ListConflicts>) -> Reply<ConflictsView> {
     let bucket = find_bucket(catalog, &call.params.name).await?;
+    call.caller()?
+        .authorize_listing(
+            &catalog.metadata,
+            &call.params.name,
+            &[],
+            &["s3:ListBucket"],
+        )
+        .await?;
     let limit = page_limit(call.params.limit.as_deref(), MAX_PAGE, MAX_PAGE)?;
     let after = call
         .params

@@ -45,7 +45,7 @@ pub(crate) use self::facts::Facts;
 pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
 pub use self::passed_denies::{PassedDenies, passed_denies};
 pub use self::past::lost_protection;
-pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, authorize_destination};
+pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, as_destination, authorize_destination};
 pub(crate) use self::stored::{authorize_inherited, authorize_renamed, authorize_staged};
 
 /// How far the head of a request decides its rights.

@@ -1,5 +1,6 @@
 //! Finds the stored replication rules and forks that get around a Deny. They keep working, and status reports them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
@@ -11,7 +12,7 @@ use holdfast_metadata::links::{Route, RuleAuthor};
 use holdfast_metadata::{Metadata, MetadataError};
 use tokio::sync::OnceCell;
 
-use super::rules::RouteRights;
+use super::rules::{RouteRights, as_destination};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -87,10 +88,11 @@ impl Scan {
             }
             _ => None,
         };
+        let destination = destination.as_deref().map(as_destination);
         let rights = RouteRights {
             plan,
             source: &source,
-            destination: destination.as_deref(),
+            destination: destination.as_ref(),
             kms_region: None,
             destination_key: None,
         };
@@ -99,6 +101,7 @@ impl Scan {
         }
         let connection = AnyConnection {
             is_server_copy: author.is_none(),
+            address: plan.author_address,
         };
         let author = author.unwrap_or_else(|| Identity::root(source.access.owner.clone(), ""));
         let author = Principal::Signed(Arc::new(author));
@@ -119,6 +122,7 @@ impl Scan {
         let own = self.policies_of(rights.source.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: true,
+            address: None,
         };
         Ok(rights.uses().find_map(|used| {
             let of_bucket = used.bucket.and_then(bucket_policy);
@@ -144,6 +148,7 @@ impl Scan {
         let own = self.policies_of(context.bucket.owner).await?;
         let connection = AnyConnection {
             is_server_copy: false,
+            address: None,
         };
         let denies = |policy: &AccessPolicy, bucket: &str| {
             let reads = [
@@ -226,9 +231,10 @@ fn bucket_policy(bucket: &BucketContext) -> Option<(String, &AccessPolicy)> {
     ))
 }
 
-/// Leaves the connection undecided: an author who is denied only some addresses could copy the objects from another.
+/// What is known of the connection over which a rule was saved. The other keys stay undecided.
 struct AnyConnection {
     is_server_copy: bool,
+    address: Option<IpAddr>,
 }
 
 impl Conditions for AnyConnection {
@@ -238,6 +244,9 @@ impl Conditions for AnyConnection {
                 Some(self.is_server_copy.to_string()).into()
             }
             "aws:securetransport" if self.is_server_copy => Some("true").into(),
+            "aws:sourceip" if self.address.is_some() => {
+                self.address.map(|it| it.to_string()).into()
+            }
             _ => Lookup::NeedsObject,
         }
     }

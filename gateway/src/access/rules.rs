@@ -3,6 +3,8 @@
 //! A rule covers objects that don't exist yet. Their attributes and the time of their copies are therefore unknown:
 //! a Deny that depends on them applies, and such an Allow does not.
 
+use std::sync::Arc;
+
 use holdfast_identity::{
     AccountId, Conditions, Decision, Identity, Lookup, ObjectAccess, Principal, Query, UserKind,
     arn, evaluate, evaluate_prefix,
@@ -13,6 +15,7 @@ use holdfast_metadata::model::BucketLock;
 
 use super::check::{Check, refusal};
 use super::is_own;
+use crate::audit::Trail;
 use crate::request::Request;
 use crate::s3::error::{ErrorCode, S3Error};
 
@@ -45,6 +48,16 @@ pub(crate) fn authorize_destination(
     Ok(())
 }
 
+/// The bucket as its rules' authors are checked against it. What it requires of everyone's encryption is left out,
+/// because that is enforced for each replica.
+pub(crate) fn as_destination(bucket: &BucketContext) -> BucketContext {
+    let mut bucket = bucket.clone();
+    if let Some(policy) = &mut bucket.access.policy {
+        *policy = Arc::new(policy.without_encryption_requirements());
+    }
+    bucket
+}
+
 /// A bucket's rules for one destination, with the settings that decide which rights they use.
 pub(crate) struct RouteRights<'a> {
     pub(crate) plan: &'a RoutePlan,
@@ -70,11 +83,16 @@ pub(super) struct Use<'a> {
 
 impl<'a> RouteRights<'a> {
     /// Refuses rules that would do more than the caller may.
-    pub(crate) fn authorize(mut self, request: &Request) -> Result<RuleAuthor, S3Error> {
+    pub(crate) fn authorize(
+        mut self,
+        request: &Request,
+        trail: &Trail,
+    ) -> Result<RuleAuthor, S3Error> {
         let is_root = request.identity().is_some_and(Identity::is_unlimited_root);
         // An exemption for the server's copies must not let a user get around the Deny.
         let mut as_author = request.clone();
         as_author.facts.is_server_copy = is_root;
+        as_author.facts.is_secure |= is_root;
         // The destination's policy is evaluated for root at each write.
         self.destination.take_if(|_| is_root);
         let conditions = Check::new(&as_author, None, None, None);
@@ -84,13 +102,13 @@ impl<'a> RouteRights<'a> {
                     return Ok(());
                 }
                 let (action, resource, reason) = (used.action, &used.resource, decision.explanation());
-                request.trail.refusal(action, resource, reason.clone());
+                trail.refusal(action, resource, reason.clone());
                 let advice = if is_root {
                     format!("{reason}. {EXEMPT_COPIES}")
                 } else if used.bucket.is_none() && resource.ends_with('*') {
                     "Set SseKmsEncryptedObjects to Disabled, or save the rule with a root key.".to_owned()
                 } else {
-                    "Narrow the rule's filter, or save the rule with a root key.".to_owned()
+                    "Get that right, narrow the rule's filter, or save the rule with a root key.".to_owned()
                 };
                 let message = format!(
                     "The replication rule would perform {action} on {resource}, which is more than {} may do. {advice}",
@@ -237,7 +255,6 @@ pub(super) struct AnyObject<'a> {
 
 impl Conditions for AnyObject<'_> {
     fn get(&self, key: &str) -> Lookup<'_> {
-        const OF_KEY_USE: [&str; 3] = ["kms:", "aws:calledvia", "aws:viaawsservice"];
         const OF_WRITE: [&str; 6] = [
             "s3:requestobjecttag",
             "s3:object-lock-",
@@ -265,13 +282,23 @@ impl Conditions for AnyObject<'_> {
                 .get(tag)
                 .map_or(Lookup::Unknown, |it| Lookup::One(it.into()));
         }
+        let uses_key = action.starts_with("kms:");
         match key {
             "aws:currenttime" | "aws:epochtime" => Lookup::Unknown,
             "s3:versionid" if is_read => Lookup::Unknown,
             "s3:prefix" if *action == "s3:ListBucket" => Some(rule.prefix.as_str()).into(),
-            _ if action.starts_with("kms:") && OF_KEY_USE.iter().any(|it| key.starts_with(it)) => {
-                Lookup::Unknown
+            // The headers of the request that saves the rule are not those of its copies.
+            "s3:if-match" | "s3:if-none-match" | "holdfast:commitmode" | "holdfast:readmode" => {
+                Lookup::Absent
             }
+            "holdfast:ingroup" => Some("false").into(),
+            "aws:viaawsservice" if uses_key => Some("true").into(),
+            "kms:viaservice" if uses_key => match self.connection.get("aws:requestedregion") {
+                Lookup::One(region) => Some(format!("s3.{region}.amazonaws.com")).into(),
+                undecided => undecided,
+            },
+            _ if uses_key && key.starts_with("aws:calledvia") => Some("s3.amazonaws.com").into(),
+            _ if uses_key && key.starts_with("kms:") => Lookup::Unknown,
             _ if action.starts_with("s3:Put") && OF_WRITE.iter().any(|it| key.starts_with(it)) => {
                 Lookup::Unknown
             }

@@ -11,6 +11,7 @@ use holdfast_types::Region;
 use super::Handler;
 use super::error::Target;
 use crate::access;
+use crate::audit::Trail;
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::BucketName;
 use crate::s3::op::{BucketInput, PutBucketReplicationInput, ReplicationDocument, ReplicationRule};
@@ -23,7 +24,11 @@ impl Handler {
         let target = Target::bucket(&input.bucket);
         let bucket = self.bucket(&input.bucket).await?;
         for route in input.routes.iter_mut().filter(|it| !it.is_disabled()) {
-            route.author = Some(self.authorize_route(&input.bucket, route).await?);
+            route.author = self.authorize_route(&input.bucket, route).await?;
+            route.author_address = route
+                .author
+                .is_some()
+                .then(|| self.request.client.to_canonical());
         }
         let added = self.metadata.regions().await.map_err(|e| target.error(e))?;
         let mut regions = vec![self.region.clone()];
@@ -71,25 +76,38 @@ impl Handler {
             .map_err(|e| Target::bucket(&input.bucket).error(e))
     }
 
+    /// Returns no author for rules of an older release that exceed the caller's rights and are put again unchanged.
     async fn authorize_route(
         &self,
         name: &BucketName,
         plan: &RoutePlan,
-    ) -> Result<RuleAuthor, S3Error> {
+    ) -> Result<Option<RuleAuthor>, S3Error> {
         let source = self.bucket_context(name).await?;
         let destination = self.check_route_to(&source, &plan.destination).await?;
         let key = destination
             .as_ref()
             .map(|it| self.default_kms_key(&it.bucket));
+        let destination = destination.as_deref().map(access::as_destination);
         let region = self.region.as_str();
         let rights = access::RouteRights {
             plan,
             source: &source,
-            destination: destination.as_deref(),
+            destination: destination.as_ref(),
             kms_region: self.kms.as_ref().map(|_| region),
             destination_key: key.transpose()?.flatten().map(|it| it.arn(region)),
         };
-        rights.authorize(&self.request)
+        let stored = self.metadata.routes(Some(source.bucket.id)).await;
+        let stored = stored.map_err(|e| Target::bucket(name).error(e))?;
+        if stored
+            .iter()
+            .any(|it| it.plan.author.is_none() && plan.repeats(&it.plan))
+        {
+            // The request succeeds either way, so the audit log must not show a refusal.
+            return Ok(rights.authorize(&self.request, &Trail::default()).ok());
+        }
+        rights
+            .authorize(&self.request, &self.request.trail)
+            .map(Some)
     }
 
     /// Returns the destination if it is in this store.

@@ -6,6 +6,7 @@ use super::Evaluation;
 use super::search::Search;
 use crate::conditions::Context;
 use crate::decision::Reason;
+use crate::policy::{Effect, Statement, Truth};
 use crate::{BaseBucket, Conditions, Lookup, Outcome, arn};
 
 const READS: [&str; 12] = [
@@ -24,8 +25,8 @@ const READS: [&str; 12] = [
 ];
 /// These could let the caller read the fork anonymously.
 const OPENS_BUCKET: [&str; 2] = ["s3:PutBucketPolicy", "s3:PutBucketAcl"];
-/// A base's Deny of these holds only for an object that the caller is also denied to read.
-const OPENS_OBJECT: [&str; 6] = [
+/// These are refused for an existing object that a base denies the caller to read.
+pub(super) const OPENS_OBJECT: [&str; 6] = [
     "s3:PutObjectTagging",
     "s3:PutObjectVersionTagging",
     "s3:DeleteObjectTagging",
@@ -46,10 +47,29 @@ impl Conditions for InBase<'_> {
     }
 }
 
+impl Search<'_> {
+    /// An Allow whose `NotResource` leaves out a read of a base also leaves out that read of the fork.
+    pub(super) fn includes_bases(&self, statement: &Statement, values: &dyn Conditions) -> Truth {
+        let is_read = || READS.iter().any(|it| it.eq_ignore_ascii_case(self.action));
+        if statement.effect == Effect::Deny || !statement.resources.is_negated || !is_read() {
+            return Truth::Yes;
+        }
+        let resources = self.bases.iter().map(|base| self.resource_in(base));
+        Truth::all(resources.map(|it| statement.is_about(self.action, &it, self.extent, values)))
+    }
+
+    fn resource_in(&self, base: &BaseBucket) -> String {
+        match self.resource.split_once('/') {
+            Some((_, key)) => arn::object(&base.name, key),
+            None => arn::bucket(&base.name),
+        }
+    }
+}
+
 impl<'a> Evaluation<'a> {
     /// Combines the result of the search for a Deny on the bucket itself with those of its bases.
     pub(super) fn with_base_denies(&self, own: Option<Reason<'a>>) -> Option<Reason<'a>> {
-        let bases = self.bucket.into_iter().flat_map(|it| &it.bases);
+        let bases = self.search.bases.iter();
         let all = own
             .into_iter()
             .chain(bases.filter_map(|it| self.inherited_deny(it)));
@@ -57,24 +77,17 @@ impl<'a> Evaluation<'a> {
     }
 
     fn inherited_deny(&self, base: &'a BaseBucket) -> Option<Reason<'a>> {
-        let deny = || self.deny_in(base, self.search.action);
         if self.is_action(&READS) || self.is_action(&OPENS_BUCKET) {
-            deny()
+            self.deny_in(base, self.search.action)
         } else if self.is_action(&OPENS_OBJECT) {
-            match self.deny_in(base, "s3:GetObject")? {
-                Reason::NeedsObject => deny().and(Some(Reason::NeedsObject)),
-                _ => deny(),
-            }
+            self.deny_in(base, "s3:GetObject")
         } else {
             None
         }
     }
 
     fn deny_in(&self, base: &'a BaseBucket, action: &str) -> Option<Reason<'a>> {
-        let resource = match self.search.resource.split_once('/') {
-            Some((_, key)) => arn::object(&base.name, key),
-            None => arn::bucket(&base.name),
-        };
+        let resource = self.search.resource_in(base);
         let of_bucket = base.policy.as_deref().map(|it| ("the bucket policy", it));
         let all = self
             .user_policies()

@@ -6,7 +6,7 @@ use crate::cluster::SeenProcess;
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::queries::cluster;
-use crate::schema::{OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
+use crate::schema::{OLDEST_WITH_BASE_DENIES, OLDEST_WITH_HISTORY, OLDEST_WITH_IDENTITY, at_least};
 use crate::sql::{Tx, values};
 
 /// How long an older process that neither reports nor has stopped cleanly holds up access control and history. It may
@@ -44,7 +44,12 @@ pub(crate) async fn require(tx: &mut Tx<'_>, release: &'static str) -> Result<()
     }
     for seen in cluster::processes(tx).await? {
         let counts = seen.may_serve()
-            || ([OLDEST_WITH_IDENTITY, OLDEST_WITH_HISTORY].contains(&release)
+            || ([
+                OLDEST_WITH_IDENTITY,
+                OLDEST_WITH_HISTORY,
+                OLDEST_WITH_BASE_DENIES,
+            ]
+            .contains(&release)
                 && seen.seen_ms_ago < SILENT_COUNTS_MS);
         if counts && !at_least(&seen.process.version, release) {
             return Err(MetadataError::OlderProcess {

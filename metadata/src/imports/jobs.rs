@@ -112,6 +112,7 @@ impl Apply for StartImport {
         .await?;
         let mirror = self.mirrors_back.then(|| RoutePlan {
             author: None,
+            author_address: None,
             destination: Destination {
                 link: Some(self.link.clone()),
                 bucket: self

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -110,6 +111,19 @@ pub struct LinkRule {
 }
 
 impl LinkRule {
+    /// Whether a tag of the filter also occurs in another letter case, with another value. A Deny sees both.
+    fn is_contradicted_by(&self, tags: &BTreeMap<String, String>) -> bool {
+        let folded = |name: &str| {
+            name.chars()
+                .flat_map(char::to_lowercase)
+                .collect::<String>()
+        };
+        self.tags.iter().any(|(name, value)| {
+            let mut others = tags.iter().filter(|it| it.1 != value);
+            others.any(|it| folded(it.0) == folded(name))
+        })
+    }
+
     pub(super) fn selects(&self, key: &[u8], tags: &BTreeMap<String, String>) -> bool {
         key.starts_with(self.prefix.as_bytes())
             && self
@@ -144,6 +158,9 @@ pub struct RoutePlan {
     /// Who saved the rules. `None` for a mirror, and for rules that an older release saved without checking them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
+    /// The address from which the author saved them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author_address: Option<IpAddr>,
 }
 
 impl RoutePlan {
@@ -159,6 +176,26 @@ impl RoutePlan {
         !self.is_mirror() && self.enabled_rules().next().is_none()
     }
 
+    /// Whether its enabled rules are the leading ones of `stored`, apart from their times. Storing can append rules.
+    #[must_use]
+    pub fn repeats(&self, stored: &Self) -> bool {
+        let undated = |rule: &LinkRule| LinkRule {
+            from_ms: rule.from_ms.and(Some(0)),
+            deletes_from_ms: rule.deletes_from_ms.and(Some(0)),
+            ..rule.clone()
+        };
+        let mut old = stored.enabled_rules().map(undated);
+        self.destination == stored.destination
+            && self
+                .enabled_rules()
+                .all(|it| old.next() == Some(undated(it)))
+    }
+
+    /// The date of the oldest versions that a rule sends; `None` if it sends all.
+    pub(super) fn earliest_ms(&self) -> Option<u64> {
+        self.rules.iter().map(|it| it.from_ms).min().flatten()
+    }
+
     fn enabled_rules(&self) -> impl Iterator<Item = &LinkRule> {
         self.rules.iter().filter(|it| !it.is_disabled)
     }
@@ -166,8 +203,12 @@ impl RoutePlan {
     /// The enabled rules whose filters match, whatever the version's date and origin.
     pub fn matching(&self, version: &Version) -> impl Iterator<Item = &LinkRule> {
         let has_kms = matches!(version.attributes.encryption, Some(Encryption::Kms(_)));
+        // The author's rights were checked for the filter's values only.
+        let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
         self.enabled_rules().filter(move |it| {
-            it.selects(&version.key, &version.attributes.tags) && !(has_kms && it.skips_kms)
+            let is_left_out = (has_kms && it.skips_kms)
+                || (is_of_user && it.is_contradicted_by(&version.attributes.tags));
+            it.selects(&version.key, &version.attributes.tags) && !is_left_out
         })
     }
 

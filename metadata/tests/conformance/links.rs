@@ -193,6 +193,7 @@ async fn add_route(world: &World) -> Route {
     world.versioned_bucket("b").await;
     let plan = RoutePlan {
         author: None,
+        author_address: None,
         destination: Destination {
             link: None,
             bucket: "copy".to_owned(),

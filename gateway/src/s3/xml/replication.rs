@@ -111,6 +111,7 @@ fn by_place(rules: Vec<Parsed>) -> (Vec<ReplicationRule>, Vec<RoutePlan>) {
                     Some(route) => route.rules.push(rule),
                     None => routes.push(RoutePlan {
                         author: None,
+                        author_address: None,
                         destination,
                         rules: vec![rule],
                         after_sequence: None,

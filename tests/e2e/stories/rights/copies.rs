@@ -39,6 +39,7 @@ fn listings() -> Vec<Way> {
         S3(Call::new("GET", "/payroll").flag("x-holdfast-changes")),
         Admin("history changes payroll"),
         Admin("snapshot diff payroll v1"),
+        Admin("link conflicts payroll"),
         Admin("snapshot diff fork v1"),
         Admin("snapshot restore payroll v1 --dry-run"),
     ];
@@ -113,6 +114,8 @@ pub(super) fn run(stage: &Stage) -> Vec<String> {
         expect(true, &ways, &unrelated);
     }
     // These need all rights, as do imports and links, so any Deny refuses them.
+    let resolve = Admin("link resolve payroll --all --keep there");
+    expect(false, &[resolve], &unrelated);
     let ways = [
         Admin("fork create payroll v1 own-fork"),
         Admin("fork denies fork drop"),
