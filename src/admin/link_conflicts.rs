@@ -99,25 +99,47 @@ impl Admin {
 
     /// Whether the source may have a state that this store lacks. Left-out objects are safe here.
     pub(super) async fn has_mirror_conflict(&self, mirror: &RouteView) -> anyhow::Result<bool> {
-        let (mut after, mut has_more) = (None::<String>, mirror.differences > 0);
-        while has_more {
-            let page = self
-                .fetch(
-                    api::ListLinkDifferences::new(&mirror.bucket)
-                        .after(after)
-                        .request(),
-                )
+        let is_meant = |it: &LinkDifferenceView| {
+            it.destination.as_ref() == Some(&mirror.destination)
+                && it.kind != DifferenceKind::LeftOut
+        };
+        Ok(mirror.differences > 0
+            && self.has_open_difference(&mirror.bucket, is_meant).await? != Some(false))
+    }
+
+    /// Whether an imported object is in conflict with the source, which may have lost it.
+    pub(super) async fn has_import_conflict(&self, bucket: &str) -> anyhow::Result<bool> {
+        let is_meant = |it: &LinkDifferenceView| {
+            it.destination.is_none() && it.key.is_some() && it.kind == DifferenceKind::Conflict
+        };
+        Ok(self.has_open_difference(bucket, is_meant).await? == Some(true))
+    }
+
+    /// `None` if the server does not list differences for this key.
+    async fn has_open_difference(
+        &self,
+        bucket: &str,
+        is_meant: impl Fn(&LinkDifferenceView) -> bool,
+    ) -> anyhow::Result<Option<bool>> {
+        let mut after = None::<String>;
+        loop {
+            let answer = self
+                .client
+                .send(api::ListLinkDifferences::new(bucket).after(after).request())
                 .await?;
-            let mut own = page
+            if answer.is_denied_or_missing() {
+                return Ok(None);
+            }
+            let page = answer.good()?.json()?;
+            let is_found = page
                 .differences
                 .iter()
-                .filter(|it| it.destination.as_ref() == Some(&mirror.destination));
-            if own.any(|it| it.kind != DifferenceKind::LeftOut && it.keep != Some(Choice::Both)) {
-                return Ok(true);
+                .any(|it| is_meant(it) && it.keep != Some(Choice::Both));
+            if is_found || page.next.is_none() {
+                return Ok(Some(is_found));
             }
-            (has_more, after) = (page.next.is_some(), page.next);
+            after = page.next;
         }
-        Ok(false)
     }
 
     pub(super) async fn resolve(&self, args: ResolveArgs) -> anyhow::Result<()> {

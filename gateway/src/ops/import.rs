@@ -188,6 +188,9 @@ impl Handler {
                     checked.map_err(|error| target.error(error))?;
                 }
                 copy_up(CopyUp::Current).await?;
+                if matches!(write, KeyWrite::Rename(_)) {
+                    copy_up(CopyUp::Labels(None)).await?;
+                }
             }
             KeyWrite::Update(_, id) => {
                 let found = self.find(name, key, id).await?.version;

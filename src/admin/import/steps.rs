@@ -249,6 +249,13 @@ impl Admin {
             tokio::time::sleep(POLL_EVERY).await;
         }
         progress.stop();
+        for name in &buckets {
+            ensure!(
+                !self.has_import_conflict(name).await?,
+                "nothing was changed: bucket {name} may have the only copy of an imported object. See \
+                 `holdfast admin link conflicts {name}`, and decide with `link resolve`"
+            );
+        }
         self.order_imports(&buckets, ImportOrder::Stop).await?;
         let text = format!(
             "the source has received all writes to {}: point all clients at it now. Buckets that were created here were not sent",

@@ -10,13 +10,12 @@ use holdfast_metadata::model::Version;
 use super::page::{AFTER_ALL_KEYS, Page};
 use super::source::Source;
 use super::sync_key::listed_fields;
-use crate::remote::{Result, TransferError};
+use crate::remote::{Result, TransferError, retrying};
 
 pub(super) struct EmptiedCheck<'a> {
     source: &'a Source,
     metadata: &'a Metadata,
     awaited_keys: Vec<String>,
-    newest_listed_ms: Option<u64>,
     /// Where the source last had a known version. Looking there first saves a scan for each page.
     found_at: PassCursor,
     /// The bucket has a new creation date, so only an imported version shows that it is the same.
@@ -29,7 +28,6 @@ impl<'a> EmptiedCheck<'a> {
             source,
             metadata,
             awaited_keys: job.awaited_keys.clone(),
-            newest_listed_ms: job.newest_listed_ms,
             found_at: PassCursor::default(),
             may_be_another: false,
         }
@@ -47,9 +45,13 @@ impl<'a> EmptiedCheck<'a> {
         )))
     }
 
-    /// Refuses a source that was emptied during the pass.
+    /// Refuses a source that was emptied or exchanged during the pass.
     pub(super) async fn before_page(&mut self, page: &Page) -> Result<()> {
-        let is_suspect = page.next.is_none()
+        let source = self.source;
+        self.may_be_another =
+            retrying(TransferError::is_brief, |_| source.may_be_another()).await?;
+        let is_suspect = self.may_be_another
+            || page.next.is_none()
             || page
                 .keys
                 .values()
@@ -81,7 +83,7 @@ impl<'a> EmptiedCheck<'a> {
                 .keys
                 .values()
                 .flat_map(|(listed, _)| listed)
-                .any(|it| self.is_earlier(it));
+                .any(|it| self.source.is_earlier(it));
             if self.has_known_version(&page)
                 || is_first_copy && has_earlier_version && !self.may_be_another
             {
@@ -119,24 +121,21 @@ impl<'a> EmptiedCheck<'a> {
         Ok(false)
     }
 
-    /// A newer version proves nothing: it may have been written after a wipe, and imported for a client's request.
-    fn is_earlier(&self, listed: &Version) -> bool {
-        self.newest_listed_ms
-            .is_none_or(|ms| listed.last_modified_ms <= ms)
-    }
-
     /// Whether the page has a version that is imported, or that a client has replaced or deleted here.
     fn has_known_version(&self, page: &Page) -> bool {
         page.keys.values().any(|(listed, state)| {
-            listed.iter().filter(|it| self.is_earlier(it)).any(|it| {
-                state
-                    .versions
-                    .iter()
-                    .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
-                    || self.newest_listed_ms.is_some()
-                        && !self.may_be_another
-                        && is_replaced_here(it, state)
-            })
+            listed
+                .iter()
+                .filter(|it| self.source.is_earlier(it))
+                .any(|it| {
+                    state
+                        .versions
+                        .iter()
+                        .any(|own| own.is_imported() && listed_fields(own) == listed_fields(it))
+                        || self.source.newest_listed_ms.is_some()
+                            && !self.may_be_another
+                            && is_replaced_here(it, state)
+                })
         })
     }
 }

@@ -35,6 +35,12 @@ impl Source {
         Ok(self.read_created().await?.is_some_and(|it| it != *known))
     }
 
+    /// A newer version proves nothing: it may have been written after a wipe, and imported for a client's request.
+    pub(super) fn is_earlier(&self, listed: &Version) -> bool {
+        self.newest_listed_ms
+            .is_none_or(|ms| listed.last_modified_ms <= ms)
+    }
+
     /// Must precede the use of a source's object in place of a copy here.
     pub(super) async fn check_identity(&self) -> Result<()> {
         match self.may_be_another().await? {

@@ -53,7 +53,7 @@ impl KeySync<'_> {
         }
         let copies = state.versions.iter().filter(|it| it.etag == theirs.etag);
         let mut known: Vec<_> = copies.map(Seen::from).collect();
-        if known.is_empty() {
+        if known.is_empty() || state.overrides.contains_key(&theirs.version_id.0) {
             return Ok(None);
         }
         known.extend(state.seen.get(&theirs.version_id.0).cloned());

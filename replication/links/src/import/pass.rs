@@ -119,7 +119,8 @@ impl Engine {
         if phase != ImportPhase::Counting {
             job.awaited_keys = awaited_keys;
             if job.allows_empty {
-                let source = self.source_of(import).await?;
+                let mut source = self.source_of(import).await?;
+                source.newest_listed_ms = job.newest_listed_ms;
                 job.allows_empty = EmptiedCheck::new(&source, &self.metadata, job)
                     .is_emptied()
                     .await?;
@@ -174,7 +175,7 @@ impl Engine {
             },
             allows_empty: import.job.allows_empty && phase == ImportPhase::Copying,
             deletes: pass.deletes,
-            is_current_only: false,
+            ..Mode::FETCH_ALL
         };
         let walk = &Arc::new(Walk {
             engine: self.clone(),

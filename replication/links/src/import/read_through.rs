@@ -207,6 +207,20 @@ impl Engine {
         .map(drop)
     }
 
+    /// The mirror's comparison of a key that no client has changed here.
+    pub(crate) async fn compare_imported_key(&self, bucket: BucketId, key: &str) -> Result<()> {
+        let sync = KeySync {
+            engine: self,
+            source: &self.source(bucket).await?.in_background(),
+            key,
+            mode: Mode {
+                repairs: false,
+                ..Mode::FETCH_ALL
+            },
+        };
+        sync.record_loss_at_source().await
+    }
+
     /// Records an imported version that a client is about to change.
     pub(super) async fn note_change(
         &self,

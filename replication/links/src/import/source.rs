@@ -48,6 +48,8 @@ pub(crate) struct Source {
     pub(super) was_copied: bool,
     /// When the import began, by the source's clock.
     pub(super) began_ms: u64,
+    /// The latest modification time that a complete pass has listed.
+    pub(super) newest_listed_ms: Option<u64>,
     /// False for clients' requests.
     pub(super) is_throttled: bool,
     /// Counts the bytes of objects as they arrive.
@@ -79,6 +81,7 @@ impl Engine {
             is_unsorted: import.job.is_unsorted,
             was_copied: import.job.was_copied,
             began_ms: import.job.source_began_ms,
+            newest_listed_ms: import.job.newest_listed_ms,
             is_throttled: false,
             received: None,
         })
@@ -227,6 +230,9 @@ impl Source {
                 let mut versions = self.versions_of(key).await?.into_iter();
                 return match versions.find(|it| id.is_none_or(|id| it.version_id.0 == id)) {
                     Some(found) if !found.is_delete_marker => Err(unreadable(error)),
+                    None if self.is_versioned && self.facts.hides_keys => {
+                        Ok(unlisted_marker(&error, id.is_none()).map(|it| self.version(key, it)))
+                    }
                     marker => Ok(marker),
                 };
             }
@@ -439,6 +445,21 @@ impl Source {
             Vec::new()
         })
     }
+}
+
+/// MinIO sends no date for a delete marker, so it gets that of the response.
+fn unlisted_marker(head: &Error, is_latest: bool) -> Option<Listed> {
+    head.header("x-amz-delete-marker")
+        .filter(|it| *it == "true")?;
+    Some(Listed {
+        version_id: head.header("x-amz-version-id")?.to_owned(),
+        is_latest,
+        is_marker: true,
+        size: 0,
+        etag: String::new(),
+        last_modified_ms: Timestamp::from_http_date(head.header("date")?)?.as_ms(),
+        class: None,
+    })
 }
 
 fn content_range(response: &Response) -> Option<Range<u64>> {

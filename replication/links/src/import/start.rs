@@ -80,6 +80,7 @@ impl Source {
             is_unsorted: false,
             was_copied: false,
             began_ms: 0,
+            newest_listed_ms: None,
             is_throttled: false,
             received: None,
         };

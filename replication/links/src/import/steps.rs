@@ -40,6 +40,15 @@ impl Engine {
             && import.job.pass.is_deep
             && import.job.pass.tally.problems > 0;
         if let Some(link) = import.link.as_deref().filter(|_| !phase.is_detached()) {
+            // An older release has started it.
+            if import.job.source.url.is_none() {
+                import.job.source.hides_keys = self.source_of(&import).await?.is_minio().await?;
+                let pass = &import.job.pass;
+                if !import.job.phase.is_running() && pass.tally.deleted_at_source == 0 {
+                    import.job.source.intact_until_ms =
+                        pass.tally.newest_ms.min(Some(pass.began_ms));
+                }
+            }
             import.job.source.url = self.url_of(link).await?;
             import.job.is_versioned |= !import.job.is_current_only
                 && self.source_of(&import).await?.read_versioning().await?;

@@ -23,7 +23,16 @@ impl Visit<'_> {
                 Err(MetadataError::SourceChanged) => return Ok(true),
                 states => states?.pop_first().unwrap_or_default().1,
             };
-            if !state.is_detached() && state.versions.first().is_none_or(Version::is_imported) {
+            let is_unchanged =
+                |it: &Version| it.is_imported() && !state.is_overridden(&it.version_id.0);
+            if !state.is_detached() && state.versions.first().is_none_or(is_unchanged) {
+                if !state.versions.is_empty() {
+                    self.to
+                        .engine
+                        .compare_imported_key(bucket.id, self.key)
+                        .boxed()
+                        .await?;
+                }
                 return Ok(false);
             }
         }
