@@ -1,6 +1,9 @@
 """Links and mirrors replace only what this store last saw or put there, and report every other difference."""
 
+import datetime
 import json
+import re
+import time
 
 import pytest
 from lab import fetch, wait
@@ -24,6 +27,7 @@ from stores import (
     versions,
     with_key,
 )
+from vendor import Vendor, error
 
 
 @pytest.fixture(autouse=True)
@@ -50,6 +54,11 @@ def resolve(store, bucket, **sides):
     for key, side in sides.items():
         store.admin(f"link resolve {bucket} --key {key} --keep {side}")
     return differing(store, bucket)
+
+
+def next_second():
+    """Holdfast lists whole seconds, so a write in a rule's first second looks older than the rule."""
+    time.sleep(1)
 
 
 def link(store, other, name, keys, versioned=True, via=None, **options):
@@ -86,6 +95,7 @@ def test_a_key_that_only_the_destination_has_is_reported_and_never_deleted(store
     purged = store.s3.put_object(Bucket=name, Key="purged")["VersionId"]
     settle(store, name)
     store.s3.delete_object(Bucket=name, Key="purged", VersionId=purged)
+    next_second()
     write(other, name, "a", b"there")
     assert compare(store, name) == resolve(store, name, a="here") == ["a"]
     assert resolve(store, name, a="there") == compare(store, name) == []
@@ -184,6 +194,82 @@ def test_a_new_rule_adopts_equal_objects_and_reports_the_rest(store, other, name
     before = versions(other, name)
     connect(store, other, name, ExistingObjectReplication=ON)
     assert differing(store, name) == ["d"] and versions(other, name) == before
+
+
+@pytest.mark.parametrize(("store", "other"), [("cluster", "minio"), ("serve", "cluster")], indirect=True)
+def test_a_write_there_is_reported_when_no_rule_sends_the_state_here(store, other, name):
+    for side in [store, other]:
+        new_bucket(side, name)
+    write(store, name, ["earlier", "equal"], b"old")
+    connect(store, other, name, DeleteMarkerReplication=OFF)
+    write(store, name, ["deleted", "purged", "untouched"], b"old")
+    settle(store, name)
+    store.s3.delete_object(Bucket=name, Key="purged", VersionId=versions(store, name)["purged"][0][0])
+    for key in ["deleted", "untouched"]:
+        store.s3.delete_object(Bucket=name, Key=key)
+    assert compare(store, name) == []
+    next_second()
+    write(other, name, ["equal"], b"old")
+    write(other, name, keys := ["deleted", "earlier", "purged"], b"there")
+    assert compare(store, name) == keys
+    assert resolve(store, name, **dict.fromkeys(keys, "there")) == compare(store, name) == []
+    assert current(store, name) == dict.fromkeys(keys, b"there") | {"equal": b"old"}
+
+
+def test_a_rule_for_new_versions_adopts_a_seeded_destination(store, other, name):
+    for side in [store, other]:
+        new_bucket(side, name, versioned=side is store)
+        write(side, name, "ab", b"old", Tagging="a=b")
+    write(other, name, "b", b"there")
+    connect(store, other, name)
+    write(store, name, "ab", b"new")
+    assert differing(store, name) == ["b"] and current(other, name) == {"a": b"new", "b": b"there"}
+
+
+def test_versions_are_adopted_at_a_destination_with_a_slow_clock(store, other, name):
+    def earlier(date):
+        return f"{datetime.datetime.fromisoformat(date[0].decode()) - datetime.timedelta(minutes=1):%Y-%m-%dT%H:%M:%S}".encode()
+
+    def respond(request):
+        status, headers, body = request.forward()
+        return status, headers, re.sub(rb"(?<=<LastModified>).{19}", earlier, body)
+
+    with Vendor(other) as vendor:
+        vendor.respond = respond
+        link(store, other, name, "aab", via=vendor)
+        store.s3.delete_object(Bucket=name, Key="b")
+        settle(store, name)
+        store.s3.delete_bucket_replication(Bucket=name)
+        before = versions(other, name)
+        connect(store, vendor, name, ExistingObjectReplication=ON)
+        assert (differing(store, name), versions(other, name)) == ([], before)
+
+
+@pytest.mark.parametrize(("status", "code", "is_refusal"), [
+    (501, "NotImplemented", True), (400, "InvalidArgument", True), (400, "BadDigest", False)])
+def test_only_a_refusal_of_conditions_makes_a_write_unconditional(store, other, name, status, code, is_refusal):
+    def respond(request):
+        if request.command == "PUT":
+            conditions.append("if-match" in request.headers)
+            if conditions[-1] and (is_refusal or len(conditions) == 1):
+                return error(status, code)
+        return None
+
+    with Vendor(other) as vendor:
+        link(store, other, name, "ab", versioned=False, via=vendor)
+        conditions, vendor.respond = [], respond
+        write(other, name, "b", b"there")
+        write(store, name, "ab", b"new", Tagging="a=b")
+        assert differing(store, name) == ["b"] and current(other, name) == {"a": b"new", "b": b"there"}
+        assert conditions == [True, not is_refusal]
+
+
+def test_differences_are_listed_and_accepted_beyond_one_page(store, other, name):
+    link(store, other, name, "", versioned=False)
+    write(other, name, keys := [f"{number:03} ä+&" for number in range(501)], b"")
+    assert compare(store, name) == keys
+    assert json.loads(store.admin(f"link resolve {name} --all --keep both --json"))["chosen"] == len(keys)
+    assert differing(store, name) == []
 
 
 def test_another_store_at_the_links_address_keeps_its_objects(store, other, cluster, name):

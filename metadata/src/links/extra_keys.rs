@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::queue;
+use super::{RoutePlan, queue};
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::sql::{Column, ListSql, Tx, list, values};
@@ -20,7 +20,7 @@ pub(crate) async fn cursor(tx: &mut Tx<'_>, route: &Uuid) -> Result<Option<Vec<u
         .transpose()
 }
 
-/// Queues those keys of a page that have neither a version nor a receipt here, unless the comparison has restarted.
+/// Queues those keys of a page that the first half did not visit, unless the comparison has restarted.
 pub(crate) struct QueueExtraKeys {
     pub(crate) route: Uuid,
     pub(crate) cursor: Vec<u8>,
@@ -36,13 +36,13 @@ impl Apply for QueueExtraKeys {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<()> {
         static UNKNOWN: ListSql = ListSql::new(
             &[Column::Bytes("wanted")],
-            "SELECT wanted FROM listed WHERE (SELECT 1 FROM versions WHERE bucket_id = $2 AND key = wanted LIMIT 1) IS NULL \
-             AND (SELECT 1 FROM link_receipts WHERE route_id = $3 AND key = wanted LIMIT 1) IS NULL",
+            "SELECT wanted FROM listed \
+             WHERE (SELECT 1 FROM heads WHERE bucket_id = $2 AND key = wanted AND last_modified_ms >= $3) IS NULL",
         );
         let stored = |cursor: &Vec<u8>| [LISTING, cursor].concat();
         let next = self.next.as_ref().map(stored).unwrap_or_default();
         let sql = "UPDATE link_routes SET compare_after = NULLIF($3, $4) WHERE route_id = $1 AND compare_after = $2 \
-                   AND bucket_id IS NOT NULL RETURNING bucket_id";
+                   AND bucket_id IS NOT NULL RETURNING bucket_id, plan";
         let route = tx
             .fetch_one(
                 sql,
@@ -53,10 +53,11 @@ impl Apply for QueueExtraKeys {
             return Ok(());
         };
         let keys = list(self.keys.iter().map(|key| [hex::encode(key)]))?;
+        let from_ms = route.json::<RoutePlan>(1)?.earliest_ms().unwrap_or(0);
         let rows = tx
             .fetch(
                 UNKNOWN.text(tx.dialect()),
-                values![&keys, route.signed(0)?, &self.route],
+                values![&keys, route.signed(0)?, from_ms],
             )
             .await?;
         let unknown = rows.iter().map(|row| row.bytes(0)).collect::<Result<_>>()?;

@@ -200,11 +200,7 @@ impl Apply for QueueCompared {
             .await?;
         let comparison = route.number(3)?;
         let from_ms = plan
-            .rules
-            .iter()
-            .map(|it| it.from_ms)
-            .min()
-            .flatten()
+            .earliest_ms()
             .filter(|_| comparison != Comparison::WithReplicas as u64);
         let mut keys = BTreeMap::new();
         for row in &rows {

@@ -146,7 +146,7 @@ impl<'a> Reconciler<'a> {
             Some(dispute) if self.is_newest(version) => {
                 self.dispute(dispute, Some(version), &there).await.map(drop)
             }
-            // No rule sends the current version, so the destination's may be any.
+            // No rule sends the current version, so `check_extra_key` decides.
             Some(_) => Ok(()),
         }
     }
@@ -271,8 +271,7 @@ impl Visit<'_> {
         let lacks_conditions = &self.to.lacks_conditions[usize::from(object.is_some())];
         if !lacks_conditions.load(Ordering::Relaxed) {
             match attempt(Write::Over(expected)).await {
-                Err(TransferError::Remote(error))
-                    if matches!(error.status(), Some(400 | 412 | 501)) => {}
+                Err(TransferError::Remote(error)) if may_be_about_condition(&error) => {}
                 result => return result,
             }
             let now = self.observe(None).await?.object;
@@ -284,6 +283,15 @@ impl Visit<'_> {
         lacks_conditions.store(true, Ordering::Relaxed);
         Ok(receipt)
     }
+}
+
+/// A body that was damaged or cut off on its way also gets a 400.
+fn may_be_about_condition(error: &holdfast_s3_client::Error) -> bool {
+    matches!(error.status(), Some(400 | 412 | 501))
+        && !matches!(
+            error.code(),
+            "BadDigest" | "IncompleteBody" | "XAmzContentSHA256Mismatch"
+        )
 }
 
 impl Dispute {
@@ -311,7 +319,7 @@ impl Dispute {
             Self::OnlyThere => (
                 Mismatch,
                 format!(
-                    "only the {side} has it, and a rule never deletes such a key: keep `there` or `both`"
+                    "only the {side} has this object, and no rule replaces or deletes it: keep `there` or `both`"
                 ),
             ),
             Self::RestoredHere => (

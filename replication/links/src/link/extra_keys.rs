@@ -1,4 +1,4 @@
-//! Finds the keys that only the destination has: those written there, or lost by a restore here.
+//! Finds the objects that only the destination has: those written there, or lost by a restore here.
 
 use holdfast_metadata::model::Bucket;
 use holdfast_s3_client::{ListRequest, Marker, Page};
@@ -68,7 +68,14 @@ impl OpenRoute {
 }
 
 impl Reconciler<'_> {
-    /// For a rule's key without any version here.
+    /// Whether no rule sends the key's current state. A replica is left to the rules of its origin.
+    pub(super) fn sends_no_current(&self) -> bool {
+        self.versions
+            .last()
+            .is_none_or(|it| it.replica_origin().is_none() && self.rule_for(it).is_none())
+    }
+
+    /// Reports a write at the destination to such a key.
     pub(super) async fn check_extra_key(&mut self) -> Result<()> {
         let (visit, there) = (self.visit, self.observe_current().await?);
         // A Holdfast's replica was deleted here, and its pending write is on the way.
@@ -77,6 +84,11 @@ impl Reconciler<'_> {
         }) else {
             return Ok(());
         };
+        if let Some(ours) = self.versions.iter().rfind(|it| !it.is_delete_marker)
+            && visit.is_same(ours, object).await?
+        {
+            return Ok(());
+        }
         if !visit
             .is_from_before(object, visit.to.extra_since_ms(&visit.bucket.bucket))
             .await?

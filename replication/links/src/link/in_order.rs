@@ -9,6 +9,9 @@ use super::observe::{Lookup, Observed};
 use super::visit::{Reconciler, Visit};
 use crate::remote::Result;
 
+/// A store refuses signed requests if its clock differs by more.
+const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
+
 impl<'a> Reconciler<'a> {
     pub(super) async fn send_in_order(&mut self) -> Result<()> {
         let wanted = self.wanted();
@@ -100,8 +103,25 @@ impl<'a> Reconciler<'a> {
             }
             // An object that was written after this version is no outdated copy of an earlier one.
             if object.modified_ms() > version.last_modified_ms {
-                break;
+                return Ok(());
             }
+        }
+        match wanted.get(self.first_unsent(wanted)) {
+            Some(next) => self.adopt_predecessor(next, object).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Recognises a copy of the object that `next` replaced here, which a tool, an earlier rule or another site has sent.
+    async fn adopt_predecessor(&mut self, next: &Version, there: &Observed) -> Result<()> {
+        let older = self.versions.iter().take_while(|it| it.uid != next.uid);
+        let previous = older.filter(|it| !it.is_delete_marker).last();
+        if let Some(previous) = previous
+            && self.sent(previous).is_none()
+            && self.visit.is_same(previous, there).await?
+        {
+            let seen = Visit::with_state_of(previous, there.adopted(None));
+            self.save(vec![(Receipt::SEEN, Some(seen))]).await?;
         }
         Ok(())
     }
@@ -148,7 +168,8 @@ impl<'a> Reconciler<'a> {
                 it.is_marker == version.is_delete_marker
                     && (it.is_marker || it.etag == version.etag)
                     && (it.version_id == version.version_id.0
-                        || it.last_modified_ms >= version.last_modified_ms)
+                        || it.last_modified_ms
+                            >= version.last_modified_ms.saturating_sub(MAX_CLOCK_SKEW_MS))
             });
             let Some(index) = found else { continue };
             let id = &listed[index].version_id;
