@@ -1,6 +1,7 @@
 //! Every way in which the server copies or lists objects for a caller, against each kind of Deny.
 //!
-//! The caller is allowed everything. Each way must be refused with a Deny, and work without it.
+//! The caller is allowed everything. Each way must be refused with a Deny, and work without it. Webhooks, the trace and
+//! operators' reports name keys too, but only their own admin actions control them.
 
 use std::process::Command;
 
@@ -113,9 +114,18 @@ pub(super) fn run(stage: &Stage) -> Vec<String> {
         }
         expect(true, &ways, &unrelated);
     }
-    // These need all rights, as do imports and links, so any Deny refuses them.
-    let resolve = Admin("link resolve payroll --all --keep there");
-    expect(false, &[resolve], &unrelated);
+    // These need all rights, so any Deny refuses them. tests/links and tests/e2e/stories/restore run them with the root key.
+    let remote = format!(
+        "http://{} --allow-loopback --remote-access-key key",
+        stage.server.s3
+    );
+    let ways = [
+        Admin(format!("import start payroll --as copy --mirror-back --from {remote}").leak()),
+        Admin(format!("link add other --url {remote}").leak()),
+        Admin("link resolve payroll --all --keep there"),
+        Admin("metadata backup --to-bucket replica"),
+    ];
+    expect(false, &ways, &unrelated);
     let ways = [
         Admin("fork create payroll v1 own-fork"),
         Admin("fork denies fork drop"),
@@ -176,6 +186,7 @@ fn send(stage: &Stage, way: &Way) -> (Option<bool>, String) {
                 .args(words.split(' '))
                 .env("HOLDFAST_ACCESS_KEY", &client.signer.access_key)
                 .env("HOLDFAST_SECRET_KEY", &client.signer.secret_key)
+                .env("HOLDFAST_REMOTE_SECRET_KEY", "secret")
                 .output()
                 .expect("the binary runs");
             let error = String::from_utf8_lossy(&output.stderr);
