@@ -184,7 +184,8 @@ impl Admin {
         })?;
         ensure!(
             total.skipped == 0,
-            "skipped {}. Choose again for a key that changed meanwhile. For a left-out object, fix the cause or accept it with --keep both",
+            "skipped {}. Choose again for a key that changed meanwhile. For a left-out object, fix the cause or accept it with --keep both. \
+             For an object that is only there, keep `there` or `both`",
             count(total.skipped, "difference")
         );
         Ok(())
@@ -203,6 +204,7 @@ fn difference_table(differences: &[LinkDifferenceView]) -> String {
             (Some(Choice::There), _) => "keeping there",
             (None, DifferenceKind::Conflict) => "conflict",
             (None, DifferenceKind::Mismatch) => "differs",
+            (None, DifferenceKind::OnlyThere) => "only there",
             (None, DifferenceKind::LeftOut) => "left out",
         };
         let subject = match &it.setting {

@@ -97,7 +97,8 @@ def test_a_key_that_only_the_destination_has_is_reported_and_never_deleted(store
     store.s3.delete_object(Bucket=name, Key="purged", VersionId=purged)
     next_second()
     write(other, name, "a", b"there")
-    assert compare(store, name) == resolve(store, name, a="here") == ["a"]
+    assert compare(store, name) == ["a"]
+    assert "only there" in refused(store, f"link resolve {name} --key a --keep here")
     assert resolve(store, name, a="there") == compare(store, name) == []
     assert current(store, name) == {"a": b"there"} and listing(other, name) == ["a", "earlier", "purged"]
 

@@ -41,7 +41,7 @@ pub struct LinkDifferenceView {
     pub key: Option<String>,
     /// The bucket setting; `null` for a key.
     pub setting: Option<String>,
-    /// `conflict`, `mismatch` or `left_out`.
+    /// `conflict`, `mismatch`, `only_there` or `left_out`.
     #[cfg_attr(test, schemars(with = "String"))]
     pub kind: DifferenceKind,
     /// How the sides differ.
@@ -198,10 +198,10 @@ async fn resolve(catalog: &Catalog, call: &Call<api::ResolveDifferences>) -> Rep
     }
     let (mut found, next) = select(catalog, name, &sides, &request).await?;
     let (total, mut chosen) = (found.len() as u64, 0);
-    found.retain(|(side, it)| {
-        request.keep == Choice::Both
-            || request.keep == Choice::There && side.destination.is_none()
-            || it.difference.kind != DifferenceKind::LeftOut
+    found.retain(|(side, it)| match (it.difference.kind, request.keep) {
+        (DifferenceKind::LeftOut, Choice::There) => side.destination.is_none(),
+        (DifferenceKind::LeftOut | DifferenceKind::OnlyThere, Choice::Here) => false,
+        _ => true,
     });
     for entries in found
         .chunk_by(|a, b| a.0.pair == b.0.pair)

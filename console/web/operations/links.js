@@ -100,7 +100,7 @@ function routesCard(routes) {
 function differencesCard({ bucket, differences, next }) {
   const state = (it) => {
     if (it.keep) return it.keep === "both" ? badge("accepted") : badge(`keeping ${it.keep}`, "info");
-    return badge({ mismatch: "differs", left_out: "left out" }[it.kind] ?? it.kind, "warning");
+    return badge(it.kind === "mismatch" ? "differs" : it.kind.replace("_", " "), "warning");
   };
   return card(
     `Differences of ${bucket}`,
@@ -118,6 +118,7 @@ function differencesCard({ bucket, differences, next }) {
 
 function resolve(bucket, { key, setting, destination, kind, reason }) {
   const sides = destination && kind === "left_out" ? [] : [["here", "This store's"], ["there", "The other store's"]];
+  if (kind === "only_there") sides.shift();
   ask({
     title: "Resolve a difference",
     text: [name(key ?? setting), `: ${reason}. Without versioning, the side that you don't keep is lost.`],

@@ -76,6 +76,8 @@ pub enum DifferenceKind {
     Conflict,
     /// A comparison found the sides unequal.
     Mismatch,
+    /// An object that only a destination has. No choice deletes it.
+    OnlyThere,
     /// It can't be transferred.
     LeftOut,
 }

@@ -317,7 +317,7 @@ impl Dispute {
                 format!("the {side}'s current version was deleted here"),
             ),
             Self::OnlyThere => (
-                Mismatch,
+                DifferenceKind::OnlyThere,
                 format!(
                     "only the {side} has this object, and no rule replaces or deletes it: keep `there` or `both`"
                 ),
