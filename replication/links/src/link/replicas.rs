@@ -142,7 +142,8 @@ impl<'a> Reconciler<'a> {
             None => Dispute::DeletedThere,
             Some(object)
                 if self.sent(version).is_some_and(|it| object.has_receipt(it))
-                    || self.visit.is_same(version, object).await? =>
+                    || has_tags_and_lock_of(version, object)
+                        && self.visit.is_same(version, object).await? =>
             {
                 return Ok(());
             }
@@ -157,6 +158,23 @@ impl<'a> Reconciler<'a> {
         };
         self.dispute(dispute, Some(version), &there).await.map(drop)
     }
+}
+
+/// Only a replica's tags and lock are kept up to date, so another version with the same bytes may have other ones.
+fn has_tags_and_lock_of(version: &Version, there: &Observed) -> bool {
+    let (ours, theirs) = (
+        &Visit::with_state_of(version, Receipt::default()),
+        &there.receipt,
+    );
+    let is_held = |it: &Receipt| it.lock.legal_hold == Some(true);
+    // A retention that had expired was not sent.
+    let until = |it: &Receipt| {
+        it.lock
+            .retention
+            .map(|it| it.until_ms)
+            .filter(|ms| *ms > there.modified_ms())
+    };
+    ours.tags == theirs.tags && is_held(ours) == is_held(theirs) && until(ours) <= until(theirs)
 }
 
 impl Visit<'_> {

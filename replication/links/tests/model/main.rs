@@ -108,7 +108,7 @@ async fn link_with_versions() {
 
 #[tokio::test]
 async fn link_to_a_holdfast() {
-    check(Kind::Replicas, true, &[]).await;
+    check(Kind::Replicas, true, &[156]).await;
 }
 
 #[tokio::test]
