@@ -216,7 +216,6 @@ def test_the_way_back_restores_what_the_source_has_lost(store, second, name, ver
     put(second, name, ["changed", "new"], b"2")
     copy(store, second, name, "--mirror-back")
     second.shell(f"rm -r data/{name}/* && cp -a {name}/* data/{name}")
-    store.admin(f"link compare {name}")
     assert "only copy" in refused(store, f"import revert {name}")
     store.admin(f"link resolve {name} --all --keep here")
     wait("the choices", lambda: state(store, name)["phase"] == "copied")

@@ -1,7 +1,7 @@
 //! The state of replication to other buckets.
 
 use holdfast_links::workers::{self, LINKS};
-use holdfast_metadata::links::{Comparison, Route, RouteStatus};
+use holdfast_metadata::links::{Comparison, Pair, Route, RouteStatus};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -138,7 +138,11 @@ async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<Rou
     let paused = workers::pause_notice(&catalog.metadata, LINKS).await?;
     let mut routes = Vec::new();
     for status in catalog.metadata.route_statuses(only).await? {
+        let import = Pair::import(status.route.pair().bucket);
         let (id, mut view) = (status.route.id, RouteView::from(status));
+        if view.is_mirror {
+            view.differences += catalog.metadata.open_differences(import).await?;
+        }
         if view.pending > 0 || view.is_comparing {
             view.error = paused.clone().or(view.error);
         }

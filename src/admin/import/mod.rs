@@ -57,7 +57,7 @@ pub(crate) enum ImportCommand {
     },
     /// Stop reading from the source, and start lifecycle and COMPLIANCE locks. Refuses while anything is missing.
     Finish(Buckets),
-    /// Go back to the source: wait until it has all mirrored writes, then end the import. Stop the writers first.
+    /// Go back to the source: wait until it has all mirrored writes, compare, then end the import. Stop the writers first.
     Revert(Buckets),
     /// End the mirror of a finished import, or give up an unfinished one. Nothing is deleted on either side.
     Stop {

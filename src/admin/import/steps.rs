@@ -220,6 +220,7 @@ impl Admin {
     pub(super) async fn revert_imports(&self, buckets: Buckets) -> anyhow::Result<()> {
         let buckets = self.chosen(buckets, |_| true).await?;
         let (progress, mut most) = (Progress::start(self.json, "mirroring"), 0);
+        let mut has_compared = false;
         loop {
             let routes = self
                 .poll(|| api::GetLinkStatus::new().request())
@@ -242,7 +243,13 @@ impl Admin {
                 pending += mirror.pending + u64::from(mirror.is_comparing);
             }
             if pending == 0 {
-                break;
+                if std::mem::replace(&mut has_compared, true) {
+                    break;
+                }
+                // The source may have lost objects that it once had, and the copies here are about to be given up.
+                for name in &buckets {
+                    self.fetch(api::CompareLinks::new(name).request()).await?;
+                }
             }
             most = pending.max(most);
             progress.set(Position::new("mirroring", most - pending, most));
