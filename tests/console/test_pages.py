@@ -222,7 +222,7 @@ def test_a_key_that_can_not_be_replicated_is_shown_as_text(store, tab, bucket):
         "Role": "", "Rules": [on | {"Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::{copy}"}}]})
     store.s3.put_object(Bucket=bucket, Key="<b>x", Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey=b"k" * 32)
     tab.open("links")
-    expect(tab.main).to_contain_text(re.compile(f"{copy}.*failing.*<b>x: .*SSE-C"))
+    expect(tab.main).to_contain_text(re.compile(f"{copy}.*differs.*<b>x: .*SSE-C"))
     store.s3.delete_bucket_replication(Bucket=bucket)
 
 

@@ -214,7 +214,8 @@ def test_uneven_parts_are_sent_again_as_even_ones(store, other, vendor, name, li
         settle(store, name)
         assert other.read(name, key) == store.read(name, key)
     assert other.s3.head_object(Bucket=name, Key="even")["ETag"] == store.s3.head_object(Bucket=name, Key="even")["ETag"]
-    assert "Uploads" not in other.s3.list_multipart_uploads(Bucket=name)
+    # Without a key, MinIO lists the uploads of all buckets.
+    assert "Uploads" not in other.s3.list_multipart_uploads(Bucket=name, Prefix="uneven")
     store.admin(f"link compare {name}")
     settle(store, name)
     assert "up to date" in store.admin(f"link status {name}")
