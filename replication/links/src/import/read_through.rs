@@ -94,8 +94,12 @@ impl Engine {
         if own.version.is_some() && source.facts.is_switched {
             return Ok(None);
         }
-        let Some(theirs) = source.find(key, id).await? else {
-            return Ok(None);
+        // Releases before 0.13 recorded no address and served their copies without the source, which may be gone by now.
+        let serves_without_source = own.version.is_some() && source.facts.url.is_none();
+        let theirs = match source.find(key, id).await {
+            Ok(Some(theirs)) => theirs,
+            Err(error) if !serves_without_source => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
         };
         if let Some(copy) = own.version.as_ref().filter(|it| is_same_write(it, &theirs)) {
             return Ok(

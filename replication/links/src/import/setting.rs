@@ -97,7 +97,7 @@ pub(super) const SETTINGS: [Setting; 9] = [
 ];
 
 impl Setting {
-    /// Whether it can delete or publish objects.
+    /// Whether the setting can delete or publish objects.
     pub(super) fn is_risky(self) -> bool {
         ["lifecycle", "policy"].contains(&self.name)
     }

@@ -240,7 +240,7 @@ impl Oracle {
         self.choices.contains(&(key, choice))
     }
 
-    /// What only this side had is lost, through no fault of the engine.
+    /// Writes that only this side had are lost, through no fault of the engine.
     pub(crate) fn rolled_back(&mut self, side: Side, contents: Contents) {
         if side == There && self.setup.imports() {
             // Tags and settings have no date, so the source's earlier ones look like a client's change.

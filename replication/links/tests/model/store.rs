@@ -142,7 +142,7 @@ pub(crate) async fn run_routes(engine: &Engine) {
     }
 }
 
-/// What survives a restart. Nothing is swept from the drive, so it suits every earlier database.
+/// The state that survives a restart. Nothing is swept from the drive, so it suits every earlier database.
 struct Machine {
     folder: TempDir,
     drives: MemoryStore,

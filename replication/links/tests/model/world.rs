@@ -238,7 +238,7 @@ impl World {
         self.metadata().imports(None).await.unwrap().pop()
     }
 
-    /// What the current step writes. Later values sort after earlier ones.
+    /// The value that the current step writes. Later values sort after earlier ones.
     fn value(&self) -> String {
         format!("w{:02}", self.done.len())
     }
