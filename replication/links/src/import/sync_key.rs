@@ -209,7 +209,8 @@ impl KeySync<'_> {
             };
             match self.difference(theirs, own, state, &place).await? {
                 Some(Cause::Outdated(_)) if self.mode.repairs && !state.is_overridden(&id.0) => {
-                    if !self.copy(theirs, state, place).boxed().await? {
+                    let is_copied = self.copy(theirs, state, place).boxed().await?;
+                    if !is_copied {
                         continue;
                     }
                 }
