@@ -70,8 +70,8 @@ def test_a_running_request_follows_the_rights_of_its_caller(holdfast, s3, bucket
 
     monkeypatch.setattr(urllib.request, "urlopen", open_and_pause)
     session = boto3.Session(*narrow_key, region_name=REGION)
-    # More than the sockets can buffer.
-    *_, last = MANUAL["get_objects"](session, holdfast.endpoint, bucket, ["own/large"] * 10 + ["own/last"])
+    # More than the sockets can buffer. Behind two proxies there are three connections, of up to 36 MiB each.
+    *_, last = MANUAL["get_objects"](session, holdfast.endpoint, bucket, ["own/large"] * 48 + ["own/last"])
     assert last == b"x" if change == "none" else last.code == "AccessDenied"
 
 
