@@ -217,6 +217,7 @@ def test_the_way_back_restores_what_the_source_has_lost(store, second, name, ver
     copy(store, second, name, "--mirror-back")
     second.shell(f"rm -r data/{name}/* && cp -a {name}/* data/{name}")
     assert "only copy" in refused(store, f"import revert {name}")
+    assert "differs" in store.admin(f"link status {name}")
     store.admin(f"link resolve {name} --all --keep here")
     wait("the choices", lambda: state(store, name)["phase"] == "copied")
     assert differing(store, name) == ["changed", "new"]
