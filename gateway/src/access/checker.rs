@@ -25,7 +25,7 @@ pub struct PolicyChecker<'a> {
     pub region: Option<&'a str>,
     /// The account that owns the policies.
     pub account: AccountId,
-    /// Who will see the warnings. They reveal only principals that it may list.
+    /// The caller who gets the warnings. They reveal only principals that it may list.
     pub reader: Option<&'a Identity>,
 }
 

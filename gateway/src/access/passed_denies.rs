@@ -231,7 +231,7 @@ fn bucket_policy(bucket: &BucketContext) -> Option<(String, &AccessPolicy)> {
     ))
 }
 
-/// What is known of the connection over which a rule was saved. The other keys stay undecided.
+/// The known condition keys of the connection over which a rule was saved. The other keys stay undecided.
 struct AnyConnection {
     is_server_copy: bool,
     address: Option<IpAddr>,

@@ -23,7 +23,7 @@ pub(super) const fn is_at_source(version: &Version) -> bool {
     version.uid.is_nil()
 }
 
-/// What has to be here before a client's write to a key.
+/// The versions that must be imported before a client's write to a key.
 #[derive(Clone, Copy)]
 pub enum CopyUp<'a> {
     /// Its current version.

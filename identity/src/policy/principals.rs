@@ -154,7 +154,7 @@ impl Entry {
         }
     }
 
-    /// Whether it has the caller's name, which is unique in the account whatever its path and letter case.
+    /// Whether the entry has the caller's name, which is unique in the account whatever its path and letter case.
     fn resolves_to(&self, caller: &Identity) -> bool {
         let Some(user) = &caller.user else {
             return false;

@@ -12,7 +12,7 @@ pub(crate) enum Effect {
     Deny,
 }
 
-/// What the ARN in a query stands for.
+/// The resources that the ARN in a query stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// One resource.

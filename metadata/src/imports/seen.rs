@@ -84,7 +84,7 @@ pub type SeenSettings = BTreeMap<String, SeenSetting>;
 pub struct VersionState {
     /// The version here.
     pub version: Option<Version>,
-    /// Whether it was changed or deleted here.
+    /// Whether the version was changed or deleted here.
     pub is_overridden: bool,
     /// Whether that concerns only the key as a whole, which the mirror has taken over.
     is_only_detached: bool,

@@ -19,7 +19,7 @@ type Result<T = ()> = std::result::Result<T, MetadataError>;
 
 pub(crate) const SETTING: &str = "base_denies";
 
-/// What a fork does with its base's Denies on reading.
+/// Whether a fork keeps its base's Denies on reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BaseDenies {
     /// They hold in the fork.

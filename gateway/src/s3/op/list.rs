@@ -62,7 +62,7 @@ pub struct ObjectEntry {
     pub size: u64,
     /// Its storage class.
     pub storage_class: StorageClass,
-    /// Whether it has an archive class, and is known to be readable.
+    /// Whether the object has an archive class and is known to be readable.
     pub is_restored: bool,
     /// Its checksum's algorithm and type.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
@@ -180,7 +180,7 @@ pub enum VersionKind {
         size: u64,
         /// Its storage class.
         storage_class: StorageClass,
-        /// Whether it has an archive class, and is known to be readable.
+        /// Whether the object has an archive class and is known to be readable.
         is_restored: bool,
         /// Its checksum's algorithm and type.
         checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
