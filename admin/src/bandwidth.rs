@@ -1,6 +1,6 @@
 //! Limits on how fast one region copies from another.
 
-use holdfast_metadata::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
+use holdfast_metadata::regions::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 

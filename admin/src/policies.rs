@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{
     CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
 };
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::{Drive, DriveClass, FailureDomain, Layout, LayoutError, Region, SizeRule};
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,6 @@
 
 pub mod audit;
 pub mod backup;
-pub mod bandwidth;
 pub mod clock_guard;
 pub mod cluster;
 pub mod command;
@@ -18,9 +17,6 @@ mod commands;
 mod config;
 pub mod console;
 mod context_cache;
-pub mod copying;
-pub mod demand;
-pub mod destinations;
 mod drive_numbers;
 pub mod drives;
 mod engine;
@@ -63,6 +59,7 @@ mod sql;
 pub mod storage_class;
 mod tables;
 pub mod transfer;
+mod versions;
 pub mod walk;
 
 pub use config::{Failover, MetadataConfig};

@@ -15,9 +15,9 @@ use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::destinations::BucketReplication;
 use crate::identity::Initiator;
 use crate::regions::Replication;
+use crate::regions::destinations::BucketReplication;
 
 pub use crate::policy::{CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse};
 

@@ -11,8 +11,8 @@ use std::str::FromStr;
 use holdfast_types::{DriveClass, FailureDomain, Layout, Pool, Region, Scheme, SizeRule};
 use serde::{Deserialize, Serialize};
 
-use crate::demand::DemandRule;
-use crate::destinations::ObjectFilter;
+use crate::regions::demand::DemandRule;
+use crate::regions::destinations::ObjectFilter;
 
 /// How new objects are kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

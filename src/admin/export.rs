@@ -20,8 +20,8 @@ use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_admin::snapshots::history::{HistorySettingsView, ScheduleView};
 use holdfast_identity::FIRST_NAME;
 use holdfast_metadata::ReadMode;
-use holdfast_metadata::bandwidth::DailyWindow;
-use holdfast_metadata::destinations::ObjectFilter;
+use holdfast_metadata::regions::bandwidth::DailyWindow;
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::{DriveClass, Layout, SizeRule};
 use toml::Value;
 

@@ -19,8 +19,8 @@ use holdfast_admin::policies::{
 use holdfast_admin::reencodes::{ReencodeView, ReencodesView, StartReencode};
 use holdfast_admin::regions::demand::DemandRuleView;
 use holdfast_admin::route::DeletedView;
-use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::reencode::{JobState, Stage};
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::{DriveClass, FailureDomain};
 
 use super::iam::publish::PublishArgs;

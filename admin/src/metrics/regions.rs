@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use std::collections::BTreeSet;
 
-use holdfast_metadata::demand::DemandUsage;
+use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 
 use super::{Page, Row, counter, gauge, label, seconds_since};

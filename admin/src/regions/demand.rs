@@ -1,6 +1,6 @@
 //! Copies on demand: a policy's rules for them, and the use of their budgets.
 
-use holdfast_metadata::demand::{DemandRule, DemandUsage};
+use holdfast_metadata::regions::demand::{DemandRule, DemandUsage};
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;

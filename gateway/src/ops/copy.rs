@@ -12,9 +12,9 @@ use futures::TryStreamExt;
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CopyObject, Published};
-use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::model::{Attributes, Bucket, OpId, Version};
 use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;

@@ -1,4 +1,4 @@
-//! Counts reads for copies on demand (`holdfast_metadata::demand`).
+//! Counts reads for copies on demand (`holdfast_metadata::regions::demand`).
 //!
 //! A read only updates a bounded table in memory. One task sends the table to the metadata once an interval, and runs
 //! only while there are reads to send. Counts are hints: a full table or a failed report loses some.
@@ -7,9 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::demand::{REPORT_INTERVAL, ReadCount, ReadReport};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::LocatedSlice;
+use holdfast_metadata::regions::demand::{REPORT_INTERVAL, ReadCount, ReadReport};
 use holdfast_types::BlobId;
 
 /// Different blobs of one policy in one interval.

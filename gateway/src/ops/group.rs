@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use futures::FutureExt;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{Published, PutObject};
-use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
+use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 

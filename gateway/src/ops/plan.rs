@@ -6,8 +6,8 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_metadata::destinations::{Candidate, Destination, destinations};
 use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
+use holdfast_metadata::regions::destinations::{Candidate, Destination, destinations};
 use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_metadata::storage_class::is_aws_class;
 use holdfast_types::Region;

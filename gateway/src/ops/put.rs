@@ -5,8 +5,8 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutObject;
-use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::model::{Attributes, Bucket, ChangeCause, VersionSelector};
+use holdfast_metadata::regions::destinations::Candidate;
 
 use super::Handler;
 use super::convert;

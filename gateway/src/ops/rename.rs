@@ -5,9 +5,9 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
-use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::model::{Bucket, Detail, OpId};
 use holdfast_metadata::regions::BytesOf;
+use holdfast_metadata::regions::destinations::Candidate;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 

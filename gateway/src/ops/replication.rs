@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_metadata::destinations::{self, ObjectFilter};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{Destination, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::Versioning;
+use holdfast_metadata::regions::destinations::{self, ObjectFilter};
 use holdfast_types::Region;
 
 use super::Handler;

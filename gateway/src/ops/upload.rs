@@ -2,9 +2,9 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateUpload;
-use holdfast_metadata::destinations::Candidate;
 use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::model::{Attributes, Bucket, Upload, UploadState};
+use holdfast_metadata::regions::destinations::Candidate;
 
 use super::Handler;
 use super::error::Target;

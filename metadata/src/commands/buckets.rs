@@ -9,14 +9,14 @@ use crate::commands::Apply;
 use crate::commands::account_quota::{self, room_columns};
 use crate::commands::locks::{self, Lock};
 use crate::commands::{rate_limits, release};
-use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
 use crate::identity::{bucket_access, reads};
 use crate::links::routes;
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
+use crate::regions::destinations::BucketReplication;
+use crate::regions::tables::{copies, searches};
 use crate::snapshots::{HistoryFlags, forks, histories};
 use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::{copies, searches};
 
 #[async_trait]
 impl Apply for CreateBucket {

@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use crate::command::{CompleteUpload, Published, WriteCondition};
 use crate::commands::Apply;
-use crate::commands::drop_bytes::ROWS_AT_ONCE;
 use crate::commands::group_staging::{Staged, StagingRead};
 use crate::commands::insert_foreign::Content;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
@@ -20,15 +19,16 @@ use crate::commands::outcomes::Recorded;
 use crate::commands::publish::published;
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
-use crate::commands::write::{self, NewVersion};
 use crate::commands::{condition, locks, multipart, object_lock};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, Bucket, ChangeEvent, CompletedUpload, LockState, OpId};
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Reads, Row, Statement, Tx, Writes, values};
-use crate::tables::copies::Policies;
+use crate::versions::drop_bytes::ROWS_AT_ONCE;
+use crate::versions::write::{self, NewVersion};
 
 /// A part that is there: its number, its `uid` and its size.
 type StoredPart = (u32, Uuid, u64);

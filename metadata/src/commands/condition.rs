@@ -1,9 +1,9 @@
 //! Decides conditional writes, under the key's lock.
 
 use crate::command::{EtagSet, WriteCondition};
-use crate::commands::write::Existing;
 use crate::error::MetadataError;
 use crate::model::Version;
+use crate::versions::write::Existing;
 
 /// The fields of an object that conditions compare. A delete marker has none.
 struct Validators<'v> {

@@ -16,8 +16,8 @@ use crate::commands::outcomes::Recorded;
 use crate::commands::publish::count_whole;
 use crate::error::MetadataError;
 use crate::model::{OpId, Part};
+use crate::regions::tables::copies;
 use crate::sql::{Statement, Tx, Writes, values};
-use crate::tables::copies;
 use crate::tables::layout_checks::{check_slices, has_class};
 
 #[async_trait]

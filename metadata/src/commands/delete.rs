@@ -9,12 +9,12 @@ use crate::commands::condition;
 use crate::commands::group_staging::{Staged, Staging};
 use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
-use crate::commands::write::{self, NewVersion, Removal};
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
 use crate::imports::overrides;
 use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
+use crate::versions::write::{self, NewVersion, Removal};
 
 #[async_trait]
 impl Apply for DeleteObject {

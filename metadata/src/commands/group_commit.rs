@@ -7,28 +7,28 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use crate::commands::drop_bytes::Disposal;
 use crate::commands::group_staging::shown_version_id;
-use crate::commands::key_change::{Before, KeyChange};
 use crate::commands::lifecycle::Dating;
 use crate::commands::locks;
 use crate::commands::open::{BucketRead, KeyRead, Keys, Open};
 use crate::commands::outcomes::Recorded;
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
-use crate::commands::write::{self, Existing, NewVersion, Removal, Writing};
 use crate::commands::{Apply, condition, object_lock};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::groups::{CommitGroup, GroupState, GroupWrite};
 use crate::imports::overrides;
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::{Owed, Policies};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
-use crate::tables::copies::{Owed, Policies};
 use crate::tables::group_writes;
 use crate::tables::heads;
+use crate::versions::change::{Before, KeyChange};
+use crate::versions::drop_bytes::Disposal;
+use crate::versions::write::{self, Existing, NewVersion, Removal, Writing};
 
 /// Keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;

@@ -10,7 +10,7 @@ use crate::command::{CreateUpload, Published};
 use crate::commands::locks;
 use crate::commands::multipart::{self, BeginUpload};
 use crate::commands::open::BucketRead;
-use crate::commands::{Apply, oldest_binary, write};
+use crate::commands::{Apply, oldest_binary};
 use crate::error::MetadataError;
 use crate::groups::{GROUP_KEY, GroupState, GroupWrite, MAX_GROUP_WRITES};
 use crate::model::{Attributes, Bucket, ChangeEvent, LockState, Part, VersionId, Versioning};
@@ -18,6 +18,7 @@ use crate::pin::Pin;
 use crate::schema::OLDEST_WITH_GROUPS;
 use crate::sql::{Counts, Fetched, Reads, RowsHandle, Statement, Tx, Writes};
 use crate::tables::group_writes;
+use crate::versions::write;
 
 /// Opens a group.
 pub(crate) struct OpenGroup {

@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{CreateUpload, NewBlob, PutPart};
-use crate::commands::drop_bytes::Dropped;
 use crate::commands::lifecycle::Dating;
 use crate::commands::locks::{self, Lock};
 use crate::commands::open::BucketRead;
@@ -16,9 +15,10 @@ use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Policy, Upload, UploadState, Usage};
+use crate::regions::tables::copies;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::is_aws_class;
-use crate::tables::copies;
+use crate::versions::drop_bytes::Dropped;
 
 /// Begins an upload with an id that is given, so that a lost reply leaves at most one.
 pub(crate) struct BeginUpload {

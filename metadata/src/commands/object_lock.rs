@@ -12,7 +12,6 @@ use crate::command::{PutLegalHold, PutRetention};
 use crate::commands::Apply;
 use crate::commands::buckets;
 use crate::commands::open::{Keys, Open, Opened};
-use crate::commands::write::{Existing, Head};
 use crate::error::MetadataError;
 use crate::imports::overrides;
 use crate::model::{
@@ -21,6 +20,7 @@ use crate::model::{
 };
 use crate::sql::{Row, Statement, Tx, values};
 use crate::tables::versions::{set_legal_hold, set_retention};
+use crate::versions::write::{Existing, Head};
 
 /// A version that may go: its lock was looked at, under its key's lock.
 pub(crate) struct Unlocked(Uuid);

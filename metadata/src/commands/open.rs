@@ -5,13 +5,13 @@
 
 use crate::commands::buckets;
 use crate::commands::locks::{Lock, transaction_id};
-use crate::commands::write::{Existing, Head, Writing, existing_columns, locked_head, read_head};
 use crate::error::MetadataError;
 use crate::model::{Bucket, VersionId};
 use crate::pin::Pin;
+use crate::regions::tables::copies::Policies;
 use crate::sql::{Dialect, Fetched, Reads, RowsHandle, Statement, Tx, values};
-use crate::tables::copies::Policies;
 use crate::tables::heads::first_sequence;
+use crate::versions::write::{Existing, Head, Writing, existing_columns, locked_head, read_head};
 
 /// The statements that PUT and DELETE begin with on PostgreSQL, for [`crate::sql::prepared`].
 pub(crate) fn frequent_statements() -> Vec<Statement<'static>> {

@@ -16,7 +16,8 @@ use crate::commands::{duty, samples, sealing};
 use crate::error::MetadataError;
 use crate::model::{DebtKind, OpId, Seal};
 use crate::sql::{CountHandle, Counts, Dialect, Statement, Tx, Writes, values};
-use crate::tables::{blobs, debts, placements, slices, strays};
+use crate::tables::{blobs, debts, placements, strays};
+use crate::versions::slices;
 
 /// Inserts the outcome row of an attempt that publishes no blob of its own. It must change a row:
 /// see [`Recorded`].

@@ -12,9 +12,9 @@ use crate::commands::locks::{self, Lock};
 use crate::commands::{Apply, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::{Policy, PolicyUse};
+use crate::regions::tables::searches;
 use crate::schema::{OLDEST_WITH_CLASSES, OLDEST_WITH_RULES};
 use crate::sql::{Statement, Tx, values};
-use crate::tables::searches;
 
 /// Makes a policy.
 pub(crate) struct CreatePolicy(pub(crate) Policy);

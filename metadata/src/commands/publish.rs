@@ -8,19 +8,19 @@ use crate::commands::Apply;
 use crate::commands::group_staging::{Staged, Staging, StagingRead};
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::{self, Owner, Publishing, Recorded};
-use crate::commands::write::{self, Head, NewVersion};
 use crate::commands::{condition, locks, object_lock};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
 use crate::model::{Bucket, ChangeCause, ChangeEvent, OpId, Version, VersionId, Versioning};
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::{self, Policies};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{CountHandle, Counts, Reads, Row, Statement, Tx, Writes, values};
-use crate::tables::copies::{self, Policies};
 use crate::tables::layout_checks::ClassChange;
-use crate::tables::slices;
+use crate::versions::slices;
+use crate::versions::write::{self, Head, NewVersion};
 
 /// What a publishing command answers.
 pub(crate) fn published(

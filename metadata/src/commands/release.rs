@@ -15,10 +15,10 @@
 
 use uuid::Uuid;
 
-use crate::commands::drop_bytes::{self, ROWS_AT_ONCE};
 use crate::error::MetadataError;
 use crate::model::{Attributes, BucketId};
 use crate::sql::{Statement, Tx, values};
+use crate::versions::drop_bytes::{self, ROWS_AT_ONCE};
 
 /// Uploads that a step looks at.
 const LOOKED_AT: u64 = 16;

@@ -8,27 +8,27 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{ClientToken, ExpectedObject, RenameObject};
-use crate::commands::drop_bytes::Disposal;
-use crate::commands::key_change::{Before, KeyChange};
 use crate::commands::lifecycle::Dating;
 use crate::commands::locks;
 use crate::commands::open::{BucketRead, KeyRead, Keys, Open};
 use crate::commands::outcomes::Recorded;
 use crate::commands::publish::{Sharing, live_slices, read_source};
 use crate::commands::quota::{self, Growth};
-use crate::commands::write::{self, Existing, Head, NewVersion, Removal, Writing};
 use crate::commands::{Apply, object_lock, outcomes};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{
     Attributes, Bucket, Bypass, ChangeEvent, LockState, OpId, Version, VersionId, Versioning,
 };
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
-use crate::tables::copies::Policies;
 use crate::tables::layout_checks;
+use crate::versions::change::{Before, KeyChange};
+use crate::versions::drop_bytes::Disposal;
+use crate::versions::write::{self, Existing, Head, NewVersion, Removal, Writing};
 
 #[async_trait]
 impl Apply for RenameObject {

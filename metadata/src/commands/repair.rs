@@ -14,10 +14,11 @@ use crate::commands::Apply;
 use crate::commands::duty;
 use crate::drive_numbers::NUMBER_LEN;
 use crate::error::MetadataError;
+use crate::regions::tables::copies;
 use crate::repair::{Reservation, ReserveTargets, SettleDebts, Settlement};
 use crate::sql::{ListSql, Tx, values};
 use crate::tables::placements::{Locked, number_at, numbers};
-use crate::tables::{BLOB, blob_list, copies, debts, placements, strays};
+use crate::tables::{BLOB, blob_list, debts, placements, strays};
 
 /// See [`ReserveTargets`].
 pub(crate) struct ReserveAll(pub(crate) Vec<ReserveTargets>);

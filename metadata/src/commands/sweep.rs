@@ -20,8 +20,9 @@ use crate::commands::locks;
 use crate::drive_numbers::PackedPlacement;
 use crate::error::MetadataError;
 use crate::queries::horizon;
+use crate::regions::tables::{copies, objectives};
 use crate::sql::{Reads, Row, Statement, Tx, values};
-use crate::tables::{blobs, copies, debts, layout_checks, objectives, placements};
+use crate::tables::{blobs, debts, layout_checks, placements};
 
 /// See [`crate::command::SweepOutcome`].
 #[derive(Debug, PartialEq, Eq)]

@@ -6,16 +6,16 @@ use crate::command::PutTags;
 use crate::commands::Apply;
 use crate::commands::lifecycle::Dating;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::imports::overrides;
 use crate::model::{Attributes, ChangeEvent, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Reads, Tx};
-use crate::tables::copies::Policies;
 use crate::tables::versions::set_attributes;
 
 #[async_trait]

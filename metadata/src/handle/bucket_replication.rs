@@ -4,12 +4,15 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::Region;
 
 use super::{Metadata, Result};
-use crate::commands::bucket_replication::{SetOutage, SetRegionState, SetReplicationRules};
 use crate::commands::bucket_settings::SetBucketSetting;
-use crate::destinations::ReplicationRule;
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
-use crate::queries::{buckets, regions};
+use crate::queries::buckets;
+use crate::regions::commands::bucket_replication::{
+    SetOutage, SetRegionState, SetReplicationRules,
+};
+use crate::regions::destinations::ReplicationRule;
+use crate::regions::queries::regions;
 use crate::regions::{Outage, RegionState};
 use crate::snapshots::copies::is_any_pending_in;
 

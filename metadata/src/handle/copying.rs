@@ -4,13 +4,13 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Generation, Region};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
-use crate::bandwidth::{BandwidthLimit, DailyWindow};
-use crate::commands::bandwidth::{RemoveLimit, SetLimit};
-use crate::commands::copying::{BeginCopies, RenewCopy, SettleCopies};
-use crate::copying::{OwedCopy, OwedList, OwedPage};
 use crate::error::MetadataError;
-use crate::queries::copying;
 use crate::reencode::{Begun, Switched};
+use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
+use crate::regions::commands::bandwidth::{RemoveLimit, SetLimit};
+use crate::regions::commands::copying::{BeginCopies, RenewCopy, SettleCopies};
+use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
+use crate::regions::queries::copying;
 use crate::regions::{BeginCopy, SettleCopy};
 
 /// Copies between regions. All of these answer `Unavailable` and `Database` when the database can't be asked.

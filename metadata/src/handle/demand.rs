@@ -1,4 +1,4 @@
-//! Copies on demand: see [`crate::demand`].
+//! Copies on demand: see [`crate::regions::demand`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,12 +6,12 @@ use async_recursion::async_recursion as boxed;
 use holdfast_types::{BlobId, Region};
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
-use crate::commands::demand::{
+use crate::error::MetadataError;
+use crate::regions::commands::demand::{
     DropCopies, QueueCopies, RecordReads, ReleaseEnded, ReportReads, TakeReports,
 };
-use crate::demand::{ColdCopy, DemandUsage, ReadReport};
-use crate::error::MetadataError;
-use crate::queries::demand;
+use crate::regions::demand::{ColdCopy, DemandUsage, ReadReport};
+use crate::regions::queries::demand;
 
 /// Copies on demand in this handle's region. All of these fail with `Unavailable` or `Database` without the database.
 impl Metadata {

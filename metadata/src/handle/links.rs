@@ -19,7 +19,7 @@ use crate::links::{
 };
 use crate::model::{BucketId, Version};
 use crate::regions::Replication;
-use crate::tables::copies;
+use crate::regions::tables::copies;
 
 /// Links.
 impl Metadata {

@@ -7,17 +7,17 @@ use uuid::Uuid;
 
 use super::{MAX_ROWS, Metadata, Result, unpack_blob};
 use crate::commands::buckets::Confine;
-use crate::commands::fallbacks::{self, FallBack, ReviewFallback};
-use crate::commands::forget_region::{AwaitPublishers, ForgetRegion};
-use crate::commands::regions::{
+use crate::model::{BucketId, MOST_COUNTED};
+use crate::regions::commands::fallbacks::{self, FallBack, ReviewFallback};
+use crate::regions::commands::forget_region::{AwaitPublishers, ForgetRegion};
+use crate::regions::commands::regions::{
     AddRegion, ForgetOwed, ForgetUnwanted, NoteSearches, OweEarly, RemoveRegion, SearchOn,
 };
-use crate::model::{BucketId, MOST_COUNTED};
-use crate::queries::{lag, regions};
+use crate::regions::queries::{lag, regions};
+use crate::regions::tables::copies::Owed;
 use crate::regions::{
     Forgotten, KnownRegion, Lags, OnlyThere, PendingPlace, PendingVersion, Promise,
 };
-use crate::tables::copies::Owed;
 
 /// Regions. All of these answer `Unavailable` and `Database` when the database can't be asked.
 impl Metadata {

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, seen};
-use crate::commands::{Apply, buckets, json, oldest_binary, write};
+use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
@@ -14,6 +14,7 @@ use crate::snapshots::HistoryFlags;
 use crate::snapshots::histories::set_flags;
 use crate::sql::{Row, Tx, values};
 use crate::tables::{heads, versions};
+use crate::versions::write;
 
 type Result<T> = std::result::Result<T, MetadataError>;
 

@@ -8,14 +8,14 @@ use uuid::Uuid;
 
 use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
-use crate::commands::write::{self, Changed, Writing};
 use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId, Logged, VersionId};
 use crate::queries::versions::{self, version_columns};
+use crate::regions::tables::intact::has_source;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
-use crate::tables::intact::has_source;
+use crate::versions::write::{self, Changed, Writing};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 

@@ -5,10 +5,7 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::overrides;
-use crate::commands::drop_bytes::Disposal;
 use crate::commands::insert_foreign::Slot;
-use crate::commands::key_change::KeyChange;
-use crate::commands::write::{self, Existing, Writing};
 use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
 use crate::foreign::ImportPlace;
@@ -17,6 +14,9 @@ use crate::model::{
 };
 use crate::queries::versions;
 use crate::sql::{Tx, Writes, values};
+use crate::versions::change::KeyChange;
+use crate::versions::drop_bytes::Disposal;
+use crate::versions::write::{self, Existing, Writing};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 

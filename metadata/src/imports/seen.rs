@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{overrides, place};
 use crate::commands::insert_foreign::Content;
-use crate::commands::write::{self, Writing};
 use crate::commands::{Apply, buckets, json};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::foreign::{Arrival, Foreign, ImportPlace};
 use crate::links::mirror;
@@ -22,11 +20,13 @@ use crate::model::{
 };
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Tx, values};
-use crate::tables::copies::Policies;
 use crate::tables::heads;
 use crate::tables::versions::{set_attributes, set_legal_hold, set_retention};
+use crate::versions::write::{self, Writing};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 

@@ -10,7 +10,6 @@ use uuid::Uuid;
 
 use crate::commands::insert_foreign::Slot;
 use crate::commands::oldest_binary;
-use crate::commands::write::{self, Writing};
 use crate::error::MetadataError;
 use crate::foreign::Foreign;
 use crate::imports::refuse_if_importing;
@@ -20,6 +19,7 @@ use crate::queries::versions;
 use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Tx, values};
 use crate::tables;
+use crate::versions::write::{self, Writing};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 

@@ -7,10 +7,10 @@ use holdfast_types::Region;
 use crate::commands::buckets;
 use crate::error::MetadataError;
 use crate::model::{Bucket, Detail, Version, VersionSelector};
-use crate::queries::replication_status::{self, status_columns};
 use crate::queries::slices::{self, PackedSlice, placed_anywhere, placed_here, slice_columns};
 use crate::queries::versions;
 use crate::regions::Replication;
+use crate::regions::queries::replication_status::{self, status_columns};
 use crate::sql::{Row, Tx, values};
 
 /// Columns of a table by their full names, so that they can stand beside another's.

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::error::MetadataError;
 use crate::model::Seal;
+use crate::regions::tables::copies;
 use crate::sql::{Row, Tx, values};
-use crate::tables::copies;
 use crate::tables::placements::{self, PackedBlob};
 
 /// A slice with its blob still packed.

@@ -14,14 +14,14 @@ use super::histories::{HistoryRow, request_review};
 use super::view::View;
 use super::{DiffCursor, diff, listing};
 use crate::commands::{Apply, buckets, json};
-use crate::destinations::{Candidate, Destination};
 use crate::error::MetadataError;
 use crate::model::{BucketId, Version};
-use crate::queries::regions::region;
+use crate::regions::destinations::{Candidate, Destination};
+use crate::regions::queries::regions::region;
+use crate::regions::tables::copies::{self, Policies};
+use crate::regions::tables::intact::is_complete;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Column, ListSql, Tx, list, values};
-use crate::tables::copies::{self, Policies};
-use crate::tables::intact::is_complete;
 
 const OBJECTS_AT_ONCE: usize = 200;
 

@@ -5,8 +5,8 @@ use super::view::{PRESENT, View};
 use super::{DiffCursor, DiffEntry, DiffPage, Point, cuts};
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId, Version};
+use crate::regions::tables::copies;
 use crate::sql::{Tx, values};
-use crate::tables::copies;
 
 /// The keys that were written between two cuts, from one page of the undo log.
 pub(super) struct Written {

@@ -14,9 +14,7 @@ use super::{Fork, ForkState, HistoryFlags, Point, cuts, listing, take};
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
 use crate::commands::quota::{self, Growth};
-use crate::commands::write::{self, NewVersion, Writing};
 use crate::commands::{Apply, locks};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::identity::NewBucketAccess;
 use crate::identity::backup_objects::has_backups;
@@ -24,10 +22,13 @@ use crate::model::{
     Bucket, BucketId, Bypass, ChangeEvent, LockState, Logged, OpId, Origin, Version, VersionId,
     VersionSelector,
 };
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
-use crate::tables::copies::Policies;
-use crate::tables::{slices, versions};
+use crate::tables::versions;
+use crate::versions::slices;
+use crate::versions::write::{self, NewVersion, Writing};
 
 /// Objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;

@@ -9,11 +9,11 @@ use uuid::Uuid;
 
 use super::histories::HistoryRow;
 use crate::commands::Apply;
-use crate::commands::drop_bytes::ROWS_AT_ONCE;
 use crate::commands::release::{self, Place};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
+use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
 const UID: &[Column] = &[Column::Bytes("uid")];
 

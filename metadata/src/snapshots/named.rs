@@ -11,7 +11,7 @@ use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
 use crate::queries::buckets;
-use crate::queries::regions::region;
+use crate::regions::queries::regions::region;
 use crate::sql::{Tx, values};
 
 /// The most snapshots of a bucket that are not taken by a schedule or a restore.

@@ -19,13 +19,14 @@ use super::{
 };
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
 use crate::commands::publish::HistoryLimit;
-use crate::commands::{Apply, buckets, json, write};
+use crate::commands::{Apply, buckets, json};
 use crate::error::MetadataError;
 use crate::identity::bucket_access::check_object_acl;
 use crate::model::{
     Bucket, BucketId, Bypass, ChangeCause, LockState, OpId, Origin, Version, VersionSelector,
 };
 use crate::sql::{Tx, values};
+use crate::versions::write;
 
 /// Rows of the undo log that one step examines, and that one step counts.
 const ROWS_AT_ONCE: usize = 50;

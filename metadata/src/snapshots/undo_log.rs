@@ -4,10 +4,10 @@ use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
 use super::HistoryError;
-use crate::commands::write::{Existing, NewVersion, Writing};
 use crate::error::MetadataError;
 use crate::model::Bucket;
 use crate::sql::{Statement, Tx, values};
+use crate::versions::write::{Existing, NewVersion, Writing};
 
 /// The cut after which a write is.
 #[derive(Debug, Clone, Copy)]

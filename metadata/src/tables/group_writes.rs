@@ -8,9 +8,9 @@ use uuid::Uuid;
 use crate::error::MetadataError;
 use crate::groups::{GROUP_KEY, Group, GroupState, GroupWrite};
 use crate::model::BucketId;
+use crate::regions::tables::copies;
+use crate::regions::tables::intact::protects;
 use crate::sql::{Reads, Row, Statement, Tx, values};
-use crate::tables::copies;
-use crate::tables::intact::protects;
 
 /// Reads how a group of a bucket stands, for [`read_state`].
 pub(crate) fn state<'v>(bucket: &'v str, group: &'v Uuid) -> Statement<'v> {

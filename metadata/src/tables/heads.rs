@@ -1,4 +1,4 @@
-//! Reclaiming the rows of `heads` whose keys have no versions. `commands/write.rs` creates and locks heads.
+//! Reclaiming the rows of `heads` whose keys have no versions. `versions/write.rs` creates and locks heads.
 //!
 //! - **A transaction that may leave a key without versions queues it** in `deleted_keys`.
 //! - **A new head begins above the floor, and only heads at or below the floor are deleted.** So a key's sequence never

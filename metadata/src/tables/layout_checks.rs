@@ -13,8 +13,8 @@ use uuid::Uuid;
 use crate::error::MetadataError;
 use crate::model::Attributes;
 use crate::reencode::LayoutCheck;
+use crate::regions::tables::copies;
 use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::copies;
 use crate::tables::placements::{self, PackedBlob};
 
 /// Queues the blobs of the slices that meet the first condition, if the second holds.

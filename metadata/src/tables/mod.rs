@@ -9,20 +9,13 @@
 
 pub(crate) mod blobs;
 pub(crate) mod console;
-pub(crate) mod copies;
 pub(crate) mod debts;
-pub(crate) mod demand;
-pub(crate) mod fallbacks;
 pub(crate) mod group_writes;
 pub(crate) mod heads;
-pub(crate) mod intact;
 pub(crate) mod layout_checks;
 pub(crate) mod move_tasks;
-pub(crate) mod objectives;
 pub(crate) mod placements;
 pub(crate) mod reencode_regions;
-pub(crate) mod searches;
-pub(crate) mod slices;
 pub(crate) mod strays;
 pub(crate) mod versions;
 

@@ -11,8 +11,8 @@ use uuid::Uuid;
 use crate::commands::json;
 use crate::error::MetadataError;
 use crate::queries::reencode::read_job;
-use crate::queries::regions::region as read_region;
 use crate::reencode::{JobProgress, ReencodeJob, SaveJob};
+use crate::regions::queries::regions::region as read_region;
 use crate::sql::{Tx, values};
 
 /// Whether a region was added to the first.

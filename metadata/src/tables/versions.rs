@@ -1,13 +1,13 @@
 //! All writes to `versions`, and the definition of a visible object.
 //!
 //! A writer holds the key's lock, except for the lifecycle date, which only schedules a check. Only
-//! `commands/key_change.rs` adds and removes versions for clients.
+//! `versions/change.rs` adds and removes versions for clients.
 
 use uuid::Uuid;
 
-use crate::commands::write::{NewVersion, Writing};
 use crate::model::{BucketId, Retention};
 use crate::sql::{Statement, values};
+use crate::versions::write::{NewVersion, Writing};
 
 /// Whether a row is its key's visible object. The index `versions_visible` holds these rows.
 macro_rules! is_visible {

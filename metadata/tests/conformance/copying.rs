@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
-use holdfast_metadata::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Detail, PolicyRegion, StoredChecksum, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_types::{DriveId, FragmentIndex, Generation, Placement, Region};
 

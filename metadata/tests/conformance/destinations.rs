@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_metadata::command::PutTags;
-use holdfast_metadata::destinations::{ObjectFilter, ReplicationRule};
 use holdfast_metadata::model::{Origin, Policy, PolicyRegion, VersionSelector};
 use holdfast_metadata::reencode::{Begun, Switched};
+use holdfast_metadata::regions::destinations::{ObjectFilter, ReplicationRule};
 use holdfast_metadata::regions::{Backfill, BeginCopy, Outage, Replication, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobLocation, FragmentIndex, Placement, Region};

@@ -1,4 +1,4 @@
-//! Decides which copies on demand this region has: see [`holdfast_metadata::demand`].
+//! Decides which copies on demand this region has: see [`holdfast_metadata::regions::demand`].
 //!
 //! It adds up the gateways' reports, drops the coldest copies to make space, and queues the blobs that were read often
 //! enough. The transfers then copy them like any other blob. A restart loses only the read counts.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use holdfast_erasure::Blobs;
-use holdfast_metadata::demand::{DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport};
+use holdfast_metadata::regions::demand::{DemandUsage, REPORT_INTERVAL, ReadCount, ReadReport};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Region};
 use tokio::time::{Instant, timeout_at};

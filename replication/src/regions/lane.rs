@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_erasure::Blobs;
-use holdfast_metadata::copying::OwedCopy;
 use holdfast_metadata::regions::Turn;
+use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_types::Region;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
-use holdfast_metadata::copying::OwedCopy;
-use holdfast_metadata::demand::DEMAND_QUEUE;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
+use holdfast_metadata::regions::copying::OwedCopy;
+use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Scheme};

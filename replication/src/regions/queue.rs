@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_erasure::Blobs;
-use holdfast_metadata::copying::{OwedCopy, OwedCursor, OwedList, OwedPage};
 use holdfast_metadata::model::BucketId;
 use holdfast_metadata::regions::Turn;
+use holdfast_metadata::regions::copying::{OwedCopy, OwedCursor, OwedList, OwedPage};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::BlobId;
 use tokio::time::Instant;

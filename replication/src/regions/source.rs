@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use holdfast_digest::Hasher;
 use holdfast_erasure::BlobStream;
-use holdfast_metadata::copying::OwedCopy;
+use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_types::{BlobLocation, Region};
 use tokio::time::{Instant, sleep};
 

@@ -1,4 +1,4 @@
-//! Holds the copies from each region to its [bandwidth limit](holdfast_metadata::bandwidth), with a token bucket.
+//! Holds the copies from each region to its [bandwidth limit](holdfast_metadata::regions::bandwidth), with a token bucket.
 //!
 //! Blocks are paid for when they have arrived. Reads run a few MiB ahead of that, so the limit holds on average.
 
@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use holdfast_metadata::bandwidth::BandwidthLimit;
+use holdfast_metadata::regions::bandwidth::BandwidthLimit;
 use holdfast_types::Region;
 use tokio::time::{Instant, sleep};
 

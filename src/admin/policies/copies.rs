@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use holdfast_admin::policies::{PolicyRegionView, PolicyView};
-use holdfast_metadata::destinations::ObjectFilter;
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::DriveClass;
 
 use crate::admin::show::{bytes, duration};

@@ -8,10 +8,8 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::dating::{date, rules_of};
 use super::transition::transition;
 use crate::commands::Apply;
-use crate::commands::write::{self, Existing, NewVersion, Removal, Writing};
 use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
 use crate::foreign::Provenance;
@@ -23,6 +21,8 @@ use crate::model::{
 use crate::queries::versions;
 use crate::snapshots::forks::is_inherited;
 use crate::sql::{Statement, Tx, Writes, values};
+use crate::versions::dating::{date, rules_of};
+use crate::versions::write::{self, Existing, NewVersion, Removal, Writing};
 
 /// Looks at a version.
 pub(crate) struct ExamineVersion {

@@ -7,10 +7,9 @@
 //! is and the rules as they are, under the same locks as a request, and dates it again if its time
 //! has not come.
 
-pub(crate) mod dating;
 pub(crate) mod examine;
 pub(crate) mod rules;
 mod transition;
 pub(crate) mod walk;
 
-pub(crate) use dating::{Dating, rules_of};
+pub(crate) use crate::versions::dating::{Dating, rules_of};

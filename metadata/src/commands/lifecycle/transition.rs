@@ -3,17 +3,17 @@
 //! Only the row changes here. The same transaction queues the version's blobs for the re-encode workers, and adds the
 //! regions of the new class to the backlog. It removes no copy and no pending copy, so no region loses the version.
 
-use crate::commands::write::{Changed, Existing, Writing};
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, ChangeEvent, Logged};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::Tx;
-use crate::tables::copies::Policies;
 use crate::tables::layout_checks::ClassChange;
 use crate::tables::versions::set_attributes;
+use crate::versions::write::{Changed, Existing, Writing};
 
 pub(super) async fn transition(
     tx: &mut Tx<'_>,

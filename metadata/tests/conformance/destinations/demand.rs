@@ -1,7 +1,7 @@
 //! Copies on demand protect nothing, are never the last bytes to be dropped, and become full copies when needed.
 
-use holdfast_metadata::demand::{DemandRule, ReadCount, ReadReport};
 use holdfast_metadata::model::VersionSelector;
+use holdfast_metadata::regions::demand::{DemandRule, ReadCount, ReadReport};
 use holdfast_metadata::regions::{BytesOf, Promise, Replication};
 use holdfast_types::BlobId;
 

@@ -2,10 +2,10 @@
 
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::ReportDebts;
-use holdfast_metadata::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::lifecycle::TransitionTime;
 use holdfast_metadata::model::{Debt, DebtKind, Detail, VersionSelector, Versioning};
+use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{BytesOf, Lag, Promise, Replication};
 use holdfast_metadata::repair::{SettleDebts, Settled};
 use holdfast_types::{BlobLocation, DriveId, FragmentIndex, Region};

@@ -2,7 +2,6 @@
 
 use holdfast_identity::AccountId;
 use holdfast_metadata::audit::{BlobAudit, UsageAudit, VersionAudit};
-use holdfast_metadata::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::identity::{AccountRecord, IamUser};
 use holdfast_metadata::lifecycle::DueLifecycle;
 use holdfast_metadata::model::{
@@ -12,6 +11,7 @@ use holdfast_metadata::model::{
 use holdfast_metadata::notification::{DeadLetter, LogBounds};
 use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
 use holdfast_metadata::reencode::MetBlob;
+use holdfast_metadata::regions::copying::{OwedCopy, OwedPage};
 use holdfast_metadata::regions::{PendingVersion, Turn};
 use holdfast_metadata::repair::Stray;
 use holdfast_metadata::walk::PlacementWalk;

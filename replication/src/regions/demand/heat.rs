@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_metadata::demand::ReadCount;
+use holdfast_metadata::regions::demand::ReadCount;
 use holdfast_types::BlobId;
 
 /// Of each table, at 40 bytes an entry.

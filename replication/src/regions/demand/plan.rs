@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_metadata::demand::REPORT_INTERVAL;
+use holdfast_metadata::regions::demand::REPORT_INTERVAL;
 use holdfast_types::{BlobId, BlobLocation};
 
 /// Gateways report at different moments, so a read may be dated this much later than a simultaneous one.

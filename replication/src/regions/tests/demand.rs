@@ -1,6 +1,6 @@
 //! Copies on demand, from the gateways' reports to the drives. Each object has 100,000 bytes.
 
-use holdfast_metadata::demand::{DemandRule, ReadCount, ReadReport};
+use holdfast_metadata::regions::demand::{DemandRule, ReadCount, ReadReport};
 
 use super::*;
 

@@ -5,11 +5,11 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use holdfast_digest::Hasher;
 use holdfast_erasure::PutSpec;
-use holdfast_metadata::bandwidth::{BandwidthLimit, DailyWindow};
 use holdfast_metadata::command::{NewBlob, NewCopy, PutObject};
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::{Attributes, StoredChecksum};
 use holdfast_metadata::reencode::{JobKind, JobState};
+use holdfast_metadata::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use holdfast_types::{DriveId, FailureDomain, Pool};
 use rand::{Rng as _, SeedableRng as _};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_metadata::bandwidth::{DailyWindow, MIN_BYTES_PER_SECOND};
+use holdfast_metadata::regions::bandwidth::{DailyWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
 use serde::Deserialize;
 use toml::Spanned;

@@ -11,7 +11,7 @@ use holdfast_admin::policies::{PolicyRegionView, RuleView};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
 use holdfast_admin::regions::demand::DemandRuleView;
-use holdfast_metadata::destinations::ObjectFilter;
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::{DriveClass, Layout};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer};

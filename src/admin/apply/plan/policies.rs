@@ -4,8 +4,8 @@ use holdfast_admin::DEFAULT_POLICY;
 use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
-use holdfast_metadata::destinations::ObjectFilter;
 use holdfast_metadata::model::CommitMode;
+use holdfast_metadata::regions::destinations::ObjectFilter;
 use holdfast_types::{DriveClass, FailureDomain, Layout, SizeRule};
 
 use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};

@@ -7,14 +7,14 @@ use holdfast_types::Region;
 
 use crate::commands::bucket_settings::SetBucketSetting;
 use crate::commands::{Apply, buckets, oldest_binary};
-use crate::destinations::{BucketReplication, ReplicationRule};
 use crate::error::MetadataError;
 use crate::links::{RoutePlan, routes};
 use crate::model::Bucket;
+use crate::regions::destinations::{BucketReplication, ReplicationRule};
+use crate::regions::tables::searches;
 use crate::regions::{Outage, RegionState};
 use crate::schema::OLDEST_WITH_RULES;
 use crate::sql::{Tx, values};
-use crate::tables::searches;
 
 /// Replaces a bucket's rules, together with the document that they were read from.
 pub(crate) struct SetReplicationRules {
@@ -126,7 +126,7 @@ async fn lock_down(tx: &mut Tx<'_>, region: &Region) -> Result<Option<u64>, Meta
 
 async fn store(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<(), MetadataError> {
     let replication = Some(&bucket.replication).filter(|it| **it != BucketReplication::default());
-    let replication = replication.map(super::json).transpose()?;
+    let replication = replication.map(crate::commands::json).transpose()?;
     tx.execute(
         "UPDATE buckets SET replication = $2 WHERE bucket_id = $1",
         values![bucket.id.0, replication.as_deref()],

@@ -12,7 +12,7 @@
 
 use holdfast_types::{BlobId, Region};
 
-use crate::demand::{DEMAND_QUEUE, ReadCount};
+use crate::regions::demand::{DEMAND_QUEUE, ReadCount};
 use crate::sql::{Statement, values};
 
 // Statements name the queue by its number.
@@ -40,7 +40,10 @@ macro_rules! has_full_copy {
             " AND placements.region = ",
             $region,
             " AND NOT ",
-            $crate::tables::demand::is_on_demand!("placements.blob_id", "placements.region"),
+            $crate::regions::tables::demand::is_on_demand!(
+                "placements.blob_id",
+                "placements.region"
+            ),
             ")"
         )
     };

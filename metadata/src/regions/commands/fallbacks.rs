@@ -1,23 +1,24 @@
-//! What becomes of replaced versions that were kept for a region: see [`crate::tables::fallbacks`].
+//! What becomes of replaced versions that were kept for a region: see [`crate::regions::tables::fallbacks`].
 
 use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::release::Place;
-use crate::commands::write::{self, NewVersion};
-use crate::commands::{Apply, drop_bytes, locks};
-use crate::destinations::Candidate;
+use crate::commands::{Apply, locks};
 use crate::error::MetadataError;
 use crate::links::mirror;
 use crate::model::{BucketId, ChangeEvent, LockState, Origin};
 use crate::queries::versions;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::{self, Policies};
+use crate::regions::tables::fallbacks::{self, can_replace_lost};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::kept;
 use crate::sql::{Reads, Statement, Tx, Writes, values};
-use crate::tables::copies::{self, Policies};
-use crate::tables::fallbacks::{self, can_replace_lost};
-use crate::tables::slices;
+use crate::versions::drop_bytes;
+use crate::versions::slices;
+use crate::versions::write::{self, NewVersion};
 
 /// A fallback that is to be looked at.
 #[derive(Debug, Clone)]

@@ -1,11 +1,11 @@
-//! Sets and removes [bandwidth limits](crate::bandwidth).
+//! Sets and removes [bandwidth limits](crate::regions::bandwidth).
 
 use async_trait::async_trait;
 use holdfast_types::Region;
 
-use crate::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::commands::Apply;
 use crate::error::MetadataError;
+use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
 use crate::sql::{Tx, values};
 
 /// Adds a limit, or replaces the one with the same regions and window.

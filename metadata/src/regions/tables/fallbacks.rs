@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 use crate::error::MetadataError;
 use crate::model::BucketId;
+use crate::regions::tables::intact::{is_complete, is_held};
 use crate::sql::{Statement, Tx, values};
-use crate::tables::intact::{is_complete, is_held};
 
 /// Whether a blob belongs to anything but fallbacks that no cut needs.
 macro_rules! is_in_use {
@@ -37,7 +37,7 @@ macro_rules! has_later {
         concat!(
             "EXISTS (SELECT 1 FROM fallbacks AS later WHERE later.bucket_id = kept.bucket_id \
              AND later.key = kept.key AND later.sequence > kept.sequence AND later.ended = 0 AND ",
-            $crate::tables::intact::is_complete!("later.uid", $region),
+            $crate::regions::tables::intact::is_complete!("later.uid", $region),
             ")"
         )
     };
@@ -50,7 +50,7 @@ macro_rules! lacks_current {
             "kept.ended = 0 AND EXISTS (SELECT 1 FROM versions AS newest \
              WHERE newest.bucket_id = kept.bucket_id AND newest.key = kept.key \
              AND newest.version_id = 'null' AND NOT ",
-            $crate::tables::intact::is_complete!("newest.uid", $region),
+            $crate::regions::tables::intact::is_complete!("newest.uid", $region),
             ")"
         )
     };
@@ -60,9 +60,9 @@ macro_rules! lacks_current {
 macro_rules! is_pending {
     ($region:literal) => {
         concat!(
-            $crate::tables::fallbacks::lacks_current!($region),
+            $crate::regions::tables::fallbacks::lacks_current!($region),
             " AND NOT ",
-            $crate::tables::fallbacks::has_later!($region)
+            $crate::regions::tables::fallbacks::has_later!($region)
         )
     };
 }
@@ -82,11 +82,11 @@ macro_rules! is_next_to_copy {
              AND ahead.bucket_id = kept.bucket_id AND ahead.region = ",
             $region,
             " AND ",
-            $crate::tables::intact::has_source!("earlier.uid"),
+            $crate::regions::tables::intact::has_source!("earlier.uid"),
             ") THEN FALSE ELSE ",
-            $crate::tables::intact::has_source!("kept.uid"),
+            $crate::regions::tables::intact::has_source!("kept.uid"),
             " AND ",
-            $crate::tables::fallbacks::is_pending!($region),
+            $crate::regions::tables::fallbacks::is_pending!($region),
             " END"
         )
     };

@@ -15,16 +15,16 @@ use holdfast_types::{BlobId, Region};
 use uuid::Uuid;
 
 use crate::command::NewBlob;
-use crate::destinations::{BucketReplication, Candidate, Destination, destinations};
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId, Policy};
+use crate::regions::destinations::{BucketReplication, Candidate, Destination, destinations};
+use crate::regions::tables::demand::{self, has_full_copy, is_on_demand};
+use crate::regions::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
+use crate::regions::tables::intact::is_intact;
+use crate::regions::tables::{objectives, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{Row, Statement, Tx, Value, Writes, values};
-use crate::tables::demand::{self, has_full_copy, is_on_demand};
-use crate::tables::fallbacks::{is_in_use, is_of_fallback, is_pending};
-use crate::tables::intact::is_intact;
-use crate::tables::{objectives, searches};
 
 /// Policies as a transaction has read them, after it took its bucket's lock.
 #[derive(Default)]

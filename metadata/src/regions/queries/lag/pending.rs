@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_types::Region;
 
 use crate::error::MetadataError;
-use crate::queries::regions::region;
+use crate::regions::queries::regions::region;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 
 /// The values of `owed_copies.turn`. The last is the backfill's.

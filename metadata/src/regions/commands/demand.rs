@@ -1,4 +1,4 @@
-//! Reports reads, and queues and drops copies on demand. `tables/demand.rs` has the invariants.
+//! Reports reads, and queues and drops copies on demand. `regions/tables/demand.rs` has the invariants.
 //!
 //! Each command takes a batch, and needs the same number of round trips for any size: the leader may be far.
 
@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use holdfast_types::{BlobId, FragmentId, Region};
 
 use crate::commands::Apply;
-use crate::demand::ReadReport;
 use crate::error::MetadataError;
-use crate::queries::demand::{droppable, len_if_absent};
+use crate::regions::demand::ReadReport;
+use crate::regions::queries::demand::{droppable, len_if_absent};
+use crate::regions::tables::demand::{self, TotalsChange};
 use crate::sql::{Reads, Statement, Tx, values};
-use crate::tables::demand::{self, TotalsChange};
 use crate::tables::{blobs, debts, placements, strays};
 
 /// Older reports are deleted unread, so that they do not pile up in a region without a worker.

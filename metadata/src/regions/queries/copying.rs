@@ -1,21 +1,21 @@
-//! What a region's copy worker reads: see [`crate::copying`].
+//! What a region's copy worker reads: see [`crate::regions::copying`].
 
 use std::collections::BTreeSet;
 
 use holdfast_types::{BlobId, Region};
 
-use crate::bandwidth::{BandwidthLimit, DailyWindow};
-use crate::copying::{OwedCopy, OwedList, OwedPage};
-use crate::destinations::BucketReplication;
 use crate::error::MetadataError;
 use crate::model::{Attributes, BucketId, Policy, StoredChecksum};
 use crate::queries::owners;
-use crate::queries::regions::region as read_region;
 use crate::reencode::BlobOwners;
 use crate::regions::Turn;
+use crate::regions::bandwidth::{BandwidthLimit, DailyWindow};
+use crate::regions::copying::{OwedCopy, OwedList, OwedPage};
+use crate::regions::destinations::BucketReplication;
+use crate::regions::queries::regions::region as read_region;
+use crate::regions::tables::fallbacks::{is_in_use, is_next_to_copy, is_of_fallback};
 use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
-use crate::tables::fallbacks::{is_in_use, is_next_to_copy, is_of_fallback};
 use crate::tables::placements::{self, PackedBlob};
 
 /// An owed copy, and its `places` still packed.

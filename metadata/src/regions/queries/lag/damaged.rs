@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{BlobId, Region};
 
 use crate::error::MetadataError;
-use crate::queries::regions::{self, region};
+use crate::regions::queries::regions::{self, region};
+use crate::regions::tables::intact::{is_damaged_copy, spare_fragments};
 use crate::sql::{Reads, Row, Statement, Tx, values};
-use crate::tables::intact::{is_damaged_copy, spare_fragments};
 
 #[derive(Default)]
 pub(super) struct Damage {

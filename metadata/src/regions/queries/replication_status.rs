@@ -2,12 +2,13 @@
 
 use holdfast_types::Region;
 
-use crate::destinations::{Candidate, destinations};
 use crate::error::MetadataError;
 use crate::model::{Bucket, Policy, Version};
 use crate::regions::Replication;
+use crate::regions::destinations::{Candidate, destinations};
+use crate::regions::tables::copies;
 use crate::sql::{Row, Tx};
-use crate::tables::{copies, group_writes};
+use crate::tables::group_writes;
 
 /// The columns that [`read`] takes, beside the tables `versions` and `buckets`.
 macro_rules! status_columns {
@@ -29,7 +30,7 @@ macro_rules! status_columns {
              (SELECT string_agg(held.region, ' ') FROM slices AS opening \
              JOIN placements AS held ON held.blob_id = opening.blob_id \
              WHERE opening.owner = versions.uid AND opening.start = 0 AND ",
-            $crate::tables::intact::is_complete!("versions.uid", "held.region"),
+            $crate::regions::tables::intact::is_complete!("versions.uid", "held.region"),
             ") END, ",
             // Its atomic group.
             "(SELECT group_id FROM group_writes WHERE group_writes.uid = versions.uid LIMIT 1), ",

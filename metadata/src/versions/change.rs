@@ -3,18 +3,19 @@
 //! A single write sends them at once. An atomic group first works out the changes of all its keys, and then sends
 //! many in one message.
 
-use crate::commands::drop_bytes::{Disposal, Dropping};
 use crate::commands::lifecycle::Dating;
 use crate::commands::object_lock;
 use crate::commands::quota::{self, Growth};
 use crate::commands::release::Place;
-use crate::commands::write::{Changed, Existing, NewVersion, Removal, Writing};
 use crate::error::MetadataError;
 use crate::imports::overrides;
 use crate::model::{Bypass, Logged, RemovedLock, Versioning};
+use crate::regions::tables::{copies, fallbacks};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
-use crate::tables::{copies, fallbacks, heads, versions};
+use crate::tables::{heads, versions};
+use crate::versions::drop_bytes::{Disposal, Dropping};
+use crate::versions::write::{Changed, Existing, NewVersion, Removal, Writing};
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
@@ -119,7 +120,10 @@ impl<'c> KeyChange<'c> {
                 size: new.size,
                 etag: new.etag,
                 storage_class: None,
-                removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
+                removed_lock: removed_lock
+                    .as_ref()
+                    .map(crate::commands::json)
+                    .transpose()?,
             },
             logged: Some(new.logged),
             afterwards,
@@ -187,7 +191,10 @@ impl<'c> KeyChange<'c> {
             updates,
             added: None,
             changed: Changed {
-                removed_lock: removed_lock.as_ref().map(super::json).transpose()?,
+                removed_lock: removed_lock
+                    .as_ref()
+                    .map(crate::commands::json)
+                    .transpose()?,
                 ..removed.changed()
             },
             logged: None,

@@ -36,7 +36,7 @@ macro_rules! is_intact {
             ".region AND damage.generation = ",
             $placed,
             ".generation) <= ",
-            $crate::tables::intact::spare_fragments!($placed)
+            $crate::regions::tables::intact::spare_fragments!($placed)
         )
     };
 }
@@ -46,9 +46,9 @@ const _: () = assert!(NUMBER_LEN == 4 && holdfast_types::Layout::MAX_K < 100);
 macro_rules! protects {
     ($placed:literal) => {
         concat!(
-            $crate::tables::intact::is_intact!($placed),
+            $crate::regions::tables::intact::is_intact!($placed),
             " AND NOT ",
-            $crate::tables::demand::is_on_demand!(
+            $crate::regions::tables::demand::is_on_demand!(
                 concat!($placed, ".blob_id"),
                 concat!($placed, ".region")
             )
@@ -64,7 +64,7 @@ macro_rules! is_readable {
             $blob,
             $(" AND holder.region ", $which,)?
             " AND ",
-            $crate::tables::intact::is_intact!("holder"),
+            $crate::regions::tables::intact::is_intact!("holder"),
             ")"
         )
     };
@@ -79,7 +79,7 @@ macro_rules! is_held {
             " AND holder.region ",
             $which,
             " AND ",
-            $crate::tables::intact::protects!("holder"),
+            $crate::regions::tables::intact::protects!("holder"),
             ")"
         )
     };
@@ -92,7 +92,7 @@ macro_rules! is_complete {
             "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
             $owner,
             " AND NOT ",
-            $crate::tables::intact::is_held!("own.blob_id", concat!("= ", $region)),
+            $crate::regions::tables::intact::is_held!("own.blob_id", concat!("= ", $region)),
             ")"
         )
     };
@@ -105,7 +105,7 @@ macro_rules! has_source {
             "NOT EXISTS (SELECT 1 FROM slices AS own WHERE own.owner = ",
             $owner,
             " AND NOT ",
-            $crate::tables::intact::is_readable!("own.blob_id" $(, $which)?),
+            $crate::regions::tables::intact::is_readable!("own.blob_id" $(, $which)?),
             ")"
         )
     };
@@ -120,9 +120,9 @@ macro_rules! is_damaged_copy {
             " AND copied.region = ",
             $region,
             " AND NOT (",
-            $crate::tables::intact::is_intact!("copied"),
+            $crate::regions::tables::intact::is_intact!("copied"),
             ") AND NOT ",
-            $crate::tables::demand::is_on_demand!("copied.blob_id", "copied.region"),
+            $crate::regions::tables::demand::is_on_demand!("copied.blob_id", "copied.region"),
             " AND EXISTS (SELECT 1 FROM placements AS another \
              WHERE another.blob_id = copied.blob_id AND another.region <> copied.region))"
         )

@@ -11,11 +11,11 @@ use self::damaged::Damage;
 use self::pending::{Pending, earlier};
 use crate::error::MetadataError;
 use crate::queries::buckets;
-use crate::queries::regions::region;
+use crate::regions::queries::regions::region;
+use crate::regions::tables::copies::Policies;
+use crate::regions::tables::objectives;
 use crate::regions::{Backfill, Lag, Lags, MOST_LOST_COUNTED, MissedObjective, Unsearched};
 use crate::sql::{Row, Tx, values};
-use crate::tables::copies::Policies;
-use crate::tables::objectives;
 
 /// Examining a damaged blob costs about as much as counting this many pending copies.
 const DAMAGE_COST: u64 = 10;

@@ -16,9 +16,11 @@ use crate::commands::object_lock::Unlocked;
 use crate::commands::release::{self, Place};
 use crate::error::MetadataError;
 use crate::model::Bucket;
+use crate::regions::tables::fallbacks;
 use crate::snapshots::kept;
 use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
-use crate::tables::{fallbacks, slices, versions};
+use crate::tables::versions;
+use crate::versions::slices;
 
 /// References that one transaction removes of one owner: some 50 ms of SQLite's writer.
 pub(crate) const ROWS_AT_ONCE: u64 = 250;

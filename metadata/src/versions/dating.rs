@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::commands::write::{Existing, NewVersion};
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Statement, Tx, values};
 use crate::tables::versions::{advance_lifecycle_due_of_nth, set_lifecycle_due};
+use crate::versions::write::{Existing, NewVersion};
 
 /// The rules of a bucket; `None` where it has none. They are the bucket's own as long as its row is
 /// locked.
@@ -200,7 +200,7 @@ impl Dating {
 }
 
 /// Gives a version its place in the queue, or takes it out.
-pub(super) async fn date(
+pub(crate) async fn date(
     tx: &mut Tx<'_>,
     uid: &Uuid,
     due_ms: Option<u64>,

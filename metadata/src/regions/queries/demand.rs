@@ -1,17 +1,17 @@
-//! What the copy worker and the operator read of copies on demand: see [`crate::demand`].
+//! What the copy worker and the operator read of copies on demand: see [`crate::regions::demand`].
 
 use std::collections::BTreeMap;
 
 use holdfast_types::{BlobId, Region};
 
-use crate::demand::{ColdCopy, DemandUsage};
 use crate::error::MetadataError;
 use crate::model::Policy;
-use crate::queries::regions::region as read_region;
+use crate::regions::demand::{ColdCopy, DemandUsage};
+use crate::regions::queries::regions::region as read_region;
+use crate::regions::tables::copies::Policies;
+use crate::regions::tables::demand::is_on_demand;
+use crate::regions::tables::fallbacks::is_in_use;
 use crate::sql::{Reads, Statement, Tx, values};
-use crate::tables::copies::Policies;
-use crate::tables::demand::is_on_demand;
-use crate::tables::fallbacks::is_in_use;
 use crate::tables::placements::{self, PackedBlob};
 
 /// Whether the row `holder` of `placements` allows dropping a copy on demand of its blob: it is a full copy without

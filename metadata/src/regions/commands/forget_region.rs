@@ -11,9 +11,9 @@ use holdfast_types::{BlobId, Region};
 use crate::commands::Apply;
 use crate::error::MetadataError;
 use crate::regions::Forgotten;
+use crate::regions::tables::demand;
+use crate::regions::tables::intact::is_held;
 use crate::sql::{Dialect, Tx, values};
-use crate::tables::demand;
-use crate::tables::intact::is_held;
 
 /// Waits for the transactions that are recording placements. Those that come later see the drives that were removed
 /// before this, so no placement can appear behind [`ForgetRegion`].

@@ -6,8 +6,6 @@
 
 use uuid::Uuid;
 
-use crate::commands::drop_bytes::Disposal;
-use crate::commands::key_change::{Before, KeyChange};
 use crate::commands::lifecycle::Dating;
 use crate::commands::locks::transaction_id;
 use crate::commands::object_lock;
@@ -20,6 +18,8 @@ use crate::model::{
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 use crate::tables::heads::first_sequence;
+use crate::versions::change::{Before, KeyChange};
+use crate::versions::drop_bytes::Disposal;
 
 /// What a key's lock gives to the write that holds it.
 #[derive(Debug, Clone, Copy)]

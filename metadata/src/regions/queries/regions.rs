@@ -6,15 +6,16 @@ use uuid::Uuid;
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::versions::stored_after;
+use crate::regions::tables::copies;
+use crate::regions::tables::fallbacks::can_replace_lost;
+use crate::regions::tables::intact::{is_damaged_copy, is_held, is_readable, protects};
 use crate::regions::{
     BytesOf, ExposedVersion, KnownRegion, OnlyThere, PendingPlace, PendingVersion, Promise,
     StoredVersion,
 };
 use crate::sql::{Column, ListSql, Reads, Row, Statement, Tx, values};
-use crate::tables::fallbacks::can_replace_lost;
-use crate::tables::intact::{is_damaged_copy, is_held, is_readable, protects};
+use crate::tables::blob_list;
 use crate::tables::placements::{self, PackedBlob};
-use crate::tables::{blob_list, copies};
 
 pub(crate) fn region(row: &Row, column: usize) -> Result<Region, MetadataError> {
     Region::parse(&row.text(column)?).map_err(|error| MetadataError::Corrupt(error.to_string()))

@@ -6,11 +6,43 @@
 //! *begins* (a generation that no attempt had before, and a stray for each drive that is written to),
 //! writes, and *settles* (one transaction that makes the placement and ends the debt).
 
+pub mod bandwidth;
+pub mod copying;
+pub mod demand;
+pub mod destinations;
+
+pub(crate) mod commands {
+    pub(crate) mod bandwidth;
+    pub(crate) mod bucket_replication;
+    pub(crate) mod copying;
+    pub(crate) mod demand;
+    pub(crate) mod fallbacks;
+    pub(crate) mod forget_region;
+    pub(crate) mod regions;
+}
+
+pub(crate) mod queries {
+    pub(crate) mod copying;
+    pub(crate) mod demand;
+    pub(crate) mod lag;
+    pub(crate) mod regions;
+    pub(crate) mod replication_status;
+}
+
+pub(crate) mod tables {
+    pub(crate) mod copies;
+    pub(crate) mod demand;
+    pub(crate) mod fallbacks;
+    pub(crate) mod intact;
+    pub(crate) mod objectives;
+    pub(crate) mod searches;
+}
+
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::destinations::Destination;
+use crate::regions::destinations::Destination;
 
 /// A region beside the first.
 #[derive(Debug, Clone, PartialEq, Eq)]

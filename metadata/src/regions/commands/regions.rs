@@ -7,11 +7,12 @@ use crate::commands::{Apply, locks, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::queries::{access, buckets, cluster, duty as duty_queries};
+use crate::regions::tables::copies::{self, Owed};
+use crate::regions::tables::{demand, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::schema::{OLDEST_WITH_REGIONS, at_least};
 use crate::sql::{Tx, values};
-use crate::tables::copies::{self, Owed};
-use crate::tables::{blobs, demand, searches};
+use crate::tables::blobs;
 
 /// Adds a region. Binaries that know nothing of regions can't open the metadata from now on.
 pub(crate) struct AddRegion(pub(crate) Region);

@@ -7,14 +7,14 @@
 use holdfast_types::Region;
 
 use crate::commands::locks::transaction_id;
-use crate::destinations::Candidate;
 use crate::error::MetadataError;
 use crate::model::{Attributes, Bucket, BucketId};
 use crate::queries::versions::stored_after;
+use crate::regions::destinations::Candidate;
+use crate::regions::tables::copies::{self, Policies};
+use crate::regions::tables::demand::has_full_copy;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Row, Tx, values};
-use crate::tables::copies::{self, Policies};
-use crate::tables::demand::has_full_copy;
 
 /// Has all buckets searched anew.
 pub(crate) async fn begin_anew(tx: &mut Tx<'_>) -> Result<(), MetadataError> {

@@ -15,11 +15,12 @@ use crate::commands::duty::number_list;
 use crate::error::MetadataError;
 use crate::model::DebtKind;
 use crate::reencode::{Begun, Switched};
+use crate::regions::tables::{copies, demand, objectives};
 use crate::regions::{BeginCopy, SettleCopy};
 use crate::sql::{Reads, Row, Statement, Tx, values};
 use crate::tables::placements::numbers;
 use crate::tables::strays::Reservation;
-use crate::tables::{blobs, copies, debts, demand, objectives, placements, strays};
+use crate::tables::{blobs, debts, placements, strays};
 
 /// How long an attempt's fragments are left alone, unless it is renewed or says that it is over: this, and as long as
 /// the blob takes at 100 kB/s.
