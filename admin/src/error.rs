@@ -4,8 +4,8 @@ use bytes::Bytes;
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
 use holdfast_gateway::s3::error::S3Error;
 use holdfast_gateway::s3::sigv4::AuthError;
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::snapshots::HistoryError;
+use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_net::server::RequestId;
 use http::{Response, StatusCode};
 use http_body_util::Full;
@@ -130,67 +130,26 @@ impl From<KeyRuleBroken> for AdminError {
 
 impl From<HistoryError> for AdminError {
     fn from(error: HistoryError) -> Self {
-        let message = error.to_string();
-        match error {
-            HistoryError::NoSuchSnapshot { .. } | HistoryError::OutsideWindow(_) => {
-                Self::not_found(message)
-            }
-            HistoryError::SnapshotExists { .. }
-            | HistoryError::Locked { .. }
-            | HistoryError::Conflict(_)
-            | HistoryError::Full => Self::exists(message),
-            HistoryError::Invalid(_) => Self::invalid(message),
-            HistoryError::CursorTooOld => Self::new(StatusCode::GONE, "CursorTooOld", message),
-        }
+        MetadataError::from(error).into()
     }
 }
 
 impl From<MetadataError> for AdminError {
     fn from(error: MetadataError) -> Self {
-        match error {
-            MetadataError::History(refusal) => refusal.into(),
-            MetadataError::NotFound(_)
-            | MetadataError::NoSuchBucket
-            | MetadataError::NoSuchKey
-            | MetadataError::NoSuchVersion
-            | MetadataError::NoSuchUpload
-            | MetadataError::NoSuchGroup
-            | MetadataError::Lost => Self::not_found(error.to_string()),
-            MetadataError::Exists(_)
-            | MetadataError::BucketExists
-            | MetadataError::Confined
-            | MetadataError::Refused(_)
-            | MetadataError::OlderProcess { .. }
-            | MetadataError::BucketNotEmpty => Self::exists(error.to_string()),
-            MetadataError::Unavailable(_)
-            | MetadataError::NoRoom(_)
-            | MetadataError::OutcomeUnknown(_)
-            | MetadataError::Abandoned
-            | MetadataError::KeyBusy
-            | MetadataError::Fenced
-            | MetadataError::DrivesRemoved
-            | MetadataError::LeaseLost(_)
-            | MetadataError::KeyRetired
-            | MetadataError::Secret(_)
-            | MetadataError::IamConflict
-            | MetadataError::StaleContext
-            | MetadataError::SourceChanged => Self::new(
+        let message = error.to_string();
+        match (error.kind(), &error) {
+            (_, MetadataError::History(HistoryError::Invalid(_))) => Self::invalid(message),
+            (_, MetadataError::History(HistoryError::CursorTooOld)) => {
+                Self::new(StatusCode::GONE, "CursorTooOld", message)
+            }
+            (ErrorKind::NotFound, _) => Self::not_found(message),
+            (ErrorKind::Conflict, _) => Self::exists(message),
+            (ErrorKind::Unavailable | ErrorKind::OutcomeUnknown, _) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "ServiceUnavailable",
-                error.to_string(),
+                message,
             ),
-            MetadataError::PreconditionFailed { .. }
-            | MetadataError::ChangedMeanwhile
-            | MetadataError::GroupFull
-            | MetadataError::TokenReused
-            | MetadataError::GroupWrite { .. }
-            | MetadataError::Locked
-            | MetadataError::OverQuota(_)
-            | MetadataError::NoObjectLock
-            | MetadataError::VersioningNotEnabled
-            | MetadataError::HasObjectLock
-            | MetadataError::Database(_)
-            | MetadataError::Corrupt(_) => {
+            (ErrorKind::Refused | ErrorKind::Corrupt, _) => {
                 tracing::error!("a metadata operation failed in an admin request: {error}");
                 Self::internal("a metadata operation failed; see the server's log")
             }

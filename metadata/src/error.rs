@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::engine::room;
 use crate::identity::AccessRefusal;
 use crate::model::{OpId, OverQuota};
+use crate::snapshots::HistoryError;
 
 /// See the module.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -78,7 +79,10 @@ pub enum MetadataError {
     Refused(#[from] AccessRefusal),
     /// Tell the client: a request about snapshots, forks or a change feed is refused.
     #[error(transparent)]
-    History(#[from] crate::snapshots::HistoryError),
+    History(#[from] HistoryError),
+    /// Tell the client: the state of a bucket, an import or a link does not allow the change. The message names no host.
+    #[error("{0}")]
+    Conflict(String),
     /// Read and validate again, then retry: an account, IAM record or key has changed since it was read.
     #[error("another IAM change was made at the same time: try again")]
     IamConflict,
@@ -148,6 +152,23 @@ pub enum MetadataError {
     /// Answer 500 and look: a row does not hold what it must.
     #[error("invalid metadata row: {0}")]
     Corrupt(String),
+}
+
+/// The classes of [`MetadataError`], for callers that don't need the exact cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The subject of the request does not exist.
+    NotFound,
+    /// A name is taken, or the state of a bucket, an account or the cluster must change first.
+    Conflict,
+    /// An argument, a condition, object lock or a quota rules the request out.
+    Refused,
+    /// A later attempt may succeed.
+    Unavailable,
+    /// The change may have been committed, so its bytes must not be freed.
+    OutcomeUnknown,
+    /// A row is invalid, or the database rejected a statement. A retry does not help.
+    Corrupt,
 }
 
 /// Why a database can't be opened.
@@ -239,6 +260,68 @@ const POSTGRES_AWAY: [&str; 9] = ["08", "25006", "25P03", "28", "3D", "53", "55"
 const LOCK_TIMEOUT: &str = "lock timeout: another transaction holds a lock that this one needs";
 
 impl MetadataError {
+    /// The error's class.
+    #[must_use]
+    pub const fn kind(&self) -> ErrorKind {
+        use HistoryError as H;
+        match self {
+            Self::NotFound(_)
+            | Self::NoSuchBucket
+            | Self::NoSuchKey
+            | Self::NoSuchVersion
+            | Self::NoSuchUpload
+            | Self::NoSuchGroup
+            | Self::Lost
+            | Self::History(H::NoSuchSnapshot { .. } | H::OutsideWindow(_)) => ErrorKind::NotFound,
+            Self::History(H::SnapshotExists { .. } | H::Locked { .. } | H::Full)
+            | Self::Conflict(_)
+            | Self::Exists(_)
+            | Self::BucketExists
+            | Self::Confined
+            | Self::Refused(_)
+            | Self::OlderProcess { .. }
+            | Self::BucketNotEmpty => ErrorKind::Conflict,
+            Self::PreconditionFailed { .. }
+            | Self::ChangedMeanwhile
+            | Self::GroupFull
+            | Self::TokenReused
+            | Self::GroupWrite { .. }
+            | Self::Locked
+            | Self::OverQuota(_)
+            | Self::NoObjectLock
+            | Self::VersioningNotEnabled
+            | Self::HasObjectLock
+            | Self::History(H::Invalid(_) | H::CursorTooOld) => ErrorKind::Refused,
+            Self::Unavailable(_)
+            | Self::NoRoom(_)
+            | Self::Abandoned
+            | Self::KeyBusy
+            | Self::Fenced
+            | Self::DrivesRemoved
+            | Self::LeaseLost(_)
+            | Self::KeyRetired
+            | Self::Secret(_)
+            | Self::IamConflict
+            | Self::StaleContext
+            | Self::SourceChanged => ErrorKind::Unavailable,
+            Self::OutcomeUnknown(_) => ErrorKind::OutcomeUnknown,
+            Self::Database(_) | Self::Corrupt(_) => ErrorKind::Corrupt,
+        }
+    }
+
+    /// The refusal of a change that is based on outdated history settings.
+    #[must_use]
+    pub fn history_settings_changed() -> Self {
+        Self::conflict(
+            "another request has changed the history settings meanwhile: check them and try again",
+        )
+    }
+
+    /// The state of a bucket does not allow a change.
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        Self::Conflict(message.into())
+    }
+
     pub(crate) fn is_lock_timeout(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why == LOCK_TIMEOUT)
     }

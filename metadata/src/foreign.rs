@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::command::{CompleteUpload, DeleteObject, PutObject};
-use crate::model::{LockState, Version, VersionId};
+use crate::model::{Attributes, BucketId, LockState, Version, VersionId, VersionLock};
 use crate::snapshots::forks::is_inherited;
 
 /// The identity that a write gives its version instead of a new one.
@@ -66,8 +66,47 @@ pub enum Provenance {
     Lifecycle,
 }
 
+/// Where a version was found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum VersionLocation {
+    /// In this store.
+    Local,
+    /// At the source of an import. It has no rows here, so its uid and sequence match none.
+    AtSource {
+        /// The source's `x-amz-restore`.
+        restore: Option<String>,
+    },
+}
+
 // A copy has the attributes of its source, so the provenance counts only together with the kind of uid.
 impl Version {
+    /// An empty current version at the source of an import.
+    #[must_use]
+    pub fn at_source(bucket: BucketId, key: &str, version_id: VersionId) -> Self {
+        Self {
+            uid: Uuid::nil(),
+            bucket,
+            key: key.into(),
+            sequence: 0,
+            version_id,
+            is_current: true,
+            is_delete_marker: false,
+            size: 0,
+            etag: String::new(),
+            last_modified_ms: 0,
+            parts: None,
+            attributes: Attributes::default(),
+            lock: VersionLock::default(),
+            location: VersionLocation::AtSource { restore: None },
+        }
+    }
+
+    /// Whether it was found at the source of an import.
+    #[must_use]
+    pub const fn is_at_source(&self) -> bool {
+        matches!(self.location, VersionLocation::AtSource { .. })
+    }
+
     /// Whether an import created it.
     #[must_use]
     pub fn is_imported(&self) -> bool {

@@ -22,7 +22,9 @@ use crate::regions::destinations::BucketReplication;
 pub use crate::policy::{CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse};
 
 pub(crate) use change::Logged;
-pub use change::{Change, ChangeCause, ChangeCursor, ChangeEvent, ChangeKind, Origin};
+pub use change::{ChangeCause, Origin};
+pub use holdfast_model::change::{Change, ChangeCursor, ChangeEvent, ChangeKind};
+pub use holdfast_model::id::{BucketId, VersionId};
 pub use object_lock::{
     BucketLock, Bypass, DefaultRetention, LockState, RemovedLock, Retention, RetentionMode,
     RetentionPeriod, VersionLock,
@@ -30,11 +32,6 @@ pub use object_lock::{
 pub use quota::{AccountRoom, AccountUsage, OverQuota, Quota};
 pub use rate_limit::{NamedRateLimit, RateLimit, RateLimited};
 pub use seal::{Encryption, KmsEncryption, MasterKeyUse, Rewrapped, Seal, WrappedRow};
-
-/// A bucket's number: names can be reused, numbers are not.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct BucketId(pub i64);
 
 /// Names one attempt of one operation, so that a lost COMMIT reply can be resolved. For a write of
 /// bytes it is the blob's id.
@@ -97,7 +94,7 @@ pub struct Bucket {
     /// The account that owns it.
     pub owner: AccountId,
     /// Whether the bucket has history, an import or links, or is a fork.
-    pub history: crate::snapshots::HistoryFlags,
+    pub mode: crate::bucket_mode::BucketMode,
     /// Only filled inside the commands that write to it.
     pub account_room: AccountRoom,
 }
@@ -242,28 +239,6 @@ pub struct Attributes {
     /// The origin of a version that no client wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<crate::foreign::Provenance>,
-    /// The `x-amz-restore` of a version that is still at the source of an import. It is never stored.
-    #[serde(skip)]
-    pub restore_at_source: Option<String>,
-}
-
-/// A version's id as S3 shows it: `null`, 32 lower-case hexadecimal digits, or an imported id.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct VersionId(pub String);
-
-impl VersionId {
-    /// The id of null versions.
-    #[must_use]
-    pub fn null() -> Self {
-        Self("null".to_owned())
-    }
-
-    /// Whether this is the null version's id.
-    #[must_use]
-    pub fn is_null(&self) -> bool {
-        self.0 == "null"
-    }
 }
 
 /// Which version is meant.
@@ -314,6 +289,8 @@ pub struct Version {
     pub attributes: Attributes,
     /// What locks it.
     pub lock: VersionLock,
+    /// Whether it has rows and bytes in this store.
+    pub location: crate::foreign::VersionLocation,
 }
 
 /// A run of an object's bytes: `len` bytes from `blob_offset` of a blob.

@@ -28,7 +28,7 @@ use holdfast_metadata::command::SweepOutcome;
 use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Garbage;
 use holdfast_metadata::queues::Queue;
-use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use holdfast_types::{BlobId, DriveId, FragmentId, FragmentIndex, Placement, Region};
 
 pub(crate) use self::haste::Cutoff;
@@ -115,7 +115,7 @@ impl Sweeper {
         {
             match self.sweep(batch.clone(), cutoff).await {
                 Ok(()) => {}
-                Err(error @ (MetadataError::Corrupt(_) | MetadataError::Database(_))) => {
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
                     match batch.iter().nth(batch.len() / 2).copied() {
                         Some(middle) if batch.len() > 1 => {
                             batches.push(batch.split_off(&middle));

@@ -1,6 +1,6 @@
 //! The settings and the state of a bucket's history: window, schedules, size limit and change feed.
 
-use holdfast_metadata::snapshots::{History, HistoryError, HistorySettings, Kept, Schedule};
+use holdfast_metadata::snapshots::{History, HistorySettings, Kept, Schedule};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -221,6 +221,6 @@ fn require_unchanged(current: HistorySettings, read: &str) -> Reply<HistorySetti
         .map_err(|error| AdminError::invalid(format!("`if_settings` is not valid: {error}")))?;
     match read == current.clone().into() {
         true => Ok(current),
-        false => Err(HistoryError::settings_changed().into()),
+        false => Err(MetadataError::history_settings_changed().into()),
     }
 }

@@ -229,7 +229,7 @@ async fn version(
     let exact = |id: &str| VersionSelector::Exact(VersionId(id.to_owned()));
     let selector = version_id.map_or(VersionSelector::Current, exact);
     let (bucket, key) = (&context.bucket, key.as_bytes());
-    let found = if point.is_some() || bucket.history.is_fork {
+    let found = if point.is_some() || bucket.mode.is_fork() {
         match metadata
             .find_at(bucket, point, key, None, Detail::Plain)
             .await

@@ -34,7 +34,7 @@ pub(super) async fn warning(
     (bucket, point): (&Bucket, Option<&Point>),
     key: &str,
 ) -> Result<Option<String>, MetadataError> {
-    if !bucket.history.is_on {
+    if !bucket.mode.has_history() {
         return Ok(None);
     }
     let keys = [key.as_bytes().to_vec()];

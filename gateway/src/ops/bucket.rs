@@ -8,7 +8,6 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::model::{Bucket, Versioning};
-use holdfast_metadata::snapshots::HistoryError;
 
 use super::Handler;
 use super::error::{Target, corrupt, metadata_failure, unavailable};
@@ -112,7 +111,7 @@ impl Handler {
     ) -> Result<DeleteBucketOutput, S3Error> {
         let removed = self.metadata.delete_bucket(input.bucket.as_str()).await;
         removed.map_err(|error| match error {
-            MetadataError::History(HistoryError::Conflict(obstacle)) => {
+            MetadataError::Conflict(obstacle) => {
                 S3Error::message(ErrorCode::BucketNotEmpty, obstacle)
                     .with("BucketName", input.bucket.as_str())
             }

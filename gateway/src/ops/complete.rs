@@ -19,6 +19,7 @@ use holdfast_metadata::regions::BytesOf;
 
 use super::Handler;
 use super::error::{Target, corrupt, unavailable};
+use super::handler::WriteMode;
 use super::{convert, kms};
 use crate::s3::checksum::{PartChecksum, composite, full_object, multipart_etag};
 use crate::s3::error::{ErrorCode, S3Error};
@@ -47,8 +48,8 @@ impl Handler {
             match &upload.state {
                 UploadState::Open => {}
                 // With another group, or without its own, this is no retry.
-                UploadState::Completed(outcome) if outcome.group == self.group => {
-                    if let Some(group) = self.group {
+                UploadState::Completed(outcome) if outcome.group == self.mode.group() => {
+                    if let Some(group) = self.mode.group() {
                         // The group may have been aborted since, and the object with it.
                         let state = self.metadata.group_state(&bucket.name, group).await;
                         state.map_err(|e| target.error(e))?;
@@ -220,15 +221,13 @@ impl Handler {
             condition: convert::stored_condition(&input.condition),
             origin: self.origin.clone(),
         };
-        if let Some(foreign) = &self.foreign {
-            return self
-                .insert_foreign(foreign, ForeignWrite::Complete(command))
-                .boxed()
-                .await;
-        }
-        match self.group {
-            Some(group) => self.metadata.stage_complete(group, command).await,
-            None => self.metadata.complete_upload(command).await,
+        match &self.mode {
+            WriteMode::Direct => self.metadata.complete_upload(command).await,
+            WriteMode::Staged(group) => self.metadata.stage_complete(*group, command).await,
+            WriteMode::Foreign(foreign) => {
+                let write = ForeignWrite::Complete(command);
+                self.insert_foreign(foreign, write).boxed().await
+            }
         }
     }
 }

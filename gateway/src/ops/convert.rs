@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_metadata::bucket_mode::BucketMode;
 use holdfast_metadata::command::{EtagSet, WriteCondition as StoredCondition};
 use holdfast_metadata::model::{
     Attributes, StoredChecksum, UploadChecksum, Version, VersionId as StoredVersionId,
     VersionSelector, Versioning,
 };
-use holdfast_metadata::snapshots::HistoryFlags;
 use uuid::Uuid;
 
 use crate::ops::error::corrupt;
@@ -58,7 +58,6 @@ pub fn stored_attributes(
         access: None,
         initiator: None,
         has_foreign_etag: false,
-        restore_at_source: None,
         provenance: None,
         headers,
         user: user.collect(),
@@ -232,7 +231,7 @@ fn stored_etags(condition: &ETagCondition) -> EtagSet {
 /// `InvalidArgument` for an id that this store never gives out.
 pub(super) fn selector(
     version: Option<&VersionId>,
-    bucket: HistoryFlags,
+    bucket: BucketMode,
 ) -> Result<VersionSelector, S3Error> {
     version.map_or(Ok(VersionSelector::Current), |id| {
         stored_version_id(id, bucket).map(VersionSelector::Exact)
@@ -245,7 +244,7 @@ pub(super) fn selector(
 /// `InvalidArgument` for an id that this store never gives out.
 pub(super) fn stored_version_id(
     id: &VersionId,
-    bucket: HistoryFlags,
+    bucket: BucketMode,
 ) -> Result<StoredVersionId, S3Error> {
     if id.is_null() || is_own_version_id(id.as_str()) || bucket.has_foreign_ids {
         Ok(StoredVersionId(id.as_str().to_owned()))
@@ -360,7 +359,7 @@ mod tests {
         for text in given {
             let id = VersionId::parse(text).unwrap();
             assert_eq!(
-                stored_version_id(&id, HistoryFlags::default()).unwrap().0,
+                stored_version_id(&id, BucketMode::default()).unwrap().0,
                 text
             );
         }
@@ -370,9 +369,8 @@ mod tests {
             "0123456789ABCDEF0123456789ABCDEF",
             &"0".repeat(33),
         ] {
-            let error =
-                stored_version_id(&VersionId::parse(text).unwrap(), HistoryFlags::default())
-                    .unwrap_err();
+            let error = stored_version_id(&VersionId::parse(text).unwrap(), BucketMode::default())
+                .unwrap_err();
             assert_eq!(error.code(), ErrorCode::InvalidArgument, "{text}");
         }
         let uuid = Uuid::now_v7();

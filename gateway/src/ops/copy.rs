@@ -21,7 +21,6 @@ use super::Handler;
 use super::convert;
 use super::encryption::{Chosen, check_key};
 use super::error::{Target, unavailable};
-use super::import::is_at_source;
 use super::version::Found;
 use super::whole::whole;
 use crate::access;
@@ -87,7 +86,7 @@ impl Handler {
             let attributes = Self::copied_attributes(&input, &found, None);
             let object = Candidate::new(input.key.as_bytes(), &attributes, found.version.size);
             let plan = self.plan(policy.clone(), &bucket, &object)?;
-            if !is_as || is_at_source(&found.version) {
+            if !is_as || found.version.is_at_source() {
                 match self
                     .copy_bytes(&input, &found, &plan, chosen, access.clone())
                     .await?
@@ -195,7 +194,7 @@ impl Handler {
             lock: convert::stored_lock(input.lock),
             origin: self.origin.clone(),
         };
-        match self.group {
+        match self.mode.group() {
             Some(group) => self.metadata.stage_copy(group, command).await,
             None => self.metadata.copy_object(command).await,
         }

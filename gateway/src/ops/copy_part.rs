@@ -16,7 +16,6 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
-use super::import::is_at_source;
 use super::version::Found;
 use crate::s3::checksum::ChecksumHasher;
 use crate::s3::error::S3Error;
@@ -53,7 +52,7 @@ impl Handler {
         for _ in 0..ATTEMPTS {
             let (found, range) = self.part_source(&input).await?;
             let is_as = chosen.is_as(found.version.attributes.encryption.as_ref());
-            if !is_as || is_at_source(&found.version) || !bucket.shares_with(&found.bucket) {
+            if !is_as || found.version.is_at_source() || !bucket.shares_with(&found.bucket) {
                 let source = (&found, range);
                 let copied = self
                     .copy_part_bytes(&input, (&bucket, &upload), source, algorithm, &chosen)

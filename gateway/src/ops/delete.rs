@@ -12,6 +12,7 @@ use holdfast_metadata::model::{Bypass, OpId};
 use super::Handler;
 use super::convert;
 use super::error::Target;
+use super::handler::WriteMode;
 use crate::access::{self, Object};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::name::BucketName;
@@ -82,35 +83,35 @@ impl Handler {
         bypass: Bypass,
     ) -> Result<DeleteObjectOutput, S3Error> {
         let target = Target::object(bucket, &object.key, object.version_id.as_ref());
-        let history = self.bucket_context(bucket).await?.bucket.history;
+        let bucket_mode = self.bucket_context(bucket).await?.bucket.mode;
         let command = DeleteObject {
             op: OpId::generate(),
             bucket: bucket.as_str().to_owned(),
             key: object.key.as_bytes().to_vec(),
-            version: convert::selector(object.version_id.as_ref(), history)?,
+            version: convert::selector(object.version_id.as_ref(), bucket_mode)?,
             condition: convert::stored_condition(&object.condition),
             bypass,
             origin: self.origin.clone(),
         };
-        if let Some(foreign) = &self.foreign {
-            let inserted = self
-                .insert_foreign(foreign, ForeignWrite::Marker(command))
-                .boxed()
-                .await;
-            let id = inserted.map_err(|error| target.error(error))?.version_id;
-            return Ok(DeleteObjectOutput {
-                version_id: convert::maybe_version_id(id.as_ref())?,
-                delete_marker: true,
-            });
-        }
-        let deleted = match self.group {
-            Some(_) if object.version_id.is_some() => {
+        let deleted = match &self.mode {
+            WriteMode::Foreign(foreign) => {
+                let inserted = self
+                    .insert_foreign(foreign, ForeignWrite::Marker(command))
+                    .boxed()
+                    .await;
+                let id = inserted.map_err(|error| target.error(error))?.version_id;
+                return Ok(DeleteObjectOutput {
+                    version_id: convert::maybe_version_id(id.as_ref())?,
+                    delete_marker: true,
+                });
+            }
+            WriteMode::Staged(_) if object.version_id.is_some() => {
                 return Err(S3Error::invalid_request(
                     "A delete in a group can't name a version.",
                 ));
             }
-            Some(group) => self.metadata.stage_delete(group, command).await,
-            None => self.metadata.delete_object(command).await,
+            WriteMode::Staged(group) => self.metadata.stage_delete(*group, command).await,
+            WriteMode::Direct => self.metadata.delete_object(command).await,
         };
         match deleted {
             Ok(outcome) => Ok(DeleteObjectOutput {

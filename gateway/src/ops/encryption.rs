@@ -213,7 +213,7 @@ impl Handler {
         given: Option<&CustomerKey>,
         object: &Target<'_>,
     ) -> Result<Option<CustomerKey>, S3Error> {
-        if super::import::is_at_source(version) {
+        if version.is_at_source() {
             self.authorize_default_key(version, object)?;
         }
         match kms_of(&version.attributes) {

@@ -6,10 +6,10 @@
 use std::error::Error as StdError;
 
 use holdfast_erasure::{GetError, PutError};
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
 use holdfast_metadata::snapshots::HistoryError;
+use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_net::server::AbortReason;
 use holdfast_types::{Drive, FailureDomain, Layout, Region};
 
@@ -148,6 +148,10 @@ impl<'a> Target<'a> {
             | MetadataError::Secret(_) => metadata_failure(error),
             MetadataError::Refused(refusal) => super::public_access::refusal(&refusal),
             MetadataError::History(error) => self.history_error(&error),
+            MetadataError::Conflict(message) => {
+                S3Error::message(ErrorCode::InvalidBucketState, message)
+                    .with("BucketName", self.bucket.to_string())
+            }
             MetadataError::NoRoom(_) => {
                 unavailable("The metadata store is out of space. Please retry later.")
                     .because(error)
@@ -179,7 +183,6 @@ impl<'a> Target<'a> {
             }
             HistoryError::SnapshotExists { .. } => ErrorCode::SnapshotAlreadyExists,
             HistoryError::Locked { .. } => ErrorCode::AccessDenied,
-            HistoryError::Conflict(_) => ErrorCode::InvalidBucketState,
             HistoryError::Invalid(_) => ErrorCode::InvalidArgument,
             HistoryError::CursorTooOld => ErrorCode::CursorTooOld,
             HistoryError::Full => ErrorCode::QuotaExceeded,
@@ -242,12 +245,12 @@ pub(super) fn corrupt(cause: impl StdError + Send + Sync + 'static) -> S3Error {
 }
 
 /// The metric under which a failed commit is counted.
-pub(super) const fn commit_failure(error: &MetadataError) -> PutFailure {
+pub(super) fn commit_failure(error: &MetadataError) -> PutFailure {
     match error {
         MetadataError::OutcomeUnknown(_)
         | MetadataError::Unavailable(_)
         | MetadataError::NoRoom(_) => PutFailure::Metadata,
-        MetadataError::Database(_) | MetadataError::Corrupt(_) => PutFailure::Internal,
+        _ if error.kind() == ErrorKind::Corrupt => PutFailure::Internal,
         _ => PutFailure::Refused,
     }
 }

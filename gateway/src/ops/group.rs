@@ -13,6 +13,7 @@ use holdfast_metadata::regions::{BytesOf, Promise};
 use holdfast_types::Region;
 
 use super::error::Target;
+use super::handler::WriteMode;
 use super::{Handler, convert};
 use crate::access;
 use crate::s3::error::S3Error;
@@ -84,21 +85,19 @@ impl Handler {
 
     /// Publishes an object, or stages it if the request names a group.
     pub(super) async fn put_or_stage(&self, put: PutObject) -> Result<Published, MetadataError> {
-        if let Some(foreign) = &self.foreign {
-            return self
-                .insert_foreign(foreign, ForeignWrite::Put(Box::new(put)))
-                .boxed()
-                .await;
-        }
-        match self.group {
-            Some(group) => self.metadata.stage_put(group, put).await,
-            None => self.metadata.put_object(put).await,
+        match &self.mode {
+            WriteMode::Direct => self.metadata.put_object(put).await,
+            WriteMode::Staged(group) => self.metadata.stage_put(*group, put).await,
+            WriteMode::Foreign(foreign) => {
+                let write = ForeignWrite::Put(Box::new(put));
+                self.insert_foreign(foreign, write).boxed().await
+            }
         }
     }
 
     /// Fails if the request names a group that is not open, before a body is read for it.
     pub(super) async fn check_group(&self, bucket: &Bucket) -> Result<(), MetadataError> {
-        match self.group {
+        match self.mode.group() {
             Some(group)
                 if self.metadata.group_state(&bucket.name, group).await? != GroupState::Open =>
             {

@@ -27,10 +27,27 @@ pub(super) struct Handler {
     pub(super) origin: Origin,
     /// The commit mode that the request asks for, beyond the storage policy's.
     pub(super) commit: CommitMode,
-    /// The atomic group in which the write is staged.
-    pub(super) group: Option<Uuid>,
-    /// The identity of the version that an import or a link writes.
-    pub(super) foreign: Option<Arc<Foreign>>,
+    pub(super) mode: WriteMode,
+}
+
+/// How a request's writes are committed.
+#[derive(Clone)]
+pub(super) enum WriteMode {
+    /// Published at once, as a new version.
+    Direct,
+    /// Staged in this atomic group.
+    Staged(Uuid),
+    /// Published by an import or a link, with the identity that the version has in another store.
+    Foreign(Arc<Foreign>),
+}
+
+impl WriteMode {
+    pub(super) const fn group(&self) -> Option<Uuid> {
+        match self {
+            Self::Staged(group) => Some(*group),
+            Self::Direct | Self::Foreign(_) => None,
+        }
+    }
 }
 
 impl Handler {
@@ -47,8 +64,9 @@ impl Handler {
                 CommitWish::AtLeast(regions) => CommitMode::SemiSync(regions),
                 CommitWish::All => CommitMode::Sync,
             },
-            group: request.group.map(|id| id.0),
-            foreign: None,
+            mode: request
+                .group
+                .map_or(WriteMode::Direct, |id| WriteMode::Staged(id.0)),
         }
     }
 

@@ -18,11 +18,6 @@ use crate::s3::op::{ByteStream, OperationKind, WriteCondition};
 /// Keys of one DeleteObjects that are imported at once.
 const KEYS_AT_ONCE: usize = 8;
 
-/// Whether a version was found at the source of an import, and has no rows here.
-pub(super) const fn is_at_source(version: &Version) -> bool {
-    version.uid.is_nil()
-}
-
 /// The versions that must be imported before a client's write to a key.
 #[derive(Clone, Copy)]
 pub enum CopyUp<'a> {
@@ -172,7 +167,7 @@ impl Handler {
         let source = self.source()?;
         let copy_up = |what| source.copy_up(self, bucket.id, key.as_str(), what);
         match write {
-            KeyWrite::Replace(_, _, WriteCondition::Always) if self.group.is_none() => {}
+            KeyWrite::Replace(_, _, WriteCondition::Always) if self.mode.group().is_none() => {}
             KeyWrite::Replace(..) | KeyWrite::Rename(_) => {
                 let found = source.find(self, bucket, key, None).await?;
                 let Some(found) = found else {
@@ -194,7 +189,7 @@ impl Handler {
             }
             KeyWrite::Update(_, id) => {
                 let found = self.find(name, key, id).await?.version;
-                if is_at_source(&found) {
+                if found.is_at_source() {
                     let what = id.map_or(CopyUp::Current, |_| CopyUp::All);
                     copy_up(what).await?;
                 }

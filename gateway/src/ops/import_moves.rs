@@ -8,7 +8,6 @@ use holdfast_metadata::model::{Bucket, Encryption, Version};
 
 use super::Handler;
 use super::error::metadata_failure;
-use super::import::is_at_source;
 use crate::s3::error::S3Error;
 use crate::s3::name::BucketName;
 
@@ -29,7 +28,7 @@ impl Handler {
         );
         if has_customer_key
             || name.point().is_some()
-            || is_at_source(version)
+            || version.is_at_source()
             || !self.has_source(bucket).await?
         {
             return Ok(());
@@ -43,8 +42,8 @@ impl Handler {
     }
 
     async fn has_source(&self, bucket: &Bucket) -> Result<bool, S3Error> {
-        if bucket.history.is_importing || !bucket.history.has_routes {
-            return Ok(bucket.history.is_importing);
+        if bucket.mode.is_importing() || !bucket.mode.has_routes {
+            return Ok(bucket.mode.is_importing());
         }
         let routes = self
             .metadata

@@ -22,7 +22,7 @@ impl Handler {
         let after_version = input
             .version_id_marker
             .as_ref()
-            .map(|id| convert::stored_version_id(id, context.bucket.history))
+            .map(|id| convert::stored_version_id(id, context.bucket.mode))
             .transpose()?;
         let Some(mut query) = list::query(
             context.bucket.id,

@@ -6,7 +6,6 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, corrupt};
-use super::import::is_at_source;
 use super::part::NoPartNumber;
 use super::version::{LOOKUPS, kept_changing};
 use crate::s3::error::S3Error;
@@ -67,7 +66,7 @@ impl Handler {
         // One more than is shown says whether there is more; a page of none, whether there is any.
         let limit = input.max_parts as usize;
         let after = input.part_number_marker;
-        let mut found = if is_at_source(version) {
+        let mut found = if version.is_at_source() {
             self.source()?
                 .parts(self, version, after, limit + 1)
                 .await?
@@ -78,7 +77,7 @@ impl Handler {
                 .await;
             found.map_err(|e| target.error(e))?
         };
-        if found.is_empty() && !is_at_source(version) {
+        if found.is_empty() && !version.is_at_source() {
             // Behind the last part, or gone.
             let first = self.metadata.object_parts(version.uid, 0, 1).await;
             if first.map_err(|e| target.error(e))?.is_empty() {

@@ -36,14 +36,14 @@ impl Handler {
         adds: Adds<'_>,
         target: Target<'_>,
     ) -> Result<(), S3Error> {
-        if bucket.history.is_deleting {
+        if bucket.mode.is_deleting() {
             return Err(target.error(MetadataError::NoSuchBucket));
         }
         // A form says only at its end how long its file was.
         if self.origin.cause == ChangeCause::Form {
             return Ok(());
         }
-        if bucket.history.is_full && len > 0 {
+        if bucket.mode.is_history_full() && len > 0 {
             return Err(target.error(HistoryError::Full.into()));
         }
         let more = Usage {

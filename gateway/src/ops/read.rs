@@ -25,7 +25,6 @@ use super::Handler;
 use super::demand::CountedDownload;
 use super::encryption::Unopened;
 use super::error::{Target, corrupt, get_error, unavailable_in};
-use super::import::is_at_source;
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
 use crate::s3::error::S3Error;
@@ -67,7 +66,7 @@ impl Handler {
                     body
                 };
                 let View { mut head, range } = view;
-                head.served_from = (self.blobs.region_count() > 1 && !is_at_source(&found.version))
+                head.served_from = (self.blobs.region_count() > 1 && !found.version.is_at_source())
                     .then(|| region.to_string());
                 return Ok(GetObjectOutput { head, range, body });
             }
@@ -132,7 +131,7 @@ impl Handler {
         if range.is_empty() {
             return Ok(Some((stream::empty().boxed(), own.clone())));
         }
-        if is_at_source(version) {
+        if version.is_at_source() {
             let body = self.read_at_source(version, range).boxed().await;
             return Ok(body
                 .map_err(Failure::Source)?

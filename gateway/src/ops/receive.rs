@@ -13,7 +13,7 @@ use holdfast_metadata::model::{Bucket, Version, VersionId};
 use holdfast_metadata::regions::Replication;
 
 use crate::ops::error::metadata_failure;
-use crate::ops::import::is_at_source;
+use crate::ops::handler::WriteMode;
 use crate::ops::{Handler, convert};
 use crate::s3::error::S3Error;
 use crate::s3::header::REPLICA;
@@ -76,12 +76,12 @@ impl Handler {
                 .header(http::header::IF_MATCH)
                 .or(facts.header(http::header::IF_NONE_MATCH))
                 .is_none()
-            && self.group.is_none();
+            && self.mode.group().is_none();
         let replica = parse(text, facts.operation() == DeleteObject).filter(|_| is_plain_write).ok_or_else(|| {
             let message = "The header is not valid, or the request is not an unconditional write of a new version.";
             S3Error::invalid_argument(message, REPLICA.as_str(), text)
         })?;
-        self.foreign = Some(Arc::new(replica));
+        self.mode = WriteMode::Foreign(Arc::new(replica));
         Ok(self)
     }
 
@@ -103,9 +103,7 @@ impl Handler {
 
     /// Whether its writes are those of an import.
     pub(super) fn is_import(&self) -> bool {
-        self.foreign
-            .as_ref()
-            .is_some_and(|it| matches!(it.arrival, Arrival::Import(_)))
+        matches!(&self.mode, WriteMode::Foreign(it) if matches!(it.arrival, Arrival::Import(_)))
     }
 
     /// The worst of the version's states in other regions and on the bucket's routes.
@@ -116,7 +114,7 @@ impl Handler {
         of_regions: Option<Replication>,
     ) -> Result<Option<ReplicationStatus>, S3Error> {
         let mut of_routes = Vec::new();
-        if bucket.history.has_routes && !is_at_source(version) {
+        if bucket.mode.has_routes && !version.is_at_source() {
             of_routes = self
                 .metadata
                 .route_states_of(version)

@@ -2,9 +2,9 @@
 //!
 //! An object that is still at the source of an import has the state that the source reports.
 
+use holdfast_metadata::foreign::VersionLocation;
 use holdfast_metadata::model::Version;
 
-use super::import::is_at_source;
 use super::{Handler, convert};
 use crate::s3::error::{ErrorCode, S3Error};
 use crate::s3::op::{RestoreObjectInput, StorageClass};
@@ -12,13 +12,13 @@ use crate::s3::op::{RestoreObjectInput, StorageClass};
 /// Whether the version has an archive class, and its bytes are in this store.
 pub(super) fn is_restored(version: &Version) -> bool {
     let class = version.attributes.storage_class.as_deref();
-    !is_at_source(version) && convert::storage_class(class).is_ok_and(|it| it.is_archive())
+    !version.is_at_source() && convert::storage_class(class).is_ok_and(|it| it.is_archive())
 }
 
 /// The value of `x-amz-restore`.
 pub(super) fn status(version: &Version) -> Option<String> {
-    if is_at_source(version) {
-        return version.attributes.restore_at_source.clone();
+    if let VersionLocation::AtSource { restore } = &version.location {
+        return restore.clone();
     }
     is_restored(version).then(|| {
         let until = StorageClass::RESTORED_UNTIL.http_date();

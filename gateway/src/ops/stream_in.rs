@@ -134,7 +134,7 @@ impl Gateway {
         let bucket = Handler::for_read(self, context)
             .bucket(&object.bucket)
             .await?;
-        let selector = convert::selector(version.as_ref(), bucket.history)?;
+        let selector = convert::selector(version.as_ref(), bucket.mode)?;
         let key = object.key.as_bytes();
         let found = self.metadata.version(bucket.id, key, &selector).await;
         let target = Target::object(&object.bucket, &object.key, version.as_ref());

@@ -18,6 +18,7 @@ use http::request::Parts;
 pub use super::convert::{stored_attributes, stored_class, tags, text};
 pub use super::copy_bytes::digested;
 pub use super::error::{metadata_failure, unavailable};
+use super::handler::WriteMode;
 pub use super::import::{CopyUp, ImportSource};
 pub use super::kms::context_json;
 pub use super::object_lock::{shown_lock, stored_lock};
@@ -159,7 +160,7 @@ impl Owner {
     /// Gives the version that it writes the identity of one in another store.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Foreign) -> Self {
-        self.handler.foreign = Some(Arc::new(foreign));
+        self.handler.mode = WriteMode::Foreign(Arc::new(foreign));
         self
     }
 

@@ -12,7 +12,6 @@ use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
-use super::import::is_at_source;
 use super::object_lock;
 use crate::access::{self, Object};
 use crate::s3::error::{ErrorCode, S3Error};
@@ -278,7 +277,7 @@ impl Handler {
         number: PartNumber,
     ) -> Result<Option<ObjectPart>, S3Error> {
         let number = u32::from(number.get());
-        if is_at_source(version) {
+        if version.is_at_source() {
             return Ok(self
                 .source()?
                 .parts(self, version, number - 1, 1)

@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_erasure::{QuorumLost, Receipt};
-use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::{CondemnOutcome, NewBlob, NewCopy};
 use holdfast_metadata::model::OpId;
+use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_sealing::{Seal, sealed_len};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
@@ -217,7 +217,7 @@ impl Handler {
             if !matches!(error, MetadataError::StaleContext) {
                 self.metrics.put_failed(commit_failure(error));
             }
-            if !matches!(error, MetadataError::OutcomeUnknown(_)) {
+            if error.kind() != ErrorKind::OutcomeUnknown {
                 self.discard(unpublished);
             }
         }

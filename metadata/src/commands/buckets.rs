@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use holdfast_identity::AccountId;
 use holdfast_types::Region;
 
+use crate::bucket_mode::{BucketMode, Capability};
 use crate::command::CreateBucket;
 use crate::commands::Apply;
 use crate::commands::account_quota::{self, room_columns};
@@ -15,7 +16,7 @@ use crate::links::routes;
 use crate::model::{AccountRoom, Bucket, BucketId, BucketLock, Quota, RateLimited, Versioning};
 use crate::regions::destinations::BucketReplication;
 use crate::regions::tables::{copies, searches};
-use crate::snapshots::{HistoryFlags, forks, histories};
+use crate::snapshots::{forks, histories};
 use crate::sql::{Row, Statement, Tx, values};
 
 #[async_trait]
@@ -81,7 +82,7 @@ impl Apply for CreateBucket {
             regions: Vec::new(),
             replication: BucketReplication::default(),
             owner,
-            history: HistoryFlags::default(),
+            mode: BucketMode::default(),
             account_room: AccountRoom::default(),
         })
     }
@@ -108,7 +109,7 @@ impl Apply for DeleteBucket {
             return Err(MetadataError::BucketNotEmpty);
         }
         if let Some(row) = crate::queries::buckets::of_id(tx, BucketId(bucket)).await? {
-            crate::imports::refuse_if_importing(&row, "be deleted")?;
+            row.check_allows(Capability::Deletion)?;
             routes::replace(tx, &row, &[], |_| true).await?;
         }
         histories::end_with_bucket(tx, BucketId(bucket)).await?;
@@ -156,7 +157,7 @@ impl Apply for SetVersioning {
         let bucket = lock_alone(tx, &self.name).await?;
         let now = bucket.versioning;
         if self.versioning != now {
-            forks::refuse_if_fork(&bucket, "versioning")?;
+            bucket.check_allows(Capability::Versioning)?;
             routes::refuse_if_any(tx, &bucket, "suspend versioning", |it| !it.is_mirror()).await?;
         }
         if bucket.object_lock != BucketLock::Off && self.versioning != Versioning::Enabled {
@@ -192,7 +193,7 @@ impl Apply for Confine {
         let goes_on = |region: &Region| self.regions.contains(region);
         let admits_all = !bucket.regions.is_empty() && bucket.regions.iter().all(goes_on);
         if !self.regions.is_empty() && !admits_all {
-            forks::refuse_if_fork(&bucket, "its data confined to regions")?;
+            bucket.check_allows(Capability::Confinement)?;
             routes::refuse_if_any(tx, &bucket, "be confined to regions", |_| true).await?;
             let left = tx
                 .fetch_one(
@@ -353,7 +354,7 @@ pub(crate) fn read(row: &Row) -> Result<Bucket, MetadataError> {
         regions: copies::parse_names(&row.optional_text(11)?.unwrap_or_default())?,
         replication: row.optional_json(12)?.unwrap_or_default(),
         owner: reads::account_id(row, 13)?,
-        history: HistoryFlags::from_bits(row.optional_number(14)?),
+        mode: BucketMode::from_bits(row.optional_number(14)?),
         account_room: AccountRoom::default(),
     })
 }

@@ -37,7 +37,7 @@ impl Apply for DeleteObject {
         };
         let open = Open::new(&self.bucket, &self.key, keys).of_version(version);
         let mut opened = open.run(tx).await?;
-        if opened.head.is_none() && opened.bucket.history.is_importing {
+        if opened.head.is_none() && opened.bucket.mode.is_importing() {
             // The key's lock orders this delete and the import of the key.
             opened = Open::new(&self.bucket, &self.key, Keys::All)
                 .of_version(version)
@@ -134,7 +134,7 @@ impl DeleteObject {
                     &opened.bucket,
                     self.version.exact().is_none_or(VersionId::is_null),
                 );
-                if bucket.history.is_importing
+                if bucket.mode.is_importing()
                     && bucket.versioning == Versioning::Unversioned
                     && names_null
                 {

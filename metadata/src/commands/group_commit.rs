@@ -138,7 +138,7 @@ impl<'c> Commit<'c> {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
-                    None if self.bucket.history.is_importing => {
+                    None if self.bucket.mode.is_importing() => {
                         let logged = self.origin.logs(ChangeEvent::Delete);
                         statements.extend(overrides::hide_at_source(
                             &key.writing,

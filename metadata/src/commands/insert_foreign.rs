@@ -238,7 +238,7 @@ impl Slot {
         let bucket = writing.bucket;
         quota::check(tx, bucket, growth).await?;
         // The end of an import dates all its versions for lifecycle.
-        let has_lifecycle = bucket.lifecycle_generation != 0 && !bucket.history.is_importing;
+        let has_lifecycle = bucket.lifecycle_generation != 0 && !bucket.mode.is_importing();
         let attributes = new.sealed_attributes(&writing)?;
         let mut writes = with;
         writes.extend(

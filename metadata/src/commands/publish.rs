@@ -225,7 +225,9 @@ impl CopyObject {
             .then(|| reads.add(copies::can_not_share(source, &self.bucket)));
         let mut rows = tx.fetch_batch(&reads).await?;
         let mut opened = Opened::read(&mut rows, bucket, key)?;
-        opened.bucket.history.is_full &= limit == HistoryLimit::Enforced;
+        if limit != HistoryLimit::Enforced {
+            opened.bucket.mode.ignore_history_limit();
+        }
         let (found, slices) = (rows.row(found), rows.row(slices));
         let policies = Policies::read(policies.map(|read| rows.take(read)))?;
         if can_not_share.is_some_and(|read| rows.row(read).is_some()) {

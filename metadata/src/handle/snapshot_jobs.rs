@@ -127,7 +127,7 @@ impl Metadata {
     pub async fn inherit(&self, bucket: &Bucket, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys
             .chunks(OBJECTS_AT_ONCE)
-            .filter(|_| bucket.history.is_fork)
+            .filter(|_| bucket.mode.is_fork())
         {
             let objects = query!(self.snapshot(Lookup), forks::inherited(bucket.id, keys))?;
             if !objects.is_empty() {

@@ -60,7 +60,7 @@ impl Metadata {
                 .find_with(&bucket.name, key, &VersionSelector::Current, at, detail)
                 .await
             {
-                Err(MetadataError::NoSuchKey) if bucket.history.is_fork => {}
+                Err(MetadataError::NoSuchKey) if bucket.mode.is_fork() => {}
                 found => return found,
             }
         }

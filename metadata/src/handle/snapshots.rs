@@ -43,7 +43,7 @@ impl Metadata {
                 begun => return self.confirm_cuts(begun?).await,
             }
             for name in &new.buckets {
-                if !self.bucket(name).await?.history.is_on {
+                if !self.bucket(name).await?.mode.has_history() {
                     self.run(SwitchOn(name.clone())).await?;
                 }
             }
@@ -221,7 +221,8 @@ impl Metadata {
         settings: HistorySettings,
         expected: Option<HistorySettings>,
     ) -> Result<()> {
-        if settings == HistorySettings::default() && !self.bucket(bucket).await?.history.is_on {
+        if settings == HistorySettings::default() && !self.bucket(bucket).await?.mode.has_history()
+        {
             return Ok(());
         }
         let first = self

@@ -4,14 +4,13 @@ use async_trait::async_trait;
 
 use super::place::RESERVED_SEQUENCES;
 use super::{Import, ImportJob, ImportPhase, SeenSettings, seen};
+use crate::bucket_mode::{BaseMode, Capability};
 use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::links::{Destination, RoutePlan, registry, routes};
 use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
 use crate::schema::OLDEST_WITH_DIFFERENCES;
-use crate::snapshots::HistoryFlags;
-use crate::snapshots::histories::set_flags;
 use crate::sql::{Row, Tx, values};
 use crate::tables::{heads, versions};
 use crate::versions::write;
@@ -41,21 +40,15 @@ pub(crate) async fn list(tx: &mut Tx<'_>, only: Option<BucketId>) -> Result<Vec<
 }
 
 pub(crate) async fn check_importable(tx: &mut Tx<'_>, bucket: &Bucket) -> Result<()> {
-    let flags = bucket.history;
+    if !list(tx, Some(bucket.id)).await?.is_empty() {
+        return Err(bucket.not_importable("already has an import"));
+    }
+    bucket.check_allows(Capability::Import)?;
     let sql = "SELECT 1 FROM versions WHERE bucket_id = $1 LIMIT 1";
-    let reason = if !list(tx, Some(bucket.id)).await?.is_empty() {
-        "already has an import"
-    } else if flags.is_on || flags.is_fork || flags.is_deleting || flags.has_routes {
-        "has history or replication to another bucket, or is a fork"
-    } else if tx.fetch_one(sql, values![bucket.id.0]).await?.is_some() {
-        "already has objects here"
-    } else {
-        return Ok(());
-    };
-    Err(MetadataError::conflict(format!(
-        "bucket {} {reason}: an import needs a new or empty bucket. `import start --as NAME` gives it another name here",
-        bucket.name
-    )))
+    match tx.fetch_one(sql, values![bucket.id.0]).await? {
+        Some(_) => Err(bucket.not_importable("already has objects here")),
+        None => Ok(()),
+    }
 }
 
 /// A key that a mirror still has to compare, and its error. Keys without an error come first.
@@ -98,13 +91,12 @@ impl Apply for StartImport {
         let sql = "INSERT INTO imports (bucket_id, link, revision, job) VALUES ($1, $2, $3, $4)";
         tx.execute(sql, values![bucket.id.0, &self.link, revision, &job])
             .await?;
-        let flags = HistoryFlags {
-            is_importing: true,
-            has_foreign_ids: true,
-            ..bucket.history
-        };
-        set_flags(tx, &bucket, flags).await?;
-        bucket.history = flags;
+        bucket.mode = bucket
+            .set_mode(tx, |it| {
+                it.base = BaseMode::Import;
+                it.has_foreign_ids = true;
+            })
+            .await?;
         seen::SaveSettings {
             bucket: bucket.id,
             settings: self.settings.clone(),
@@ -195,20 +187,11 @@ impl Apply for BeginPhase {
         if phase.is_detached()
             && let Some(mut bucket) = buckets::lock_alone_by_id(tx, import.bucket).await?
         {
-            if bucket.history.is_importing {
+            if bucket.mode.is_importing() {
                 let sql = "UPDATE lifecycle_rules SET walk = 'versions', after_key = NULL, after_sequence = NULL, \
                            after_upload = NULL, walked = 0 WHERE bucket_id = $1";
                 tx.execute(sql, values![bucket.id.0]).await?;
-                set_flags(
-                    tx,
-                    &bucket,
-                    HistoryFlags {
-                        is_importing: false,
-                        ..bucket.history
-                    },
-                )
-                .await?;
-                bucket.history.is_importing = false;
+                bucket.mode = bucket.set_mode(tx, |it| it.base = BaseMode::None).await?;
             }
             if phase == ImportPhase::Stopping {
                 routes::replace(tx, &bucket, &[], RoutePlan::is_mirror).await?;

@@ -18,17 +18,3 @@ pub use model::{
     Import, ImportJob, ImportPhase, ImportProblem, KeyState, Pass, PassCursor, SourceFacts, Tally,
 };
 pub use seen::{Seen, SeenSetting, SeenSettings, Sighting, VersionState};
-
-use crate::error::MetadataError;
-use crate::model::Bucket;
-
-/// Refuses a change that needs all of a bucket's objects to be here.
-pub(crate) fn refuse_if_importing(bucket: &Bucket, change: &str) -> Result<(), MetadataError> {
-    if !bucket.history.is_importing {
-        return Ok(());
-    }
-    let name = &bucket.name;
-    Err(MetadataError::conflict(format!(
-        "bucket {name} can't {change} during its import: see `holdfast admin import status {name}`"
-    )))
-}

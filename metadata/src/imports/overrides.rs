@@ -39,8 +39,8 @@ pub(crate) fn of_update<'w>(bucket: &Bucket, uid: &'w Uuid, at_ms: u64) -> Optio
                SELECT bucket_id, key, version_id, $2 FROM versions WHERE uid = $1 AND sequence < $3 \
                ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET at_ms = excluded.at_ms";
     bucket
-        .history
-        .is_importing
+        .mode
+        .is_importing()
         .then(|| Statement::new(sql, values![uid, at_ms, RESERVED_SEQUENCES]))
 }
 
@@ -94,7 +94,7 @@ impl Apply for DetachKey {
         let Self { bucket, key } = self;
         if !buckets::lock_by_id(tx, *bucket)
             .await?
-            .is_some_and(|it| it.history.is_importing)
+            .is_some_and(|it| it.mode.is_importing())
         {
             return Ok(());
         }

@@ -35,7 +35,7 @@ pub(crate) async fn find(
     let Writing { bucket, key, .. } = writing;
     let is_overridden = overrides::exists(tx, bucket.id, key, &id.0).await?
         && !mutant::active(Mutant::ImportDeleted);
-    if !bucket.history.is_importing || is_overridden {
+    if !bucket.mode.is_importing() || is_overridden {
         return Err(MetadataError::SourceChanged);
     }
     if bucket.versioning == Versioning::Unversioned && !id.is_null() {
@@ -167,7 +167,7 @@ impl Apply for Retract {
         } = &self.0;
         let bucket = buckets::lock_by_id(tx, *bucket)
             .await?
-            .filter(|it| it.history.is_importing);
+            .filter(|it| it.mode.is_importing());
         let bucket = bucket.ok_or(MetadataError::SourceChanged)?;
         let head = write::lock_key(tx, bucket.id, key).await?;
         match write::exact(tx, bucket.id, key, version_id).await? {

@@ -139,7 +139,7 @@ pub(crate) async fn version_state(
 async fn lock_importing(tx: &mut Tx<'_>, bucket: BucketId) -> Result<Bucket> {
     let bucket = buckets::lock_by_id(tx, bucket).await?;
     bucket
-        .filter(|it| it.history.is_importing)
+        .filter(|it| it.mode.is_importing())
         .ok_or(MetadataError::SourceChanged)
 }
 

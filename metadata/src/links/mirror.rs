@@ -25,7 +25,7 @@ async fn store(
     uid: &Uuid,
     receipt: &Receipt,
 ) -> Result<()> {
-    if bucket.history.has_routes
+    if bucket.mode.has_routes
         && let Some(route) = route_of(tx, bucket.id).await?
     {
         queue::store_receipt(tx, &route, key, uid, receipt).await?;

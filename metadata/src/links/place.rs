@@ -8,11 +8,11 @@ use holdfast_types::ClusterId;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
+use crate::bucket_mode::Capability;
 use crate::commands::insert_foreign::Slot;
 use crate::commands::oldest_binary;
 use crate::error::MetadataError;
 use crate::foreign::Foreign;
-use crate::imports::refuse_if_importing;
 use crate::model::{BucketId, ChangeEvent, Version, Versioning};
 use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
@@ -123,7 +123,7 @@ pub(crate) async fn find(
 async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Result<()> {
     let bucket = writing.bucket;
     oldest_binary::require(tx, OLDEST_WITH_LINKS).await?;
-    refuse_if_importing(bucket, "receive replicas")?;
+    bucket.check_allows(Capability::ReceiveReplicas)?;
     if bucket.versioning != Versioning::Enabled {
         return Err(MetadataError::conflict(format!(
             "bucket {} needs versioning to receive replicas",

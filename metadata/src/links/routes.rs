@@ -5,13 +5,11 @@ use uuid::Uuid;
 
 use super::queue::CONSUMER;
 use super::{Comparison, Route, RoutePlan, registry, starts};
+use crate::bucket_mode::Capability;
 use crate::commands::{Apply, json, notifications, oldest_binary};
 use crate::error::MetadataError;
-use crate::imports::refuse_if_importing;
 use crate::model::{Bucket, BucketId, Versioning};
 use crate::schema::OLDEST_WITH_LINKS;
-use crate::snapshots::HistoryFlags;
-use crate::snapshots::histories::set_flags;
 use crate::sql::{Row, Tx, values};
 
 type Result<T> = std::result::Result<T, MetadataError>;
@@ -53,7 +51,7 @@ pub(crate) async fn replace(
     plans: &[RoutePlan],
     is_affected: fn(&RoutePlan) -> bool,
 ) -> Result<()> {
-    if plans.is_empty() && !bucket.history.has_routes {
+    if plans.is_empty() && !bucket.mode.has_routes {
         return Ok(());
     }
     let (mut old, others): (Vec<_>, Vec<_>) = list(tx, Some(bucket.id))
@@ -97,15 +95,8 @@ pub(crate) async fn replace(
         )
         .await?;
     }
-    set_flags(
-        tx,
-        bucket,
-        HistoryFlags {
-            has_routes,
-            ..bucket.history
-        },
-    )
-    .await
+    bucket.set_mode(tx, |it| it.has_routes = has_routes).await?;
+    Ok(())
 }
 
 async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()> {
@@ -122,7 +113,7 @@ async fn check(tx: &mut Tx<'_>, bucket: &Bucket, plan: &RoutePlan) -> Result<()>
             "replication to another bucket needs versioning: enable it first",
         ));
     }
-    refuse_if_importing(bucket, "replicate to another bucket")
+    bucket.check_allows(Capability::SendReplicas)
 }
 
 pub(crate) fn refuse_if_confined(bucket: &Bucket) -> Result<()> {
@@ -173,7 +164,7 @@ pub(crate) async fn refuse_if_any(
     change: &str,
     is_affected: fn(&RoutePlan) -> bool,
 ) -> Result<()> {
-    if bucket.history.has_routes
+    if bucket.mode.has_routes
         && let Some(route) = list(tx, Some(bucket.id))
             .await?
             .iter()

@@ -2,11 +2,11 @@
 
 use holdfast_types::BlobId;
 
+use crate::bucket_mode::BucketMode;
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
 use crate::model::{Attributes, BucketLock};
 use crate::reencode::{BlobOwner, BlobOwners};
-use crate::snapshots::HistoryFlags;
 use crate::sql::{Reads, Row, Statement, Tx, values};
 
 /// The owners of each blob, in one round trip.
@@ -49,7 +49,7 @@ fn read(rows: &[Row]) -> Result<BlobOwners, MetadataError> {
             Ok(Some(staged)) => staged.attributes,
             _ => row.json(2).unwrap_or_default(),
         };
-        is_protected |= HistoryFlags::from_bits(row.optional_number(4)?).is_on
+        is_protected |= BucketMode::from_bits(row.optional_number(4)?).has_history()
             || BucketLock::read(row.optional_text(5)?.as_deref()) != BucketLock::Off;
         known.push(BlobOwner {
             key: row.bytes(1)?,

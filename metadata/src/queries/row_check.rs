@@ -130,6 +130,7 @@ mod tests {
     fn version() -> Version {
         Version {
             uid: Uuid::from_u128(7),
+            location: crate::foreign::VersionLocation::Local,
             bucket: BucketId(3),
             key: b"films/\xFF".to_vec(),
             sequence: 5,

@@ -4,6 +4,7 @@ use uuid::Uuid;
 
 use crate::commands::object_lock;
 use crate::error::MetadataError;
+use crate::foreign::VersionLocation;
 use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, VersionSelector};
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Row, Statement, Tx, values};
@@ -117,6 +118,7 @@ fn read_columns(
         parts: row.optional_small(10)?,
         attributes: Attributes::default(),
         lock: object_lock::read(row, 12),
+        location: VersionLocation::Local,
     })
 }
 

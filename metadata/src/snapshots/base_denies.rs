@@ -121,7 +121,7 @@ impl Apply for SetBaseDenies {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result {
         let fork = buckets::lock_alone(tx, &self.name).await?;
-        if !fork.history.is_fork {
+        if !fork.mode.is_fork() {
             if bases(tx, fork.id).await?.is_empty() {
                 return Err(MetadataError::conflict(format!(
                     "bucket {} is not a fork, and has no Denies of a former base: use its own bucket policy",

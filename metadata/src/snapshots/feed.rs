@@ -4,15 +4,13 @@
 //! cursor is a position in the log, and valid as long as that consumer has not passed it. A restore or move of the
 //! metadata renumbers the log, so it deletes these consumers: the review starts new ones, and old cursors are refused.
 
-use std::fmt;
-
-use super::HistoryError;
 use super::histories::HistoryRow;
+use super::{FeedCursor, FeedPage, HistoryError};
 use crate::commands::Apply as _;
 use crate::commands::change_log::PassChanges;
 use crate::commands::notifications::register;
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId, Change, ChangeCursor};
+use crate::model::{Bucket, BucketId, ChangeCursor};
 use crate::queries::housekeeping;
 use crate::sql::{Tx, values};
 
@@ -23,75 +21,8 @@ pub(crate) const CONSUMER_PREFIX: &str = "feed/";
 const ROWS_AT_ONCE: usize = 1000;
 const STATEMENTS_AT_ONCE: usize = 10;
 
-/// A position in a feed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FeedCursor {
-    bucket: u64,
-    started_ms: u64,
-    position: ChangeCursor,
-}
-
-/// A page of a feed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FeedPage {
-    /// The changes of a key are in their order. There may be none although more follow.
-    pub changes: Vec<Change>,
-    /// Where the next request continues, also if this is the last page for now.
-    pub next: FeedCursor,
-    /// Whether more of the log can be read at once.
-    pub has_more: bool,
-}
-
-impl FeedCursor {
-    /// Parses what `Display` writes.
-    ///
-    /// # Errors
-    /// `Invalid`.
-    pub fn parse(text: &str) -> Result<Self, HistoryError> {
-        let number = |field| {
-            i64::from_str_radix(field, 16)
-                .ok()
-                .map(i64::unsigned_abs)
-                .filter(|it| *it <= i64::MAX as u64)
-        };
-        match text
-            .trim()
-            .split('-')
-            .map(number)
-            .collect::<Option<Vec<u64>>>()
-            .as_deref()
-        {
-            Some(&[bucket, started_ms, transaction, number]) => Ok(Self {
-                bucket,
-                started_ms,
-                position: ChangeCursor {
-                    transaction,
-                    number,
-                },
-            }),
-            _ => Err(HistoryError::Invalid(
-                "the cursor is not that of a change feed".to_owned(),
-            )),
-        }
-    }
-
-    fn consumer(&self) -> String {
-        format!("{CONSUMER_PREFIX}{}/{}", self.bucket, self.started_ms)
-    }
-}
-
-impl fmt::Display for FeedCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ChangeCursor {
-            transaction,
-            number,
-        } = self.position;
-        write!(
-            f,
-            "{:x}-{:x}-{transaction:x}-{number:x}",
-            self.bucket, self.started_ms
-        )
-    }
+fn consumer(feed: &FeedCursor) -> String {
+    format!("{CONSUMER_PREFIX}{}/{}", feed.bucket, feed.started_ms)
 }
 
 /// The oldest position of a bucket's feed.
@@ -132,13 +63,13 @@ pub(super) async fn follow_settings(
                 started_ms,
                 position: ChangeCursor::default(),
             };
-            register(tx, &new.consumer()).await?;
+            register(tx, &consumer(&new)).await?;
             Ok(None)
         }
         (Some(old), None) => {
             tx.execute(
                 "DELETE FROM change_consumers WHERE name = $1",
-                values![&old.consumer()],
+                values![&consumer(&old)],
             )
             .await?;
             Ok(None)
@@ -163,7 +94,7 @@ pub(super) async fn expire(tx: &mut Tx<'_>, history: &HistoryRow) -> Result<bool
         .count();
     if let Some(last) = changes[..expired].last() {
         PassChanges {
-            consumer: start.consumer(),
+            consumer: consumer(&start),
             cursor: last.cursor,
         }
         .apply(tx)
@@ -184,10 +115,9 @@ pub(crate) async fn page(
         let name = &bucket.name;
         return Err(match history.and_then(|it| it.settings.feed_seconds) {
             Some(_) => MetadataError::Unavailable("the change feed is being restarted".to_owned()),
-            None => HistoryError::Conflict(format!(
+            None => MetadataError::Conflict(format!(
                 "bucket {name} has no change feed: start one with `holdfast admin history set {name} --feed 1d`"
-            ))
-            .into(),
+            )),
         });
     };
     let next = after.unwrap_or(start);

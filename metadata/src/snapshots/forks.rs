@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use super::base_denies::{self, BaseDenies, Stored};
-use super::histories::{self, HistoryRow, request_review, set_flags};
+use super::histories::{self, HistoryRow, request_review};
 use super::view::{MAX_LAYERS, PRESENT, View};
-use super::{Fork, ForkState, HistoryFlags, Point, cuts, listing, take};
+use super::{Fork, ForkState, Point, cuts, listing, take};
+use crate::bucket_mode::BaseMode;
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
 use crate::commands::quota::{self, Growth};
@@ -68,15 +69,7 @@ impl Apply for CreateFork {
         let cut = cuts::resolve(tx, &base, &self.point).await?;
         check_base(tx, &base).await?;
         base_denies::set(tx, fork.id, self.denies).await?;
-        set_flags(
-            tx,
-            &fork,
-            HistoryFlags {
-                is_fork: true,
-                ..fork.history
-            },
-        )
-        .await?;
+        fork.set_mode(tx, |it| it.base = BaseMode::Fork).await?;
         let sql = "UPDATE buckets SET encryption = $2 WHERE bucket_id = $1";
         tx.execute(sql, values![fork.id.0, base.encryption.as_deref()])
             .await?;
@@ -104,17 +97,6 @@ async fn check_base(tx: &mut Tx<'_>, base: &Bucket) -> Result<(), MetadataError>
         "bucket {} can't be forked because it {reason}",
         base.name
     )))
-}
-
-/// Refuses a change that a bucket can't have while it inherits objects.
-pub(crate) fn refuse_if_fork(bucket: &Bucket, change: &str) -> Result<(), MetadataError> {
-    if bucket.history.is_fork || bucket.history.is_deleting {
-        let name = &bucket.name;
-        return Err(MetadataError::conflict(format!(
-            "a fork can't have {change}: first run `holdfast admin fork detach {name}`"
-        )));
-    }
-    Ok(())
 }
 
 pub(super) async fn any_based_on(tx: &mut Tx<'_>, base: BucketId) -> Result<bool, MetadataError> {
@@ -189,7 +171,7 @@ impl Apply for Inherit {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         // While the fork is attached its base's cut stays, and with that the slices of these objects.
         let fork = buckets::lock_by_id(tx, self.fork).await?;
-        let Some(fork) = fork.filter(|it| it.history.is_fork && !self.objects.is_empty()) else {
+        let Some(fork) = fork.filter(|it| it.mode.is_fork() && !self.objects.is_empty()) else {
             return Ok(());
         };
         let blobs: Vec<_> = self
@@ -282,10 +264,10 @@ impl Apply for EndFork {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let fork = buckets::lock_alone(tx, &self.name).await?;
-        if fork.history.is_deleting && self.state == ForkState::Deleting {
+        if fork.mode.is_deleting() && self.state == ForkState::Deleting {
             return Ok(());
         }
-        if !fork.history.is_fork {
+        if !fork.mode.is_fork() {
             return Err(MetadataError::conflict(format!(
                 "bucket {} is not a fork",
                 fork.name
@@ -301,12 +283,20 @@ impl Apply for EndFork {
             values![fork.id.0],
         )
         .await?;
-        release_base(tx, &fork, "deleting").await
+        release_base(tx, &fork, BaseMode::DeletingFork).await
     }
 }
 
 /// The caller holds the fork's lock exclusively.
-async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, state: &str) -> Result<(), MetadataError> {
+async fn release_base(
+    tx: &mut Tx<'_>,
+    fork: &Bucket,
+    after: BaseMode,
+) -> Result<(), MetadataError> {
+    let state = match after {
+        BaseMode::DeletingFork => "deleting",
+        _ => "detached",
+    };
     base_denies::copy(tx, fork.id).await?;
     let sql =
         "SELECT base_bucket_id FROM forks WHERE bucket_id = $1 AND base_bucket_id IS NOT NULL";
@@ -316,16 +306,7 @@ async fn release_base(tx: &mut Tx<'_>, fork: &Bucket, state: &str) -> Result<(),
     let sql =
         "UPDATE forks SET state = $2, base_bucket_id = NULL, base_cut = NULL WHERE bucket_id = $1";
     tx.execute(sql, values![fork.id.0, state]).await?;
-    set_flags(
-        tx,
-        fork,
-        HistoryFlags {
-            is_fork: false,
-            is_deleting: state == "deleting",
-            ..fork.history
-        },
-    )
-    .await
+    fork.set_mode(tx, |it| it.base = after).await.map(drop)
 }
 
 /// Refuses if a fork still inherits an object, and otherwise releases its base. The caller holds the bucket's lock
@@ -335,7 +316,7 @@ pub(crate) async fn end_with_bucket(
     bucket: BucketId,
 ) -> Result<(), MetadataError> {
     let fork = crate::queries::buckets::of_id(tx, bucket).await?;
-    let Some(fork) = fork.filter(|it| it.history.is_fork) else {
+    let Some(fork) = fork.filter(|it| it.mode.is_fork()) else {
         return Ok(());
     };
     // The fork can't change now, and its base's cut never does. Only a base that is detached meanwhile could make this
@@ -348,7 +329,7 @@ pub(crate) async fn end_with_bucket(
         }
         from = next;
     }
-    release_base(tx, &fork, "detached").await
+    release_base(tx, &fork, BaseMode::None).await
 }
 
 /// The worker's next step on a fork that is not attached.
@@ -413,7 +394,7 @@ impl Apply for ForkStep {
                     .map(drop)
             }
             Self::Release(fork) => match buckets::lock_alone_by_id(tx, *fork).await? {
-                Some(fork) if fork.history.is_fork => release_base(tx, &fork, "detached").await,
+                Some(fork) if fork.mode.is_fork() => release_base(tx, &fork, BaseMode::None).await,
                 _ => Ok(()),
             },
             Self::Clean(fork, state) => clean(tx, *fork, *state).await,

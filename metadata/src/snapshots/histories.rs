@@ -5,7 +5,8 @@
 use async_trait::async_trait;
 
 use super::settings::check_lock_end;
-use super::{History, HistoryError, HistoryFlags, HistorySettings, Kept, cuts, feed, forks, named};
+use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named};
+use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
 use crate::commands::{Apply, buckets, json, oldest_binary};
 use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId};
@@ -109,10 +110,15 @@ impl HistoryRow {
         self.save(tx).await
     }
 
+    pub(super) fn mode(&self) -> HistoryMode {
+        match self.settings.max_bytes {
+            Some(most) if self.kept.bytes >= most => HistoryMode::Full,
+            _ => HistoryMode::On,
+        }
+    }
+
     pub(super) fn is_full(&self) -> bool {
-        self.settings
-            .max_bytes
-            .is_some_and(|most| self.kept.bytes >= most)
+        self.mode() == HistoryMode::Full
     }
 }
 
@@ -122,37 +128,13 @@ pub(super) async fn request_review(tx: &mut Tx<'_>, bucket: BucketId) -> Result<
     tx.execute(sql, values![bucket.0]).await.map(drop)
 }
 
-/// The caller holds the bucket's lock exclusively.
-pub(crate) async fn set_flags(
-    tx: &mut Tx<'_>,
-    bucket: &Bucket,
-    flags: HistoryFlags,
-) -> Result<(), MetadataError> {
-    if flags != bucket.history {
-        let sql = "UPDATE buckets SET history_flags = $2 WHERE bucket_id = $1";
-        tx.execute(sql, values![bucket.id.0, flags.bits()]).await?;
-    }
-    Ok(())
-}
-
 /// Switches history on, and returns the bucket with its locked row.
 async fn switch_on(tx: &mut Tx<'_>, name: &str) -> Result<(Bucket, HistoryRow), MetadataError> {
     let mut bucket = buckets::lock_alone(tx, name).await?;
-    if bucket.history.is_deleting {
-        return Err(MetadataError::NoSuchBucket);
-    }
-    crate::imports::refuse_if_importing(&bucket, "have snapshots or history")?;
+    bucket.check_allows(Capability::History)?;
     oldest_binary::require(tx, OLDEST_WITH_HISTORY).await?;
-    set_flags(
-        tx,
-        &bucket,
-        HistoryFlags {
-            is_on: true,
-            ..bucket.history
-        },
-    )
-    .await?;
-    bucket.history.is_on = true;
+    let history = bucket.mode.history.max(HistoryMode::On);
+    bucket.mode = bucket.set_mode(tx, |it| it.history = history).await?;
     // The review switches it off again if no cut follows.
     let review_due_ms = tx.now_ms() + 60_000;
     tx.execute(
@@ -191,7 +173,7 @@ impl Apply for SetHistory {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<Option<cuts::Cut>, MetadataError> {
         let (bucket, mut row) = switch_on(tx, &self.bucket).await?;
         if self.expected.as_ref().is_some_and(|it| *it != row.settings) {
-            return Err(HistoryError::settings_changed().into());
+            return Err(MetadataError::history_settings_changed());
         }
         self.check_lock(tx, &row.settings)?;
         self.settings.validate()?;
@@ -208,15 +190,7 @@ impl Apply for SetHistory {
             row.window_cut = Some(row.last_cut);
         }
         feed::follow_settings(tx, &row).await?;
-        set_flags(
-            tx,
-            &bucket,
-            HistoryFlags {
-                is_full: row.is_full(),
-                ..bucket.history
-            },
-        )
-        .await?;
+        bucket.set_mode(tx, |it| it.history = row.mode()).await?;
         row.save_for_review(tx).await?;
         Ok(first)
     }
@@ -267,7 +241,9 @@ pub(crate) async fn end_with_bucket(
         feed::follow_settings(tx, &row).await?;
         return row.save_for_review(tx).await;
     };
-    Err(HistoryError::Conflict(format!("the bucket can't be deleted because it {obstacle}")).into())
+    Err(MetadataError::Conflict(format!(
+        "the bucket can't be deleted because it {obstacle}"
+    )))
 }
 
 /// The states of the buckets with history that follow `after` by name; only that of `only`, if it is given.
@@ -315,7 +291,7 @@ pub(crate) async fn states(
                 versions: row.number(3)?,
                 bytes: row.number(4)?,
             },
-            is_full: HistoryFlags::from_bits(row.optional_number(5)?).is_full,
+            is_full: BucketMode::from_bits(row.optional_number(5)?).is_history_full(),
             is_pruning: row.truth(9)?,
         })
     };

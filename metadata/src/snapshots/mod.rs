@@ -9,7 +9,6 @@ pub(crate) mod base_denies;
 pub(crate) mod copies;
 pub(crate) mod cuts;
 pub(crate) mod diff;
-mod error;
 pub(crate) mod feed;
 mod folders;
 pub(crate) mod forks;
@@ -18,7 +17,6 @@ pub(crate) mod kept;
 pub(crate) mod listing;
 mod model;
 pub(crate) mod named;
-mod point;
 pub(crate) mod prune;
 pub(crate) mod restore;
 pub(crate) mod review;
@@ -28,11 +26,12 @@ pub(crate) mod undo_log;
 pub(crate) mod view;
 
 pub use base_denies::BaseDenies;
-pub use error::HistoryError;
-pub use feed::{FeedCursor, FeedPage};
+pub use holdfast_model::feed::{FeedCursor, FeedPage};
+pub use holdfast_model::history_error::HistoryError;
+pub use holdfast_model::point::{Point, SnapshotName};
+pub use holdfast_model::snapshot::{Snapshot, SnapshotCopy};
 pub use model::{
-    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, HistoryFlags, Kept, NewSnapshot,
-    Restore, RestoreRequest, RestoreState, SkippedKey, Snapshot, SnapshotCopy,
+    DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
+    RestoreRequest, RestoreState, SkippedKey,
 };
-pub use point::{Point, SnapshotName};
 pub use settings::{HistorySettings, Schedule};

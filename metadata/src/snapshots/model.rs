@@ -10,64 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::{HistoryError, HistorySettings, Point, SnapshotName};
 use crate::model::{Origin, Version};
 
-/// What reads and writes of a bucket must know about its history. They change under the bucket's exclusive lock.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HistoryFlags {
-    /// Writes keep the undo log.
-    pub is_on: bool,
-    /// History has reached its size limit.
-    pub is_full: bool,
-    /// The bucket inherits objects from another. A bucket is a fork from its creation or never.
-    pub is_fork: bool,
-    /// The bucket is a fork that is being deleted, and takes no new objects.
-    pub is_deleting: bool,
-    /// Objects that are not here yet are read from the source of an import.
-    pub is_importing: bool,
-    /// It has or had an import, so its version ids can have any form.
-    pub has_foreign_ids: bool,
-    /// It replicates to another bucket.
-    pub has_routes: bool,
-}
-
-impl HistoryFlags {
-    pub(crate) fn from_bits(bits: Option<u64>) -> Self {
-        let [
-            is_on,
-            is_full,
-            is_fork,
-            is_deleting,
-            is_importing,
-            has_foreign_ids,
-            has_routes,
-        ] = [1, 2, 4, 8, 16, 32, 64].map(|bit| bits.unwrap_or(0) & bit != 0);
-        Self {
-            is_on,
-            is_full,
-            is_fork,
-            is_deleting,
-            is_importing,
-            has_foreign_ids,
-            has_routes,
-        }
-    }
-
-    pub(super) fn bits(self) -> Option<u64> {
-        let flags = [
-            self.has_routes,
-            self.has_foreign_ids,
-            self.is_importing,
-            self.is_deleting,
-            self.is_fork,
-            self.is_full,
-            self.is_on,
-        ];
-        let bits = flags
-            .into_iter()
-            .fold(0, |bits, flag| bits << 1 | u64::from(flag));
-        (bits != 0).then_some(bits)
-    }
-}
-
 /// Versions that only history holds. Copies that share bytes count once each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Kept {
@@ -116,32 +58,6 @@ pub struct NewSnapshot {
 impl NewSnapshot {
     /// The most buckets of one snapshot.
     pub const MAX_BUCKETS: usize = 100;
-}
-
-/// A snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Snapshot {
-    /// Its name.
-    pub name: SnapshotName,
-    /// Its cut's number. A later state of the bucket has a higher one.
-    pub cut: u64,
-    /// When its cut was confirmed. It has no write that began later.
-    pub taken_ms: u64,
-    /// Until then it can't be deleted.
-    pub locked_until_ms: Option<u64>,
-    /// The interval of the schedule that took it.
-    pub every_seconds: Option<u64>,
-    /// The regions that it names.
-    pub copies: Vec<SnapshotCopy>,
-}
-
-/// A snapshot in a region.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotCopy {
-    /// The region.
-    pub region: Region,
-    /// When the region was found to have all its bytes.
-    pub complete_ms: Option<u64>,
 }
 
 /// A key that differs between two states. One of the two objects exists.

@@ -54,14 +54,13 @@ pub(super) fn check_regions(
     tx: &Tx<'_>,
     bucket: &Bucket,
     regions: &[Region],
-) -> Result<(), HistoryError> {
+) -> Result<(), MetadataError> {
     if !regions.is_empty() && !tx.has_regions() {
-        return Err(HistoryError::Invalid(
-            "only a cluster can copy snapshots to regions".to_owned(),
-        ));
+        let message = "only a cluster can copy snapshots to regions".to_owned();
+        return Err(HistoryError::Invalid(message).into());
     }
     match regions.iter().find(|it| !bucket.admits(it)) {
-        Some(region) => Err(HistoryError::Conflict(format!(
+        Some(region) => Err(MetadataError::Conflict(format!(
             "bucket {} is confined to other regions than {region}",
             bucket.name
         ))),

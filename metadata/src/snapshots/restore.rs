@@ -14,8 +14,7 @@ use super::named::{self, Named};
 use super::take::require_bucket;
 use super::view::View;
 use super::{
-    DiffCursor, DiffEntry, HistoryError, Restore, RestoreRequest, RestoreState, SkippedKey,
-    SnapshotName, diff,
+    DiffCursor, DiffEntry, Restore, RestoreRequest, RestoreState, SkippedKey, SnapshotName, diff,
 };
 use crate::command::{CopyObject, DeleteObject, WriteCondition};
 use crate::commands::publish::HistoryLimit;
@@ -125,7 +124,7 @@ impl Apply for RestoreRequest {
                 "a restore of bucket {} is running: wait for it or cancel it",
                 bucket.name
             );
-            return Err(HistoryError::Conflict(message).into());
+            return Err(MetadataError::Conflict(message));
         }
         let (undo, started_ms) = (cuts::insert(tx, &mut history).await?, tx.now_ms());
         let undo_snapshot = name_undo_cut(tx, undo).await?;
@@ -197,7 +196,7 @@ impl Apply for CancelRestore {
             .await?
             .filter(Job::is_running);
         let idle =
-            || HistoryError::Conflict(format!("no restore of bucket {} is running", bucket.name));
+            || MetadataError::Conflict(format!("no restore of bucket {} is running", bucket.name));
         let mut job = job.ok_or_else(idle)?;
         job.end(RestoreState::Cancelled, tx.now_ms());
         job.save(tx, bucket.id).await?;

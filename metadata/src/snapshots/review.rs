@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 
 use super::cuts::{self, Cut};
-use super::histories::{self, HistoryRow};
-use super::{HistoryFlags, HistorySettings, Schedule, feed, named};
+use super::histories::HistoryRow;
+use super::{HistorySettings, Schedule, feed, named};
+use crate::bucket_mode::HistoryMode;
 use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
 use crate::model::BucketId;
@@ -85,8 +86,8 @@ impl Apply for Review {
         }
         has_more |= cuts::drop_unneeded(tx, &history, AT_ONCE).await? == AT_ONCE;
         has_more |= feed::expire(tx, &history).await?;
-        let flags = of_id(tx, self.0).await?.map(|it| it.history);
-        let is_outdated = flags.is_some_and(|it| it.is_full != history.is_full())
+        let mode = of_id(tx, self.0).await?.map(|it| it.mode);
+        let is_outdated = mode.is_some_and(|it| it.is_history_full() != history.is_full())
             || is_unused(tx, &history).await?;
         let is_timed = history.settings != HistorySettings::default();
         history.review_due_ms = match has_more {
@@ -158,8 +159,9 @@ impl Apply for UpdateFlags {
         let Some(history) = HistoryRow::lock(tx, self.0).await? else {
             return Ok(());
         };
-        let is_on = !is_unused(tx, &history).await?;
-        if !is_on {
+        let mut mode = history.mode();
+        if is_unused(tx, &history).await? {
+            mode = HistoryMode::Off;
             // Cut numbers begin at 1 again, so no row of an earlier cut may stay.
             for sql in [
                 "DELETE FROM histories WHERE bucket_id = $1",
@@ -171,11 +173,6 @@ impl Apply for UpdateFlags {
         let Some(bucket) = bucket else {
             return Ok(());
         };
-        let flags = HistoryFlags {
-            is_on,
-            is_full: history.is_full(),
-            ..bucket.history
-        };
-        histories::set_flags(tx, &bucket, flags).await
+        bucket.set_mode(tx, |it| it.history = mode).await.map(drop)
     }
 }

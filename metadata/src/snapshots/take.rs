@@ -52,7 +52,7 @@ impl Apply for NewSnapshot {
                     "bucket {} has 10,000 snapshots, which is the limit",
                     bucket.name
                 );
-                return Err(HistoryError::Conflict(message).into());
+                return Err(MetadataError::Conflict(message));
             }
             let cut = cuts::insert(tx, &mut history).await?;
             let (name, locked_until_ms, regions) =
@@ -83,7 +83,7 @@ impl Apply for NewSnapshot {
 pub(super) async fn require_bucket(tx: &mut Tx<'_>, bucket: BucketId) -> Result<(), MetadataError> {
     let found = buckets::of_id(tx, bucket)
         .await?
-        .filter(|it| !it.history.is_deleting);
+        .filter(|it| !it.mode.is_deleting());
     found.map(drop).ok_or(MetadataError::NoSuchBucket)
 }
 

@@ -24,7 +24,7 @@ pub(crate) async fn read_newest(
     tx: &mut Tx<'_>,
     bucket: &Bucket,
 ) -> Result<AfterCut, MetadataError> {
-    if !bucket.history.is_on || mutant::active(Mutant::CutForEachKey) {
+    if !bucket.mode.has_history() || mutant::active(Mutant::CutForEachKey) {
         return Ok(AfterCut::Newest);
     }
     let sql = "SELECT COALESCE(MAX(cut), 0) FROM cuts WHERE bucket_id = $1";
@@ -50,7 +50,7 @@ pub(crate) fn record_version<'w>(
     visible: Option<&'w Uuid>,
     cut: AfterCut,
 ) -> Option<Statement<'w>> {
-    if !bucket.history.is_on {
+    if !bucket.mode.has_history() {
         return None;
     }
     let visible: &[u8] = visible.map_or(&[], |uid| uid.as_bytes());
@@ -70,10 +70,10 @@ pub(crate) fn record_version<'w>(
 
 /// Refuses a new version that the bucket's history has no room for. Deletes always pass.
 pub(crate) fn check_admitted(bucket: &Bucket, new: &NewVersion<'_>) -> Result<(), MetadataError> {
-    if bucket.history.is_deleting {
+    if bucket.mode.is_deleting() {
         return Err(MetadataError::NoSuchBucket);
     }
-    if bucket.history.is_full && new.size > 0 {
+    if bucket.mode.is_history_full() && new.size > 0 {
         return Err(HistoryError::Full.into());
     }
     Ok(())

@@ -72,7 +72,7 @@ impl View {
             Err(MetadataError::History(_)) if buckets::of_id(tx, bucket.id).await?.is_none() => {
                 Err(MetadataError::NoSuchBucket)
             }
-            cut if bucket.history.is_fork => Self::of_cut(tx, bucket.id, cut?).await,
+            cut if bucket.mode.is_fork() => Self::of_cut(tx, bucket.id, cut?).await,
             cut => Ok(Self(vec![Layer {
                 bucket: bucket.id,
                 cut: cut?,

@@ -87,7 +87,7 @@ impl<'c> KeyChange<'c> {
         }
         let now_ms = head.last_modified_ms;
         // Other stores order the key's versions by date, so no two may have the same.
-        if bucket.history.has_routes {
+        if bucket.mode.has_routes {
             updates.push(heads::advance_clock(bucket.id, key, now_ms));
         }
         if let Some(stays) = stays {
@@ -141,7 +141,7 @@ impl<'c> KeyChange<'c> {
         let mut change = Self::unlogged_removal(tx, writing, removed, how.bypass, disposal)?;
         change.logged = Some(how.logged);
         let Writing { bucket, key, head } = writing;
-        if bucket.history.is_importing {
+        if bucket.mode.is_importing() {
             change.updates.push(overrides::insert(
                 bucket.id,
                 key,

@@ -70,7 +70,7 @@ pub(crate) enum Disposal {
 impl Disposal {
     /// In a bucket with history, the worker decides when bytes go. It also does when a fallback ends.
     pub(crate) fn within(self, bucket: &Bucket) -> Self {
-        let is_kept = bucket.history.is_on && !mutant::active(Mutant::FreeSnapshotBytes);
+        let is_kept = bucket.mode.has_history() && !mutant::active(Mutant::FreeSnapshotBytes);
         if is_kept && self != Self::Fallback {
             Self::Kept
         } else {

@@ -103,6 +103,13 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, MetadataError>) -> HistoryError
     }
 }
 
+fn conflict<T: std::fmt::Debug>(result: Result<T, MetadataError>) -> MetadataError {
+    match result {
+        Err(conflict @ MetadataError::Conflict(_)) => conflict,
+        other => panic!("expected a conflict: {other:?}"),
+    }
+}
+
 fn restore_of(bucket: &str, point: Point) -> RestoreRequest {
     RestoreRequest {
         bucket: bucket.to_owned(),
@@ -342,8 +349,8 @@ async fn a_restore_skips_keys_that_are_written_meanwhile_and_can_be_undone(world
     };
     metadata.start_restore(request.clone()).await.unwrap();
     assert!(matches!(
-        refusal(metadata.start_restore(request).await),
-        HistoryError::Conflict(_)
+        metadata.start_restore(request).await,
+        Err(MetadataError::Conflict(_))
     ));
     world.put("b", "a/raced", 1, "client").await;
     // The job holds its cuts.
@@ -425,7 +432,7 @@ async fn a_restore_deletes_first_to_make_room_in_the_quota(world: World) {
 
 async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
     let (_, metadata) = (world.bucket("b").await, &world.metadata);
-    let obstacle = async || refusal(metadata.delete_bucket("b").await).to_string();
+    let obstacle = async || conflict(metadata.delete_bucket("b").await).to_string();
     world.put("b", "k", 10, "e").await;
     take(metadata, "b", "v1").await;
     world.delete("b", "k").await;
@@ -449,10 +456,10 @@ async fn a_bucket_stays_while_its_history_or_a_fork_needs_it(world: World) {
         rules: LifecycleRules(Vec::new()),
         document: String::new(),
     };
-    let refused = refusal(metadata.set_lifecycle("fork", Some(rules)).await);
+    let refused = conflict(metadata.set_lifecycle("fork", Some(rules)).await);
     assert!(refused.to_string().contains("detach"));
     assert!(
-        refusal(metadata.set_versioning("fork", Versioning::Enabled).await)
+        conflict(metadata.set_versioning("fork", Versioning::Enabled).await)
             .to_string()
             .contains("detach")
     );
@@ -621,8 +628,8 @@ async fn a_feed_has_the_changes_of_its_bucket_until_they_expire(world: World) {
         &world.metadata,
     );
     assert!(matches!(
-        refusal(metadata.feed(&bucket, None, 10).await),
-        HistoryError::Conflict(_)
+        metadata.feed(&bucket, None, 10).await,
+        Err(MetadataError::Conflict(_))
     ));
     for name in ["b", "other"] {
         let settings = HistorySettings {

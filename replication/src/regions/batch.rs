@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
-use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
 use tokio::sync::{Semaphore, oneshot};
 
 /// Copies in one transaction, which keeps their blobs locked for two round trips.
@@ -112,7 +112,7 @@ where
     match commit(requests.clone()).await {
         Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
         // One damaged row must not fail the others again and again.
-        Err(MetadataError::Corrupt(_) | MetadataError::Database(_)) if requests.len() > 1 => {
+        Err(error) if error.kind() == ErrorKind::Corrupt && requests.len() > 1 => {
             let mut outcomes = Vec::new();
             for request in requests {
                 outcomes.push(commit(vec![request]).await.map(|mut one| one.remove(0)));

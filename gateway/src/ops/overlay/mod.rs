@@ -24,10 +24,10 @@ enum Base {
 impl Base {
     /// `None` for the present state of an ordinary bucket. A bucket that is being imported has no history.
     fn of(name: &BucketName, bucket: &Bucket) -> Option<Self> {
-        if name.point().is_some() || bucket.history.is_fork {
+        if name.point().is_some() || bucket.mode.is_fork() {
             Some(Self::Snapshot)
         } else {
-            bucket.history.is_importing.then_some(Self::Source)
+            bucket.mode.is_importing().then_some(Self::Source)
         }
     }
 }

@@ -45,7 +45,7 @@ impl Handler {
         at: Option<u64>,
         detail: Detail,
     ) -> Result<Found, S3Error> {
-        let selector = convert::selector(version_id, bucket.history)?;
+        let selector = convert::selector(version_id, bucket.mode)?;
         let failure = |error| Target::object(name, key, version_id).error(error);
         match Base::of(name, bucket) {
             None => {}

@@ -59,7 +59,7 @@ impl Apply for ExamineVersion {
         // The end of an import dates all versions again.
         let Some(rules) = rules_of(tx, &bucket)
             .await?
-            .filter(|_| !bucket.history.is_importing)
+            .filter(|_| !bucket.mode.is_importing())
         else {
             date(tx, &self.uid, None).await?;
             return Ok(LifecycleTurn::Nothing);
@@ -194,7 +194,7 @@ impl ExamineVersion {
             return Ok(LifecycleTurn::MarkerPut);
         }
         // As at AWS, a version stays until it is replicated.
-        if writing.bucket.history.has_routes && is_unsent(tx, &self.uid).await? {
+        if writing.bucket.mode.has_routes && is_unsent(tx, &self.uid).await? {
             return Err(MetadataError::Locked);
         }
         let how = Removal {
@@ -227,7 +227,7 @@ async fn put_marker(
 ) -> Result<(), MetadataError> {
     let uid = Uuid::now_v7();
     // Only where replicas can be, because older releases may share the other buckets.
-    let is_linked = writing.bucket.history.has_routes || is_inherited(&current.uid);
+    let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
         ..Attributes::default()

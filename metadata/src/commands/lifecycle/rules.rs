@@ -6,12 +6,12 @@
 
 use async_trait::async_trait;
 
+use crate::bucket_mode::Capability;
 use crate::commands::Apply;
 use crate::commands::{buckets, oldest_binary};
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleChange, LifecycleRules};
 use crate::schema::OLDEST_WITH_TRANSITIONS;
-use crate::snapshots::forks;
 use crate::sql::{Tx, values};
 
 /// The setting that holds the rules as the edge wrote them.
@@ -31,8 +31,7 @@ impl Apply for SetLifecycle {
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<(), MetadataError> {
         let bucket = buckets::lock_alone(tx, &self.bucket).await?;
         if self.change.is_some() {
-            // They would miss the inherited objects, and expire each one as soon as a request copies it in.
-            forks::refuse_if_fork(&bucket, "lifecycle rules")?;
+            bucket.check_allows(Capability::Lifecycle)?;
         }
         let bucket = bucket.id.0;
         let enabled = self

@@ -103,7 +103,7 @@ impl Apply for FallBack {
         let fallback = reads.add(self.fallback());
         let mut rows = tx.fetch_batch(&reads).await?;
         let mut opened = Opened::read(&mut rows, bucket, key)?;
-        opened.bucket.history.is_full = false;
+        opened.bucket.mode.ignore_history_limit();
         let (Some(found), Some(lost)) = (rows.row(fallback), opened.existing.as_ref()) else {
             return Ok(false);
         };

@@ -10,7 +10,7 @@ use holdfast_metadata::groups::CommitGroup;
 use holdfast_metadata::model::{
     Detail, ListEntry, ListQuery, OpId, Origin, Version, VersionSelector, Versioning,
 };
-use holdfast_metadata::snapshots::{HistoryError, Point, RestoreRequest};
+use holdfast_metadata::snapshots::{Point, RestoreRequest};
 use holdfast_types::BlobId;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
@@ -150,7 +150,7 @@ impl Run<'_> {
                     },
                 );
             }
-            (26..28, _) if metadata.bucket(&bucket).await.unwrap().history.is_fork => {
+            (26..28, _) if metadata.bucket(&bucket).await.unwrap().mode.is_fork() => {
                 metadata.detach_fork(&bucket).await.unwrap()
             }
             (28..38, _) => drop(metadata.maintain_history().await.unwrap()),
@@ -441,7 +441,7 @@ impl Run<'_> {
         // A base can go only after its forks.
         while let Some(name) = self.buckets.keys().choose(&mut self.random).cloned() {
             let bucket = metadata.bucket(&name).await.unwrap();
-            let deleted = if bucket.history.is_fork {
+            let deleted = if bucket.mode.is_fork() {
                 metadata.delete_fork(&name).await
             } else {
                 for entry in metadata
@@ -463,10 +463,7 @@ impl Run<'_> {
                 }
                 metadata.delete_bucket(&name).await
             };
-            if !matches!(
-                deleted,
-                Err(MetadataError::History(HistoryError::Conflict(_)))
-            ) {
+            if !matches!(deleted, Err(MetadataError::Conflict(_))) {
                 deleted.unwrap();
                 self.buckets.remove(&name);
                 settle(self.world).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_metadata::imports::{Import, ImportPhase, KeyState, Seen, Sighting};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt, Subject};
-use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
+use holdfast_metadata::model::{BucketId, Version, VersionId};
 use http::Method;
 use uuid::Uuid;
 
@@ -75,27 +75,16 @@ impl Engine {
         key: &str,
         receipt: &Receipt,
     ) -> Result<()> {
-        let version = Version {
-            uid: Uuid::nil(),
-            bucket,
-            key: key.into(),
-            sequence: 0,
-            version_id: receipt.id.clone().map_or_else(VersionId::null, VersionId),
-            is_current: true,
-            is_delete_marker: false,
-            size: 0,
+        let id = receipt.id.clone().map_or_else(VersionId::null, VersionId);
+        let version = Version::at_source(bucket, key, id);
+        let seen = Seen {
             etag: receipt.etag.clone(),
-            last_modified_ms: 0,
-            parts: None,
-            attributes: Attributes {
-                tags: receipt.tags.clone(),
-                ..Attributes::default()
-            },
-            lock: VersionLock::Known(receipt.lock),
+            tags: receipt.tags.clone(),
+            lock: receipt.lock,
         };
         unless_ended(
             self.metadata
-                .record_import_seen(&version, (&version).into(), Sighting::Latest)
+                .record_import_seen(&version, seen, Sighting::Latest)
                 .await,
         )
         .map(drop)

@@ -10,13 +10,13 @@ use holdfast_gateway::s3::error::{ErrorCode, S3Error};
 use holdfast_gateway::s3::name::BucketName;
 use holdfast_gateway::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
 use holdfast_gateway::s3::time::Timestamp;
+use holdfast_metadata::foreign::VersionLocation;
 use holdfast_metadata::imports::{Import, ImportPhase, SourceFacts};
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
 use holdfast_s3_client::{
     Body, Client, Error, ListRequest, Listed, Marker, Page, Request, Response,
 };
 use http::Method;
-use uuid::Uuid;
 
 use crate::Engine;
 use crate::remote::{
@@ -157,11 +157,6 @@ impl Source {
             .and_then(|(_, count)| count.parse().ok());
         let class = Description::known_class(listed.class.as_deref());
         Version {
-            uid: Uuid::nil(),
-            bucket: self.bucket,
-            key: key.into(),
-            sequence: 0,
-            version_id: VersionId(listed.version_id),
             is_current: listed.is_latest,
             is_delete_marker: listed.is_marker,
             size: listed.size,
@@ -172,7 +167,7 @@ impl Source {
                 storage_class: transfer::stored_class(class.as_ref()),
                 ..Attributes::default()
             },
-            lock: VersionLock::default(),
+            ..Version::at_source(self.bucket, key, VersionId(listed.version_id))
         }
     }
 
@@ -263,13 +258,14 @@ impl Source {
         let version = self.version(key, listed);
         let description = self.description(&version, &response.headers).await?;
         let mut attributes = description.stored();
-        attributes.restore_at_source = response.header("x-amz-restore").map(str::to_owned);
+        let restore = response.header("x-amz-restore").map(str::to_owned);
         attributes.encryption = description
             .is_encrypted
             .then_some(holdfast_metadata::model::Encryption::ServerKey);
         Ok(Some(Version {
             attributes,
             lock: VersionLock::Known(description.lock),
+            location: VersionLocation::AtSource { restore },
             ..version
         }))
     }

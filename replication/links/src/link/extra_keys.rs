@@ -27,7 +27,7 @@ impl OpenRoute {
             limit: 500,
         };
         let bucket = self.engine.gateway.existing_bucket(&self.name).await?;
-        let listed = match bucket.bucket.history.is_importing {
+        let listed = match bucket.bucket.mode.is_importing() {
             // The import brings these keys.
             true => Ok(Page::default()),
             false => self.client.list(list, &Marker { key, token }).await,

@@ -15,7 +15,7 @@ impl Visit<'_> {
     /// Ends the import of the key if a client has changed it. Returns false if the import still decides about it.
     pub(super) async fn take_over_from_import(&self) -> Result<bool> {
         let bucket = &self.bucket.bucket;
-        if !bucket.history.is_importing {
+        if !bucket.mode.is_importing() {
             return Ok(true);
         }
         if !self.queued.is_changed {

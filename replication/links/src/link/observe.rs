@@ -270,7 +270,7 @@ impl Visit<'_> {
         let below = ListRequest {
             bucket: &self.to.route.plan.destination.bucket,
             // The import also needs the versions of deleted keys.
-            versions: bucket.history.is_importing && bucket.versioning != Versioning::Unversioned,
+            versions: bucket.mode.is_importing() && bucket.versioning != Versioning::Unversioned,
             prefix,
             delimiter: None,
             limit: 2,

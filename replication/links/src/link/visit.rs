@@ -90,9 +90,9 @@ impl<'a> Reconciler<'a> {
         let to = self.visit.to;
         let was_sent_on = to.origin.is_none() && self.receipts.contains_key(&version.uid);
         if version.replica_origin().is_none() || !(self.report.sends_replicas || was_sent_on) {
-            return to.route.plan.rule_for(version);
+            return version.link_rule(&to.route.plan);
         }
-        let rule = to.route.plan.matching(version).next();
+        let rule = version.matching_rules(&to.route.plan).next();
         rule.filter(|it| {
             !version.is_delete_marker || to.origin.is_some() || it.deletes_from_ms.is_some()
         })
@@ -142,7 +142,7 @@ impl<'a> Reconciler<'a> {
             return Ok(());
         }
         let (to, bucket) = (self.visit.to, &self.visit.bucket.bucket);
-        if bucket.history.is_importing
+        if bucket.mode.is_importing()
             && let Some((_, Some(seen))) = changes.iter().find(|it| it.0 == Receipt::SEEN)
         {
             to.engine

@@ -90,7 +90,9 @@ impl From<MetadataError> for TransferError {
     fn from(error: MetadataError) -> Self {
         match error {
             MetadataError::SourceChanged => Self::Changed,
-            MetadataError::History(error) => Self::Refused(error.to_string()),
+            MetadataError::History(_) | MetadataError::Conflict(_) => {
+                Self::Refused(error.to_string())
+            }
             other => Self::Local(metadata_failure(other)),
         }
     }

@@ -85,7 +85,7 @@ impl RecordingStore {
                 regions: Vec::new(),
                 replication: Default::default(),
                 owner: AccountId::FIRST,
-                history: Default::default(),
+                mode: Default::default(),
                 account_room: Default::default(),
             },
             account_has_quota: false,

@@ -1,0 +1,198 @@
+//! A bucket's base, history and routes, and the features that can be combined with them.
+//!
+//! The mode is stored in `buckets.history_flags`, and changes under the bucket's exclusive lock.
+
+use crate::error::MetadataError;
+use crate::model::Bucket;
+use crate::sql::{Tx, values};
+
+/// The features of a bucket that its reads and writes must take into account.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BucketMode {
+    pub(crate) base: BaseMode,
+    pub(crate) history: HistoryMode,
+    /// It has or had an import, so its version ids can have any form.
+    pub has_foreign_ids: bool,
+    /// It replicates to another bucket.
+    pub has_routes: bool,
+}
+
+/// Where the objects are for which a bucket has no rows. The values are the stored bits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum BaseMode {
+    #[default]
+    None = 0,
+    Fork = 4,
+    DeletingFork = 8,
+    Import = 16,
+}
+
+/// The values are the stored bits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HistoryMode {
+    #[default]
+    Off = 0,
+    On = 1,
+    Full = 3,
+}
+
+const FOREIGN_IDS: u64 = 32;
+const ROUTES: u64 = 64;
+
+impl BucketMode {
+    /// The bucket inherits objects from another. A bucket is a fork from its creation or never.
+    #[must_use]
+    pub const fn is_fork(self) -> bool {
+        matches!(self.base, BaseMode::Fork)
+    }
+
+    /// The bucket is a fork that is being deleted, and takes no new objects.
+    #[must_use]
+    pub const fn is_deleting(self) -> bool {
+        matches!(self.base, BaseMode::DeletingFork)
+    }
+
+    /// Objects that are not here yet are read from the source of an import.
+    #[must_use]
+    pub const fn is_importing(self) -> bool {
+        matches!(self.base, BaseMode::Import)
+    }
+
+    /// Writes keep the undo log.
+    #[must_use]
+    pub const fn has_history(self) -> bool {
+        !matches!(self.history, HistoryMode::Off)
+    }
+
+    /// History has reached its size limit.
+    #[must_use]
+    pub const fn is_history_full(self) -> bool {
+        matches!(self.history, HistoryMode::Full)
+    }
+
+    pub(crate) fn ignore_history_limit(&mut self) {
+        self.history = self.history.min(HistoryMode::On);
+    }
+
+    pub(crate) fn from_bits(bits: Option<u64>) -> Self {
+        let has = |mask: u64| bits.unwrap_or(0) & mask == mask;
+        let mut bases = [BaseMode::Fork, BaseMode::DeletingFork, BaseMode::Import].into_iter();
+        let mut histories = [HistoryMode::Full, HistoryMode::On].into_iter();
+        Self {
+            base: bases.find(|it| has(*it as u64)).unwrap_or_default(),
+            history: histories.find(|it| has(*it as u64)).unwrap_or_default(),
+            has_foreign_ids: has(FOREIGN_IDS),
+            has_routes: has(ROUTES),
+        }
+    }
+
+    fn bits(self) -> Option<u64> {
+        let bits = self.base as u64
+            | self.history as u64
+            | (u64::from(self.has_foreign_ids) * FOREIGN_IDS)
+            | (u64::from(self.has_routes) * ROUTES);
+        (bits != 0).then_some(bits)
+    }
+}
+
+/// A use of a bucket that some modes rule out.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Capability {
+    Versioning,
+    Lifecycle,
+    Confinement,
+    History,
+    SendReplicas,
+    ReceiveReplicas,
+    Deletion,
+    Import,
+}
+
+impl Bucket {
+    /// The table of allowed combinations. It is exhaustive, so a new base or capability needs a decision for each pair.
+    pub(crate) fn check_allows(&self, capability: Capability) -> Result<(), MetadataError> {
+        use BaseMode as B;
+        use Capability as C;
+        let (name, mode) = (&self.name, self.mode);
+        let fork = |what: &str| {
+            Err(MetadataError::Conflict(format!(
+                "a fork can't have {what}: first run `holdfast admin fork detach {name}`"
+            )))
+        };
+        let import = |what: &str| {
+            Err(MetadataError::Conflict(format!(
+                "bucket {name} can't {what} during its import: see `holdfast admin import status {name}`"
+            )))
+        };
+        match (capability, mode.base) {
+            (C::Import, B::None | B::Import) if !mode.has_history() && !mode.has_routes => Ok(()),
+            (C::Import, _) => {
+                let reason = "has history or replication to another bucket, or is a fork";
+                Err(self.not_importable(reason))
+            }
+            (C::Versioning, B::Fork | B::DeletingFork) => fork("versioning"),
+            // Rules would miss the inherited objects, and expire each one as soon as a request copies it in.
+            (C::Lifecycle, B::Fork | B::DeletingFork) => fork("lifecycle rules"),
+            (C::Confinement, B::Fork | B::DeletingFork) => fork("its data confined to regions"),
+            (C::History, B::DeletingFork) => Err(MetadataError::NoSuchBucket),
+            (C::History, B::Import) => import("have snapshots or history"),
+            (C::SendReplicas, B::Import) => import("replicate to another bucket"),
+            (C::ReceiveReplicas, B::Import) => import("receive replicas"),
+            (C::Deletion, B::Import) => import("be deleted"),
+            // A fork passes here for replicas, and is refused because it has no versioning.
+            (_, B::None)
+            | (C::History, B::Fork)
+            | (C::Versioning | C::Lifecycle | C::Confinement, B::Import)
+            | (C::SendReplicas | C::ReceiveReplicas | C::Deletion, B::Fork | B::DeletingFork) => {
+                Ok(())
+            }
+        }
+    }
+
+    pub(crate) fn not_importable(&self, reason: &str) -> MetadataError {
+        MetadataError::Conflict(format!(
+            "bucket {} {reason}: an import needs a new or empty bucket. `import start --as NAME` gives it another name here",
+            self.name
+        ))
+    }
+
+    /// Stores the changed mode and returns it. The caller holds the bucket's lock exclusively.
+    pub(crate) async fn set_mode(
+        &self,
+        tx: &mut Tx<'_>,
+        change: impl FnOnce(&mut BucketMode),
+    ) -> Result<BucketMode, MetadataError> {
+        let mut mode = self.mode;
+        change(&mut mode);
+        if mode != self.mode {
+            let sql = "UPDATE buckets SET history_flags = $2 WHERE bucket_id = $1";
+            tx.execute(sql, values![self.id.0, mode.bits()]).await?;
+        }
+        Ok(mode)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BucketMode;
+
+    #[test]
+    fn stored_bits_keep_their_meaning() {
+        // No release stores two bases, or a full history that is off.
+        for bits in (0..128_u64).filter(|it| (it & 0b1_1100).count_ones() < 2 && it & 3 != 2) {
+            let stored = (bits != 0).then_some(bits);
+            let mode = BucketMode::from_bits(stored);
+            let flags = [
+                mode.has_history(),
+                mode.is_history_full(),
+                mode.is_fork(),
+                mode.is_deleting(),
+                mode.is_importing(),
+                mode.has_foreign_ids,
+                mode.has_routes,
+            ];
+            assert_eq!(flags, [1, 2, 4, 8, 16, 32, 64].map(|bit| bits & bit != 0));
+            assert_eq!(mode.bits(), stored);
+        }
+    }
+}
