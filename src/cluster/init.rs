@@ -33,7 +33,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_types::Region;
+use holdfast_types::{FailureDomain, Region};
 
 use self::machine::MachineArg;
 use self::plan::Plan;
@@ -54,6 +54,9 @@ pub(crate) struct InitArgs {
     /// Use this layout (K+M or copies:N) instead of the proposed one, in one region or in all.
     #[arg(long, value_name = "[REGION=]LAYOUT")]
     layout: Vec<LayoutArg>,
+    /// Acknowledge a write only when it survives the loss of one `node` or one `zone` [default: node].
+    #[arg(long, value_name = "DOMAIN", value_parser = layout::protected_domain)]
+    protect: Option<FailureDomain>,
     /// The preferred region for the database's leader, where writes are fastest [default: the first].
     #[arg(long, value_name = "REGION", value_parser = machine::region_name)]
     leader: Option<Region>,

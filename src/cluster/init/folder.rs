@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use holdfast_types::FailureDomain;
 
 use super::database::{MAX_CONNECTIONS, MEMBERSHIP, servers_setting};
 use super::edge;
@@ -202,8 +203,12 @@ fn cluster_file(plan: &Plan) -> String {
             toml::Value::from(copies.collect::<Vec<_>>())
         ),
     };
+    let protect = match plan.protect {
+        FailureDomain::Zone => "zone",
+        FailureDomain::Node | FailureDomain::Drive => "node",
+    };
     format!(
-        "{text}\n[[policy]]\nname = \"default\"\nlayout = \"{layout}\"\nprotect = \"node\"\n{copies}"
+        "{text}\n[[policy]]\nname = \"default\"\nlayout = \"{layout}\"\nprotect = \"{protect}\"\n{copies}"
     )
 }
 

@@ -1,7 +1,7 @@
 //! Proposes a layout for a set of machines, and says which failures it survives.
 //!
 //! The answers come from [`WhatIf`], which runs the code that places writes and also serves `admin policy check`.
-//! The policy always protects nodes: an acknowledged write must survive the loss of any one machine. The sizes
+//! The policy protects nodes or zones: an acknowledged write must survive the loss of any one. The sizes
 //! of the drives are unknown here, so all count as equal.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,15 @@ const THREE_ZONES: &str = "7+5";
 /// Divisible by every width up to 12, so that layouts of equal cost get exactly equal capacity.
 const DRIVE_BYTES: u64 = 27_720 << 20;
 
+/// Parses `--protect`.
+pub(super) fn protected_domain(text: &str) -> Result<FailureDomain, &'static str> {
+    match text {
+        "node" => Ok(FailureDomain::Node),
+        "zone" => Ok(FailureDomain::Zone),
+        _ => Err("write `node` or `zone`"),
+    }
+}
+
 /// What fails at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failure {
@@ -49,12 +58,13 @@ pub(super) struct Effect {
 
 pub(super) struct Topology<'a> {
     machines: &'a [Machine],
+    protect: FailureDomain,
     pool: Pool,
     drives: Vec<Drive>,
 }
 
 impl<'a> Topology<'a> {
-    pub(super) fn new(machines: &'a [Machine]) -> Self {
+    pub(super) fn new(machines: &'a [Machine], protect: FailureDomain) -> Self {
         let region = Region::parse(DEFAULT_REGION).expect("the default region is valid");
         let drive = |machine: &Machine, path: &String| Drive {
             id: DriveId::generate(),
@@ -74,6 +84,7 @@ impl<'a> Topology<'a> {
         }
         Self {
             machines,
+            protect,
             pool: Pool::default_in(region),
             drives,
         }
@@ -142,6 +153,11 @@ impl<'a> Topology<'a> {
         zones.len()
     }
 
+    /// Whether a write survives the loss of a zone from the moment it is acknowledged.
+    pub(super) fn protects_zones(&self) -> bool {
+        self.protect == FailureDomain::Zone || self.zones() == self.machines.len()
+    }
+
     fn capacity_bytes(&self, layout: Layout) -> u64 {
         let node = |machine: &Machine| NodeRoom {
             zone: machine.zone.clone(),
@@ -149,7 +165,7 @@ impl<'a> Topology<'a> {
             free_bytes: DRIVE_BYTES * machine.drives.len() as u64,
         };
         let nodes: Vec<_> = self.machines.iter().map(node).collect();
-        room(&nodes, layout, FailureDomain::Node)
+        room(&nodes, layout, self.protect)
     }
 
     /// Large objects, and small ones, which are stored as copies.
@@ -158,7 +174,7 @@ impl<'a> Topology<'a> {
             drives: &self.drives,
             pool: &self.pool,
             layout,
-            protect: FailureDomain::Node,
+            protect: self.protect,
             quorum: None,
         })
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use holdfast_types::{Layout, Region};
+use holdfast_types::{FailureDomain, Layout, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -27,6 +27,8 @@ pub(super) struct Plan {
     pub(super) leader: Option<Region>,
     #[serde(with = "layout_as_text")]
     pub(super) layout: Layout,
+    #[serde(default = "default_protection")]
+    pub(super) protect: FailureDomain,
     pub(super) shared_disk: bool,
     #[serde(default, skip_serializing_if = "Edge::is_unused")]
     pub(super) edge: Edge,
@@ -101,7 +103,10 @@ impl Plan {
         let server_changes = saved
             .as_ref()
             .map(|it| ServerChanges::after(it, &machines, &args.forget));
-        let (layout, region_layouts) = regions::layouts(&machines, saved.as_ref(), &args.layout)?;
+        let protect = args.protect.or(saved.as_ref().map(|it| it.protect));
+        let protect = protect.unwrap_or_else(default_protection);
+        let (layout, region_layouts) =
+            regions::layouts(&machines, protect, saved.as_ref(), &args.layout)?;
         let leader = saved.as_ref().and_then(|it| it.leader.clone());
         let leader = leader.filter(|leader| machines.iter().any(|it| it.region == *leader));
         let region = saved
@@ -114,6 +119,7 @@ impl Plan {
             region,
             leader: args.leader.clone().or(leader),
             layout,
+            protect,
             region_layouts,
             server_changes: server_changes.transpose()?.unwrap_or_default(),
             edge: Edge::default(),
@@ -153,6 +159,10 @@ impl Plan {
     pub(super) fn database_machines(&self) -> Vec<&Machine> {
         self.machines.iter().filter(|it| it.database).collect()
     }
+}
+
+const fn default_protection() -> FailureDomain {
+    FailureDomain::Node
 }
 
 /// The region of a new machine that names none. `None` if it must name one.

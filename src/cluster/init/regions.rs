@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use anyhow::{bail, ensure};
-use holdfast_types::{Layout, Region};
+use holdfast_types::{FailureDomain, Layout, Region};
 use serde::{Deserialize, Serialize};
 
 use super::layout::Topology;
@@ -107,6 +107,7 @@ pub(super) fn check(machines: &[Machine]) -> anyhow::Result<()> {
 /// The layout of the first region, and those of other regions that differ from it. A region keeps its saved layout.
 pub(super) fn layouts(
     machines: &[Machine],
+    protect: FailureDomain,
     saved: Option<&Plan>,
     args: &[LayoutArg],
 ) -> anyhow::Result<(Layout, BTreeMap<String, RegionLayout>)> {
@@ -117,7 +118,12 @@ pub(super) fn layouts(
     }
     let mut all = Vec::new();
     for group in &groups {
-        let (region, topology) = (&group[0].region, Topology::new(group));
+        let (region, topology) = (&group[0].region, Topology::new(group, protect));
+        let is_by_zone = protect == FailureDomain::Zone;
+        ensure!(
+            !is_by_zone || topology.zones() >= 3,
+            "--protect zone needs three zones in {region}: add machines with `,zone=NAME`, or use --protect node"
+        );
         let given_for = |region| args.iter().rfind(|it| it.region.as_ref() == region);
         let given = given_for(Some(region)).or(given_for(None));
         let kept = saved.filter(|it| it.regions().contains(&region));
@@ -127,8 +133,9 @@ pub(super) fn layouts(
         let layout = layout.unwrap_or_else(|| topology.propose());
         ensure!(
             topology.fits(layout),
-            "the machines of {region} can't store the layout {layout} so that it survives the loss of one of them. \
+            "the machines of {region} can't store the layout {layout} so that it survives the loss of one {}. \
              Use {}",
+            if is_by_zone { "zone" } else { "of them" },
             layout_option(groups.len(), region, topology.propose())
         );
         all.push((region.to_string(), RegionLayout(layout)));

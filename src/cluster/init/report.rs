@@ -36,7 +36,7 @@ pub(super) fn proposal(plan: &Plan, saved: Option<&Plan>) -> String {
 }
 
 fn region(plan: &Plan, machines: &[Machine]) -> String {
-    let (region, topology) = (&machines[0].region, Topology::new(machines));
+    let (region, topology) = (&machines[0].region, Topology::new(machines, plan.protect));
     let layout = plan.layout_in(region);
     let option = |layout| regions::layout_option(plan.regions().len(), region, layout);
     let mut parts = vec![cost(layout, &topology), failures(plan, layout, &topology)];
@@ -148,17 +148,26 @@ fn failures(plan: &Plan, layout: Layout, topology: &Topology<'_>) -> String {
                 "may stop"
             }
         };
-        let data = if effect.reads {
-            "nothing is lost"
-        } else {
-            "data may be lost"
+        let is_zone = matches!(failure, Failure::Zone | Failure::ZoneAndDrive);
+        let data = match effect.reads {
+            true if is_zone && !topology.protects_zones() => "recent writes may be lost",
+            true => "nothing is lost",
+            false => "data may be lost",
         };
         let row = [name, service(effect.reads), service(effect.writes), data];
         row.map(str::to_owned).to_vec()
     });
+    let (unit, advice) = match topology.zones() {
+        ..3 => ("machine", ""),
+        _ if topology.protects_zones() => ("zone", ""),
+        _ => (
+            "machine",
+            " With --protect zone, every acknowledged write survives the loss of a zone.",
+        ),
+    };
     format!(
-        "{}\nA write survives the loss of one machine as soon as it is acknowledged. The other rows hold once all\n\
-         its fragments are written.",
+        "{}\nA write survives the loss of one {unit} as soon as it is acknowledged. The other rows hold once all\n\
+         its fragments are written.{advice}",
         table(
             &["IF THIS FAILS", "READS", "WRITES", "IF IT NEVER RETURNS"],
             rows
@@ -254,7 +263,9 @@ pub(super) fn next_steps(
         );
     }
     match changed[..] {
-        [] => text.push_str("\nNo machine's settings changed. If you changed the layout, run:\n"),
+        [] => text.push_str(
+            "\nNo machine's settings changed. If you changed the layout or --protect, run:\n",
+        ),
         [_] => text.push_str("\nWith the Holdfast package installed on the machine, run:\n"),
         _ => text.push_str("\nWith the Holdfast package installed on each machine, run:\n"),
     }

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use clap::Parser;
 use holdfast_metadata::PostgresUrl;
+use holdfast_types::FailureDomain;
 use tempfile::TempDir;
 
 use super::layout::{Effect, Failure, Topology};
@@ -115,7 +116,7 @@ fn the_layout_table_of_the_manual_is_what_init_proposes() {
             .map(|it| it.trim().parse().unwrap());
         let [count, drives, zones]: [usize; 3] = numbers.collect::<Vec<_>>().try_into().unwrap();
         let machines = machines(&vec![drives; count], zones);
-        let topology = Topology::new(&machines);
+        let topology = Topology::new(&machines, FailureDomain::Node);
         let layout = topology.propose();
         let also = match topology.effect(layout, Failure::MachineAndDrive) {
             Effect { reads: false, .. } => "no",
@@ -162,7 +163,7 @@ fn every_proposal_reads_and_writes_with_one_machine_down() {
     for drives in unequal.into_iter().chain([&[2; 5][..], &[4; 12]]) {
         for zones in 1..=drives.len().min(4) {
             let machines = machines(drives, zones);
-            let topology = Topology::new(&machines);
+            let topology = Topology::new(&machines, FailureDomain::Node);
             let layout = topology.propose();
             let case = format!("{layout} on {drives:?} in {zones} zones");
             assert!(topology.fits(layout), "{case}");

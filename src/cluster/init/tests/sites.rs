@@ -141,6 +141,31 @@ fn servers_of_one_region_are_added_replaced_and_removed() {
 }
 
 #[test]
+fn sites_as_zones_lose_nothing_only_if_zones_are_protected() {
+    let out = Out::new();
+    out.refuses(&format!("{THREE} --protect zone"), "needs three zones");
+    let machines = [1, 2, 3, 4, 5, 6].map(|at| format!("m{at}=10.0.0.{at},zone=z{}", at % 3));
+    let first = machines.join(" ") + " --drive /srv/a --drive /srv/b --drive /srv/c";
+    for (line, protect, writes, loss) in [
+        (
+            first.as_str(),
+            "node",
+            "continue",
+            "recent writes may be lost",
+        ),
+        ("--protect zone", "zone", "may stop", "nothing is lost"),
+        ("--layout 6+6", "zone", "continue", "nothing is lost"),
+    ] {
+        let text = out.init(line).unwrap();
+        let row = text.lines().find(|it| it.starts_with(" one zone  "));
+        let expected = format!("continue  {writes}  {loss}");
+        assert!(row.unwrap().ends_with(&expected), "{text}");
+        let file = read(&out, "machines/m1/etc/holdfast/cluster.toml");
+        assert!(file.contains(&format!("protect = \"{protect}\"")), "{file}");
+    }
+}
+
+#[test]
 fn unsafe_sites_are_refused() {
     let out = Out::new();
     out.refuses(&format!("{THREE} {WITNESS}"), "needs two regions");
