@@ -98,13 +98,19 @@ fn with_moved(text: &str) -> String {
         } else if let Some(rest) = directive.strip_prefix("holdfast::serve") {
             let level = rest.find('=').map_or("", |at| &rest[at..]);
             FORMERLY_SERVE.map(|now| format!(",{now}{level}")).concat()
+        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::iam::api") {
+            format!(",holdfast_gateway::iam_api{rest}")
+        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::iam") {
+            format!(",holdfast_iam{rest}")
+        } else if let Some(rest) = directive.strip_prefix("holdfast_gateway::oidc") {
+            format!(",holdfast_iam::oidc{rest}")
         } else if let Some(rest) = directive.strip_prefix("holdfast_outbound") {
             format!(",holdfast_net{rest}")
         } else if let Some(level) = directive
             .strip_prefix("holdfast_gateway")
             .filter(is_gateway)
         {
-            format!(",holdfast_net{level},holdfast_admin{level}")
+            format!(",holdfast_net{level},holdfast_admin{level},holdfast_iam{level}")
         } else {
             continue;
         };
@@ -140,7 +146,7 @@ mod tests {
         for (asked, added) in [
             (
                 "warn, holdfast_gateway=info",
-                ",holdfast_net=info,holdfast_admin=info",
+                ",holdfast_net=info,holdfast_admin=info,holdfast_iam=info",
             ),
             ("holdfast_gateway::admin=debug", ",holdfast_admin=debug"),
             (
@@ -148,6 +154,8 @@ mod tests {
                 ",holdfast_admin::webhooks=debug",
             ),
             ("holdfast_gateway::s3=debug", ""),
+            ("holdfast_gateway::iam=debug", ",holdfast_iam=debug"),
+            ("holdfast_gateway::oidc=off", ",holdfast_iam::oidc=off"),
             (
                 "holdfast_gateway::server::limits=debug",
                 ",holdfast_net::server::limits=debug",

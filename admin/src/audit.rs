@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_gateway::audit::{AuditEvent, AuditService};
-use holdfast_gateway::s3::name::BucketName;
+use holdfast_s3::name::BucketName;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Caller;

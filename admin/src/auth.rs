@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_gateway::s3::sigv4::{AuthMethod, PayloadMode, Verifier};
 use holdfast_identity::Identity;
+use holdfast_s3::sigv4::{AuthMethod, PayloadMode, Verifier};
 use http::StatusCode;
 use http::request::Parts;
 use http_body::Body;

@@ -9,9 +9,9 @@ mod keeper;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_gateway::s3::error::S3Error;
-use holdfast_gateway::s3::name::{BucketName, ObjectKey};
 use holdfast_metadata::backup::BACKUP_KEPT;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

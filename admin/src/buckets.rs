@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_gateway::s3::name::BucketName;
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;
 use holdfast_metadata::model::{Bucket, Versioning};
+use holdfast_s3::name::BucketName;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
-use holdfast_gateway::oidc::Issuers;
 use holdfast_gateway::rate::RateLimitKeeper;
-use holdfast_gateway::s3::sigv4::Verifier;
+use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::Metadata;
+use holdfast_s3::sigv4::Verifier;
 use holdfast_types::{Clock, Region};
 
 use crate::AdminFacts;

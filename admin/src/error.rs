@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
-use holdfast_gateway::s3::error::S3Error;
-use holdfast_gateway::s3::sigv4::AuthError;
 use holdfast_metadata::snapshots::HistoryError;
 use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_net::server::RequestId;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::sigv4::AuthError;
 use http::{Response, StatusCode};
 use http_body_util::Full;
 use serde::{Deserialize, Serialize};

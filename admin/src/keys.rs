@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use holdfast_gateway::iam::check_description;
-use holdfast_gateway::s3::name::BucketName;
+use holdfast_iam::check_description;
 use holdfast_identity::{AccountId, KeyPolicy};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::IamUser;
 use holdfast_metadata::model::{AccessKey, RateLimit, RateLimited};
+use holdfast_s3::name::BucketName;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;
@@ -16,7 +16,7 @@ use crate::rate_limits::RateLimitView;
 use crate::route::{Call, DeletedView, Reply, deleted};
 use crate::{Catalog, api};
 
-pub use holdfast_gateway::iam::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION};
+pub use holdfast_iam::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION};
 
 endpoints! {
     on Catalog;

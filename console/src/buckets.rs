@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_gateway::s3::xml::Element;
 use holdfast_identity::{Identity, KeyLimit, arn};
+use holdfast_s3::xml::Element;
 use http::{Method, StatusCode};
 use serde::Serialize;
 

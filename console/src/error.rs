@@ -3,9 +3,9 @@
 use axum::body::Body;
 use holdfast_admin::error::{ErrorDetail, ErrorView};
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
-use holdfast_gateway::s3::error::S3Error;
 use holdfast_metadata::MetadataError;
 use holdfast_net::server::RequestId;
+use holdfast_s3::error::S3Error;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::{StreamExt as _, stream};
-use holdfast_gateway::s3::name::BucketName;
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_s3::name::BucketName;
 use http::header::IF_MATCH;
 use http::{HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Lists the objects of a folder with a user's key.
 
-use holdfast_gateway::s3::time::Timestamp;
-use holdfast_gateway::s3::xml::Element;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::xml::Element;
 use http::Method;
 use serde::{Deserialize, Serialize};
 

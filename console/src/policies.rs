@@ -1,7 +1,7 @@
 //! Validates a policy while it is being edited, with the parser and the checker that will read it when it is saved.
 
 use axum::body::Body;
-use holdfast_gateway::access::PolicyChecker;
+use holdfast_iam::PolicyChecker;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,9 @@
 //! Sign-in through an OpenID Connect provider.
 
 use axum::body::Body;
-use holdfast_gateway::iam::{Connection, IamError};
-use holdfast_gateway::oidc::{AuthorizationCode, OidcError};
+use holdfast_gateway::iam_api::connection_of;
+use holdfast_iam::oidc::{AuthorizationCode, OidcError};
+use holdfast_iam::{Connection, IamError};
 use holdfast_metadata::console::SESSION_SECONDS;
 use holdfast_net::server::Scheme;
 use serde::Deserialize;
@@ -48,7 +49,7 @@ impl Console {
         let connection = Connection {
             source: Some(request.client.address.ip().to_canonical()),
             is_secure: request.client.scheme() == Scheme::Https,
-            ..Connection::of(&request.head)
+            ..connection_of(&request.head)
         };
         let issued = self
             .parts

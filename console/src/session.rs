@@ -8,7 +8,7 @@
 
 use axum::body::Body;
 use holdfast_admin::allowed_actions;
-use holdfast_gateway::oidc::AuthorizationCode;
+use holdfast_iam::oidc::AuthorizationCode;
 use holdfast_metadata::console::{
     ConsoleRecord, RecordKind, SESSION_SECONDS, SIGN_IN_LINK_MINUTES,
 };

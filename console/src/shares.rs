@@ -4,8 +4,8 @@
 //! Links are listed by key and not by user, because a user's limited key must not see the links of a wider one.
 
 use axum::body::Body;
-use holdfast_gateway::s3::sigv4::{MAX_PRESIGN_SECS, SecretKey, Signer};
 use holdfast_metadata::console::{ConsoleRecord, RecordKind};
+use holdfast_s3::sigv4::{MAX_PRESIGN_SECS, SecretKey, Signer};
 use http::header::HOST;
 use http::uri::Authority;
 use http::{Method, StatusCode};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::{Metadata, MetadataError};
-
-use crate::s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
+use holdfast_s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
 
 /// Access keys from the metadata. A key that is deleted, inactive or expired is refused from the next
 /// request on.

@@ -1,13 +1,12 @@
-//! S3 in front: protocol, auth and operations.
+//! Serves S3, IAM and STS requests: authorization, operations, audit and rate limits.
 
 pub mod access;
 pub mod audit;
 pub mod credentials;
-pub mod iam;
+pub mod iam_api;
 pub mod kms;
 pub mod listeners;
 pub mod metrics;
-pub mod oidc;
 pub mod ops;
 pub mod rate;
 pub mod request;

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use holdfast_identity::{Account, Identity, Principal, arn};
 use holdfast_metadata::identity::BucketContext;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{GroupId, OperationKind};
+use holdfast_s3::own_headers::CommitWish;
 
-use crate::access::Facts;
+use crate::access::{Facts, action_of};
 use crate::audit::Trail;
 use crate::rate::Meters;
-use crate::s3::name::BucketName;
-use crate::s3::op::{GroupId, OperationKind};
-use crate::s3::own_headers::CommitWish;
-use crate::s3::time::Timestamp;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -79,7 +79,8 @@ impl Request {
     /// Whether the key may learn of a bucket of its account. Only a released limit hides buckets.
     pub(crate) fn is_within_key_limit(&self, bucket: &str) -> bool {
         let limit = self.identity().and_then(Identity::released_limit);
-        limit.is_none_or(|it| it.allows(OperationKind::ListObjects.action(), &arn::bucket(bucket)))
+        limit
+            .is_none_or(|it| it.allows(action_of(OperationKind::ListObjects), &arn::bucket(bucket)))
     }
 
     /// Counts it against its rate limits, unless that has been done.

@@ -22,6 +22,7 @@ pub mod limits;
 pub mod minio_policy;
 mod policy;
 mod principal;
+mod session_token;
 #[cfg(test)]
 mod tests;
 
@@ -42,3 +43,4 @@ pub use policy::{
     action_matches,
 };
 pub use principal::{GrantedPolicy, Identity, Principal, SessionFacts, SessionOrigin};
+pub use session_token::{session_token, token_expiry_seconds};

@@ -358,3 +358,11 @@ impl From<sqlx::Error> for MetadataError {
         }
     }
 }
+
+/// The message for clients about [`MetadataError::OlderProcess`]. It names no process.
+#[must_use]
+pub fn needs_upgrade(release: &str) -> String {
+    format!(
+        "This request needs Holdfast {release} or newer on all servers. Ask the operator to finish the upgrade."
+    )
+}

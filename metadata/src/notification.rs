@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::links::RuleAuthor;
 use crate::model::{BucketId, ChangeCursor};
 
+pub use holdfast_model::notification::decode_filter;
+
 /// Where events are posted to. Made by an operator.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Webhook {
@@ -78,13 +80,6 @@ pub struct NotificationRule {
     /// `None` if an older release stored the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<RuleAuthor>,
-}
-
-/// The bytes that a rule's prefix or suffix stands for. AWS requires filters to be URL-encoded, with `+`
-/// for a space. A `%` without two hexadecimal digits stays as it is.
-#[must_use]
-pub fn decode_filter(filter: &str) -> Vec<u8> {
-    percent_encoding::percent_decode_str(&filter.replace('+', " ")).collect()
 }
 
 /// What a bucket wanted for a while.

@@ -405,13 +405,6 @@ impl Policy {
             quorum: self.quorum.filter(|_| layout == self.rule.layout),
         }
     }
-
-    /// The policy that a storage class names: `VIDEO`, `video` and `Video` are `video`, and
-    /// `COLD_ARCHIVE` is `cold-archive`.
-    #[must_use]
-    pub fn name_of_class(class: &str) -> String {
-        class.to_ascii_lowercase().replace('_', "-")
-    }
 }
 
 /// Refuses keys and sizes that no object can have.
@@ -610,7 +603,7 @@ mod tests {
     #[test]
     fn a_storage_class_is_a_policys_name_in_capitals() {
         for (class, name) in [("VIDEO", "video"), ("video", "video"), ("COLD_1", "cold-1")] {
-            assert_eq!(Policy::name_of_class(class), name);
+            assert_eq!(crate::storage_class::policy_name(class), name);
         }
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_admin::ADMIN_SERVICE;
 use holdfast_admin::endpoint::ApiRequest;
 use holdfast_admin::error::ErrorView;
-use holdfast_gateway::s3::sigv4::encode_path;
+use holdfast_s3::sigv4::encode_path;
 use holdfast_s3_client::Signing;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, StatusCode};

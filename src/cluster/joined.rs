@@ -11,7 +11,7 @@ use holdfast_admin::{AdminFacts, KeyPair};
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
-use holdfast_gateway::oidc::Issuers;
+use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, StorageReport};
 use holdfast_metadata::{
     DatabaseServer, Metadata, MetadataConfig, MetadataError, OpenError, PostgresUrl, SoleServer,

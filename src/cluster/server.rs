@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_admin::alerts::Alerts;
 use holdfast_admin::https::Https;
 use holdfast_admin::{LocalWorker, serve_admin};
-use holdfast_gateway::oidc::Watched;
+use holdfast_iam::oidc::Watched;
 use holdfast_metadata::Metadata;
 use holdfast_net::server::{Limits, Tls, Transport};
 use holdfast_replication::ClockWatch;

@@ -270,7 +270,7 @@ fn start_webhooks(workers: &Workers, ground: &Ground<'_>, config: &WorkerConfig)
     let cluster = ground.cluster;
     let facts = EventFacts {
         region: cluster.first_region.clone(),
-        owner_id: holdfast_gateway::s3::op::OWNER_ID.to_owned(),
+        owner_id: holdfast_s3::op::OWNER_ID.to_owned(),
     };
     let (notifier, webhooks) = Notifier::new(
         cluster.metadata.clone(),

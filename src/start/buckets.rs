@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use holdfast_admin::DEFAULT_POLICY;
-use holdfast_gateway::s3::name::BucketName;
 use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_s3::name::BucketName;
 
 /// A listed bucket that exists now.
 pub(crate) struct ListedBucket {

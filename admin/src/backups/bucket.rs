@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use holdfast_gateway::ops::NewObject;
 use holdfast_gateway::request::Request;
-use holdfast_gateway::s3::error::S3Error;
-use holdfast_gateway::s3::name::{BucketName, ObjectKey};
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::backup::{Backup, Slip, SlipPiece, SlipSeal, Slips};
 use holdfast_metadata::model::{LocatedSlice, Version};
 use holdfast_metadata::{ImageStream, MetadataError};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey};
 use http::StatusCode;
 
 use super::keeper::{self, Backups};

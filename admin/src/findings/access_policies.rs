@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_gateway::access::PolicyChecker;
+use holdfast_iam::PolicyChecker;
 use holdfast_identity::{AccessPolicy, Account, Identity, Impact};
 use holdfast_metadata::identity::{Generation, PolicyPlace};
 use holdfast_metadata::{Metadata, MetadataError};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_gateway::access::{PassedDenies, passed_denies};
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
-use holdfast_gateway::oidc::Issuers;
+use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{

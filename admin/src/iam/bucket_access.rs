@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use holdfast_gateway::s3::name::BucketName;
 use holdfast_identity::{
     AccessPolicy, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn, evaluate,
 };
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
+use holdfast_s3::name::BucketName;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use holdfast_gateway::iam::{
+use holdfast_iam::{
     Activation, Holder, IamError, KeyPair, KeyStatus, NewKey, NewPolicy, NewRole, Session,
 };
 use holdfast_identity::PolicyKind;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use holdfast_gateway::iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
+use holdfast_iam::{Entity as _, Holder, KeyStatus, PageRequest, PolicyScope, Session};
 use holdfast_identity::arn;
 use holdfast_metadata::identity::OidcSettings;
 use serde::{Deserialize, Serialize};

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_gateway::access::{self, PolicyChecker, Question};
-use holdfast_gateway::iam::{IamError, PageRequest, Session, SessionSelector};
-use holdfast_gateway::s3::name::BucketName;
+use holdfast_gateway::access::{self, Question};
+use holdfast_iam::PolicyChecker;
+use holdfast_iam::{IamError, PageRequest, Session, SessionSelector};
 use holdfast_identity::{Identity, Principal};
+use holdfast_s3::name::BucketName;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::endpoints;

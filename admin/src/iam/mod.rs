@@ -13,8 +13,8 @@ pub mod sessions;
 
 use std::sync::Arc;
 
-use holdfast_gateway::access::PolicyChecker;
-use holdfast_gateway::iam::{Connection, Iam, IamError, Page, PageRequest, Session};
+use holdfast_iam::PolicyChecker;
+use holdfast_iam::{Connection, Iam, IamError, Page, PageRequest, Session};
 use holdfast_identity::AccountId;
 
 use crate::Catalog;
@@ -53,7 +53,7 @@ impl Catalog {
             is_secure: origin.is_some_and(|origin| origin.is_tls),
             user_agent: None,
             referer: None,
-            trail: caller.trail.clone(),
+            trail: Arc::new(caller.trail.clone()),
         };
         let session = Iam::new(self.metadata.clone(), Arc::clone(&self.clock))
             .with_issuers(Arc::clone(&self.issuers))

@@ -1,6 +1,6 @@
 //! The settings of roles and of OpenID Connect providers, as requests and the command line have them.
 
-use holdfast_gateway::iam::{IamError, RoleUpdate, Session, provider_name};
+use holdfast_iam::{IamError, RoleUpdate, Session, provider_name};
 use holdfast_metadata::identity::OidcSettings;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Lists and revokes temporary credentials, and the console's sign-ins and links.
 
-use holdfast_gateway::iam::{ListedSession, PageRequest, SessionSelector};
+use holdfast_iam::{ListedSession, PageRequest, SessionSelector};
 use holdfast_metadata::console::RecordKind;
 use holdfast_metadata::identity::{SessionRecord, SessionSource};
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,12 @@
 //! Live imports of buckets from another S3 service.
 
-use holdfast_gateway::s3::name::ObjectKey;
 use holdfast_links::workers::{self, IMPORT};
 use holdfast_links::{ImportOptions, ImportStep, TransferError};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::cluster::SeenProcess;
 use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem};
 use holdfast_metadata::model::Bucket;
+use holdfast_s3::name::ObjectKey;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use holdfast_gateway::s3::op::OperationKind;
+use holdfast_gateway::access::action_of;
 use holdfast_identity::{AccessPolicy, AccountId, PolicyKind, StoreFacts};
 use holdfast_metadata::identity::{AccountRecord, IamChange, IamUser, InlinePolicy};
 use holdfast_metadata::model::AccessKey;
 use holdfast_net::server::Scheme;
+use holdfast_s3::op::OperationKind;
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
@@ -275,7 +276,7 @@ async fn conditions_are_about_the_client_and_not_the_gateway() {
 
 #[test]
 fn the_policy_checker_knows_every_action() {
-    let of_s3 = OperationKind::ALL.iter().map(|it| it.action());
+    let of_s3 = OperationKind::ALL.iter().copied().map(action_of);
     for action in api::routes().map(|it| it.action).chain(of_s3) {
         let text = json!({"Statement": {"Effect": "Deny", "Action": action, "Resource": "*"}});
         let policy = AccessPolicy::parse(&text.to_string(), PolicyKind::Identity).unwrap();

@@ -19,7 +19,6 @@ use holdfast_gateway::credentials::MetadataCredentials;
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{Gateway, GatewayParts};
 use holdfast_gateway::rate::RateLimitKeeper;
-use holdfast_gateway::s3::sigv4::Verifier;
 use holdfast_metadata::model::{AccessKey, Policy};
 use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_replication::verify::Verifier as StoreVerifier;
@@ -27,6 +26,7 @@ use holdfast_replication::{
     DrainHandle, EventFacts, Misplaced, Notifier, RebalanceHandle, ReencodeHandle, RepairHandle,
     Risk, SpreadHandle, Workers,
 };
+use holdfast_s3::sigv4::Verifier;
 use holdfast_storage_node::memory::MemoryStore;
 use holdfast_storage_node::{LocalStore, StoreConfig};
 use holdfast_types::{

@@ -8,12 +8,12 @@ use holdfast_identity::{
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
 use holdfast_metadata::snapshots::Point;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::OperationKind;
 
 use super::needs::{self, Need, Scope};
 use super::{Object, is_own, uses_acls};
 use crate::request::Request;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::OperationKind;
 
 /// A request and one of its resources. It supplies the condition keys.
 pub(super) struct Check<'a> {

@@ -7,6 +7,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use holdfast_identity::{Conditions, Lookup};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::encode::decode_path;
+use holdfast_s3::header;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::OperationKind as Op;
+use holdfast_s3::sigv4::AmzDate;
 use http::HeaderName;
 use http::header::{AUTHORIZATION, IF_NONE_MATCH, REFERER, USER_AGENT};
 
@@ -14,12 +20,6 @@ use super::check::{Check, Stored};
 use super::facts::{Document, Facts, UNREADABLE};
 use super::needs::Scope;
 use crate::kms::KmsKeyName;
-use crate::s3::encode::decode_path;
-use crate::s3::header;
-use crate::s3::name::BucketName;
-use crate::s3::op::OperationKind as Op;
-use crate::s3::sigv4::AmzDate;
-use crate::s3::time::Timestamp;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

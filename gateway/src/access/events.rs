@@ -4,12 +4,12 @@ use holdfast_identity::{Conditions, Decision, Identity, Lookup, Principal, Query
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::RuleAuthor;
 use holdfast_metadata::notification::{NotificationRule, decode_filter};
+use holdfast_s3::error::S3Error;
 
 use super::check::{Check, refusal};
 use super::needs::LIST_BUCKET;
 use super::rules::author_of;
 use crate::request::Request;
-use crate::s3::error::S3Error;
 
 /// Returns the rule's author, or refuses it if a Deny applies to a listing of its keys. It needs no Allow, as at AWS.
 /// A denied caller can put `stored` rules again, since a client must send them along with its own.

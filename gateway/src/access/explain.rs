@@ -6,6 +6,12 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Detail, Version, VersionId, VersionSelector};
 use holdfast_metadata::snapshots::Point;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::query::Query;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -14,12 +20,6 @@ use super::needs::{self, Need, Scope};
 use super::{Facts, Object, authorize_missing, released_keys, uses_acls};
 use crate::ops::metadata_failure;
 use crate::request::Request;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::head::Headers;
-use crate::s3::name::BucketName;
-use crate::s3::op::OperationKind;
-use crate::s3::query::Query;
-use crate::s3::time::Timestamp;
 
 /// A request that is to be explained. Unless `conditions` say otherwise, it comes from 127.0.0.1 without
 /// TLS and has a version 4 signature in its header.
@@ -212,7 +212,7 @@ fn facts(kind: OperationKind, question: &Question<'_>) -> Facts {
     facts.assumed = question.conditions.iter().cloned().collect();
     let is_given = |(key, _): &(String, String)| key.eq_ignore_ascii_case("s3:prefix");
     if let Some(prefix) = question.key
-        && kind.action().starts_with(needs::LIST_BUCKET)
+        && needs::action_of(kind).starts_with(needs::LIST_BUCKET)
         && !question.conditions.iter().any(is_given)
     {
         facts.assumed = facts.assumed.with("s3:prefix", prefix);

@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use holdfast_identity::{CannedAcl, ConditionValues, Grantee};
 use holdfast_net::server::{Scheme, TlsVersion};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::head::Headers;
+use holdfast_s3::header;
+use holdfast_s3::op::{LegalHold, Operation, OperationKind, Retention, TagSet, Tagged};
+use holdfast_s3::post::Form;
+use holdfast_s3::query::Query;
+use holdfast_s3::sigv4::AmzDate;
+use holdfast_s3::xml::tags::tagging;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
 use super::stored::Inherited;
-use crate::s3::error::S3Error;
-use crate::s3::head::Headers;
-use crate::s3::header;
-use crate::s3::op::{LegalHold, Operation, OperationKind, Retention, TagSet, Tagged};
-use crate::s3::post::Form;
-use crate::s3::query::Query;
-use crate::s3::sigv4::AmzDate;
-use crate::s3::xml::tags::tagging;
 
 /// Stands for a header that is not UTF-8 or has several values. It equals no valid value.
 pub(super) const UNREADABLE: &str = "\u{fffd}";

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use holdfast_identity::{Conditions, Identity, Lookup, Query, arn, evaluate};
+use holdfast_s3::error::S3Error;
 
 use super::check::{Check, refusal};
 use crate::request::Request;
-use crate::s3::error::S3Error;
 
 const CONTEXT: &str = "kms:encryptioncontext:";
 /// The entry that the server adds to every encryption context. Policies never see a client's entry of this name.

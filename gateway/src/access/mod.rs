@@ -12,7 +12,6 @@
 //! statement, goes to the log only.
 
 mod check;
-mod checker;
 mod conditions;
 mod events;
 mod explain;
@@ -29,22 +28,21 @@ use holdfast_identity::{Identity, ObjectOwnership};
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
 use holdfast_metadata::snapshots::Point;
+use holdfast_s3::address::Target;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
+use holdfast_s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, WriteCondition};
 
 use self::check::{Check, Stored, refusal};
 use self::needs::{Need, Scope};
 use crate::request::Request;
-use crate::s3::address::Target;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::header;
-use crate::s3::name::{BucketName, ObjectKey, VersionId};
-use crate::s3::op::{CopyObjectInput, CopySource, Operation, OperationKind, WriteCondition};
 
-pub use self::checker::PolicyChecker;
-pub(crate) use self::checker::add_warning_headers;
 pub(crate) use self::events::authorize_events;
 pub use self::explain::{Explanation, Question, Step, explain};
 pub(crate) use self::facts::Facts;
 pub(crate) use self::kms::{KeyUse, authorize_key_use, has_key_rights_by_object};
+pub use self::needs::action_of;
 pub use self::passed_denies::{PassedDenies, deny_passed_by_fork, passed_denies};
 pub use self::past::lost_protection;
 pub(crate) use self::rules::{EXEMPT_COPIES, RouteRights, as_destination, authorize_destination};

@@ -2,9 +2,10 @@
 //!
 //! The match in [`rule`] is exhaustive, so a new operation does not compile until it has an action.
 
+use holdfast_s3::header;
+use holdfast_s3::op::OperationKind;
+
 use super::facts::Facts;
-use crate::s3::header;
-use crate::s3::op::OperationKind;
 
 /// The resource on which an action is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,12 +141,10 @@ impl Need {
     }
 }
 
-impl OperationKind {
-    /// The action that the operation needs when it names no version.
-    #[must_use]
-    pub const fn action(self) -> &'static str {
-        rule(self).action
-    }
+/// The action that the operation needs when it names no version.
+#[must_use]
+pub const fn action_of(kind: OperationKind) -> &'static str {
+    rule(kind).action
 }
 
 /// The operation's own action.
@@ -248,8 +247,9 @@ pub(super) fn of_action(name: &str) -> Option<(OperationKind, Need)> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_s3::route::{OPERATIONS, Verb};
+
     use super::*;
-    use crate::s3::route::{OPERATIONS, Verb};
 
     /// A read-only key or policy allows `s3:Get*` and `s3:List*`.
     #[test]

@@ -4,12 +4,12 @@
 //! actions that are new. Here are the older actions that have gained new values.
 
 use holdfast_identity::{ObjectOwnership, PublicAccessBlock};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::{Operation, OperationKind};
 
 use super::check::refusal;
 use super::uses_acls;
 use crate::request::Request;
-use crate::s3::error::S3Error;
-use crate::s3::op::{Operation, OperationKind};
 
 pub(super) fn check_head(request: &Request) -> Result<(), S3Error> {
     if !request.is_released_limited_key() {

@@ -12,12 +12,12 @@ use holdfast_identity::{
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{LinkRule, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::BucketLock;
+use holdfast_s3::error::{ErrorCode, S3Error};
 
 use super::check::{Check, refusal};
 use super::is_own;
 use crate::audit::Trail;
 use crate::request::Request;
-use crate::s3::error::{ErrorCode, S3Error};
 
 pub(crate) const EXEMPT_COPIES: &str = r#"To exempt replication from a Deny, add the condition "Bool": {"holdfast:ServerCopy": "false"} to it."#;
 

@@ -5,13 +5,13 @@ use holdfast_identity::{Account, CannedAcl, ConditionValues, Grantee, ObjectAcce
 use holdfast_metadata::groups::GroupWrite;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Attributes, Encryption, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::OperationKind;
 
 use super::check::{Check, Stored};
 use super::needs::{self, Need, Scope};
 use super::{Object, uses_acls};
 use crate::request::Request;
-use crate::s3::error::S3Error;
-use crate::s3::op::OperationKind;
 
 /// The attributes that a write takes over, as the values of condition keys.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ pub(crate) fn authorize_inherited(
     let access = access.filter(|_| uses_acls(object.bucket));
     let acl = access.map(|it| acl_keys(it, &object.bucket.access.owner));
     let actions = [
-        Some(OperationKind::PutObject.action()),
+        Some(super::action_of(OperationKind::PutObject)),
         (!attributes.tags.is_empty()).then_some(needs::PUT_OBJECT_TAGGING),
         matches!(acl, Some((_, true))).then_some(needs::PUT_OBJECT_ACL),
     ];

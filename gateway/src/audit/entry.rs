@@ -6,7 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use holdfast_identity::{Decision, Identity, Outcome};
+use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::{RequestId, Scheme};
+use holdfast_s3::header;
+use holdfast_s3::op::GroupId;
 use http::header::{CONTENT_LENGTH, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
@@ -16,9 +19,6 @@ use super::arguments::loggable;
 use super::{
     AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
 };
-use crate::s3::header;
-use crate::s3::op::GroupId;
-use crate::s3::time::Timestamp;
 
 /// Of the decisions on the keys of one request, so many allowed ones are kept, and so many in all.
 const MAX_ALLOWED: usize = 16;

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use holdfast_identity::{Identity, SessionOrigin, UserKind};
+use holdfast_model::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::printable_json;
-use crate::s3::time::Timestamp;
 
 /// The interface that a request was sent to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

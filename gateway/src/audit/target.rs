@@ -10,16 +10,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream;
+use holdfast_model::timestamp::Timestamp;
 use holdfast_net::Poster;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_types::Clock;
 use tokio::sync::Mutex;
 
 use super::AuditEvent;
 use crate::ops::{Gateway, NewObject};
 use crate::request::Request;
-use crate::s3::error::S3Error;
-use crate::s3::name::{BucketName, ObjectKey};
-use crate::s3::time::Timestamp;
 
 /// [`search`] reads so much of the end of a file: about 400,000 events.
 const SEARCHED_BYTES: u64 = 256 << 20;

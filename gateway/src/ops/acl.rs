@@ -11,17 +11,17 @@ use holdfast_metadata::identity::{
     BucketAccessChange, BucketContext, NewBucketAccess, SetObjectAcl,
 };
 use holdfast_metadata::model::{Attributes, VersionSelector};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    AccessControlPolicy, AclRequest, AclUpdate, BucketInput, CreateBucketInput, ObjectAclInput,
+    PutBucketAclInput, PutObjectAclInput, PutObjectAclOutput, RequestedGrantee,
+};
 
 use super::Handler;
 use super::error::{Target, corrupt};
 use super::version::{LOOKUPS, kept_changing};
 use crate::access::uses_acls;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    AccessControlPolicy, AclRequest, AclUpdate, BucketInput, CreateBucketInput, ObjectAclInput,
-    PutBucketAclInput, PutObjectAclInput, PutObjectAclOutput, RequestedGrantee,
-};
 
 impl Handler {
     /// The owner and ACL of an object that this request creates. `None` stands for a private object

@@ -8,20 +8,20 @@
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::model::{Bucket, Versioning};
-
-use super::Handler;
-use super::error::{Target, corrupt, metadata_failure, unavailable};
-use super::tags;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
     BucketEntry, CreateBucketInput, CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
     GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput,
     ListBucketsOutput, Owner, PutBucketVersioningInput, PutBucketVersioningOutput,
     VersioningStatus,
 };
-use crate::s3::time::Timestamp;
+
+use super::Handler;
+use super::error::{Target, corrupt, metadata_failure, unavailable};
+use super::tags;
 
 /// AWS's first region, which has habits of its own.
 const FIRST_REGION: &str = "us-east-1";

@@ -2,16 +2,16 @@
 //!
 //! The metadata checks a new policy against the public access block, under the bucket's lock.
 
+use holdfast_iam::PolicyChecker;
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::BucketAccessChange;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
+    BucketInput, BucketPolicyStatus, BucketPolicyText, PolicyWarnings, PutBucketPolicyInput,
+};
 
 use super::Handler;
 use super::error::metadata_failure;
-use crate::access::PolicyChecker;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{
-    BucketInput, BucketPolicyStatus, BucketPolicyText, PolicyWarnings, PutBucketPolicyInput,
-};
 
 impl Handler {
     pub(super) async fn put_bucket_policy(

@@ -14,19 +14,18 @@ use holdfast_metadata::model::{
     Bucket, CompletedUpload, Encryption, OpId, Part, Upload, UploadState, VersionId,
     VersionSelector,
 };
-
 use holdfast_metadata::regions::BytesOf;
+use holdfast_s3::checksum::{PartChecksum, composite, full_object, multipart_etag};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
+    AppliedEncryption, ChecksumAlgorithm, ChecksumType, CompleteMultipartUploadInput,
+    CompleteMultipartUploadOutput, CompletedPart, LifecycleNotice, MIN_PART_LEN, ObjectChecksum,
+};
 
 use super::Handler;
 use super::error::{Target, corrupt, unavailable};
 use super::handler::WriteMode;
 use super::{convert, kms};
-use crate::s3::checksum::{PartChecksum, composite, full_object, multipart_etag};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{
-    AppliedEncryption, ChecksumAlgorithm, ChecksumType, CompleteMultipartUploadInput,
-    CompleteMultipartUploadOutput, CompletedPart, LifecycleNotice, MIN_PART_LEN, ObjectChecksum,
-};
 
 /// How often parts that were replaced between the lookup and the command are looked up again.
 const ATTEMPTS: u32 = 3;

@@ -16,9 +16,9 @@ use uuid::Uuid;
 
 use crate::ops::error::corrupt;
 pub(super) use crate::ops::object_lock::stored_lock;
-use crate::s3::error::S3Error;
-use crate::s3::name::{ObjectKey, UploadId, VersionId};
-use crate::s3::op::{
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{ObjectKey, UploadId, VersionId};
+use holdfast_s3::op::{
     Checksum, ChecksumAlgorithm, ChecksumType, ContentHeaders, ETag, ETagCondition,
     ObjectAttributes, ObjectChecksum, StorageClass, TagSet, Tagged, UserMetadata, WriteCondition,
 };
@@ -321,8 +321,9 @@ struct UnknownName(String);
 
 #[cfg(test)]
 mod tests {
+    use holdfast_s3::error::ErrorCode;
+
     use super::*;
-    use crate::s3::error::ErrorCode;
 
     #[test]
     fn what_is_kept_with_an_object_comes_back() {

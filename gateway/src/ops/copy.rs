@@ -15,6 +15,14 @@ use holdfast_metadata::command::{CopyObject, Published};
 use holdfast_metadata::model::{Attributes, Bucket, OpId, Version};
 use holdfast_metadata::regions::BytesOf;
 use holdfast_metadata::regions::destinations::Candidate;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::checksum::{ChecksumHasher, PartChecksum, full_object};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
+    AppliedEncryption, ByteStream, ChecksumAlgorithm, ChecksumType, CopyObjectInput,
+    CopyObjectOutput, CopySource, ETag, MAX_SINGLE_BODY_LEN, MetadataDirective, ObjectChecksum,
+    TaggingDirective,
+};
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;
@@ -24,14 +32,6 @@ use super::error::{Target, unavailable};
 use super::version::Found;
 use super::whole::whole;
 use crate::access;
-use crate::s3::checksum::{ChecksumHasher, PartChecksum, full_object};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{
-    AppliedEncryption, ByteStream, ChecksumAlgorithm, ChecksumType, CopyObjectInput,
-    CopyObjectOutput, CopySource, ETag, MAX_SINGLE_BODY_LEN, MetadataDirective, ObjectChecksum,
-    TaggingDirective,
-};
-use crate::s3::time::Timestamp;
 
 /// How often a source that went away between the lookup and the command is looked up again.
 const ATTEMPTS: u32 = 3;

@@ -11,6 +11,14 @@ use futures::{StreamExt, stream};
 use holdfast_identity::ObjectAccess;
 use holdfast_metadata::command::{PutObject, PutPart};
 use holdfast_metadata::model::{Attributes, Bucket, Upload};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::body::BodyHasher;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::{
+    BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim, CopyObjectInput, CopyObjectOutput,
+    CopySource, DigestSlot, ObjectBody, ObjectChecksum, UploadPartCopyInput, UploadPartCopyOutput,
+};
+use holdfast_s3::sigv4::PayloadMode;
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;
@@ -21,14 +29,6 @@ use super::object_lock;
 use super::plan::WritePlan;
 use super::version::Found;
 use super::write::Written;
-use crate::s3::body::BodyHasher;
-use crate::s3::error::S3Error;
-use crate::s3::op::{
-    BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim, CopyObjectInput, CopyObjectOutput,
-    CopySource, DigestSlot, ObjectBody, ObjectChecksum, UploadPartCopyInput, UploadPartCopyOutput,
-};
-use crate::s3::sigv4::PayloadMode;
-use crate::s3::time::Timestamp;
 
 impl Handler {
     /// CopyObject through the pipeline; `None` if the source has gone away.

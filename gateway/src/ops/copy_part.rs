@@ -5,25 +5,26 @@
 //! its checksum follows its upload, so the bytes are read through to compute the two; not where the part is a
 //! whole object whose ETag is an MD5 and whose checksum is the one that is needed. Whether the source is still there is decided by the command.
 
+use std::ops::Range;
+
 use futures::TryStreamExt;
 use holdfast_digest::Md5Stream;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::CopyPart;
 use holdfast_metadata::model::{OpId, Part, Upload, Version};
-use std::ops::Range;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::{
+    Checksum, ChecksumAlgorithm, ChecksumType, ETag, MAX_SINGLE_BODY_LEN, ObjectChecksum,
+    UploadPartCopyInput, UploadPartCopyOutput,
+};
 
 use super::Handler;
 use super::convert;
 use super::encryption::check_key;
 use super::error::{Target, unavailable};
 use super::version::Found;
-use crate::s3::checksum::ChecksumHasher;
-use crate::s3::error::S3Error;
-use crate::s3::op::{
-    Checksum, ChecksumAlgorithm, ChecksumType, ETag, MAX_SINGLE_BODY_LEN, ObjectChecksum,
-    UploadPartCopyInput, UploadPartCopyOutput,
-};
-use crate::s3::time::Timestamp;
 
 /// How often a source that went away between the lookup and the command is looked up again.
 const ATTEMPTS: u32 = 3;

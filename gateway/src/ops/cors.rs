@@ -1,11 +1,11 @@
 //! Cross-origin rules: a setting of their bucket.
 
 use holdfast_metadata::identity::BucketContext;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{BucketInput, CorsConfiguration, PutBucketCorsInput};
 
 use super::Handler;
 use super::error::corrupt;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{BucketInput, CorsConfiguration, PutBucketCorsInput};
 
 /// The setting: the rules as JSON.
 const SETTING: &str = "cors";

@@ -8,18 +8,18 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::DeleteObject;
 use holdfast_metadata::foreign::ForeignWrite;
 use holdfast_metadata::model::{Bypass, OpId};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeleteResult,
+    ObjectToDelete,
+};
 
 use super::Handler;
 use super::convert;
 use super::error::Target;
 use super::handler::WriteMode;
 use crate::access::{self, Object};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeleteResult,
-    ObjectToDelete,
-};
 
 /// Deletes of one request that are under way at once: enough to fill a group commit, few enough
 /// that one request leaves room in the queue for others.

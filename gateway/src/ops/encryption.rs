@@ -9,6 +9,11 @@ use futures::FutureExt;
 use holdfast_metadata::model::{
     Attributes, Bucket, Encryption as StoredEncryption, KmsEncryption, OpId, Seal, Upload, Version,
 };
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
+    AppliedEncryption, BucketEncryption, BucketInput, ETag, KmsRequest, PutBucketEncryptionInput,
+    WriteEncryption,
+};
 use holdfast_sealing::{CustomerKey, DataKey, KeyVerifier, NoKey, NoWrappingKey, UnknownMasterKey};
 use holdfast_types::BlobId;
 
@@ -16,11 +21,6 @@ use super::error::{Target, corrupt, unavailable};
 use super::{Handler, kms};
 use crate::access::KeyUse;
 use crate::kms::KmsKeyName;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{
-    AppliedEncryption, BucketEncryption, BucketInput, ETag, KmsRequest, PutBucketEncryptionInput,
-    WriteEncryption,
-};
 
 /// How the bytes of one write are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]

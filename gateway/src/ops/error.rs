@@ -6,16 +6,17 @@
 use std::error::Error as StdError;
 
 use holdfast_erasure::{GetError, PutError};
+use holdfast_metadata::error::needs_upgrade;
 use holdfast_metadata::groups::MAX_GROUP_WRITES;
 use holdfast_metadata::model::OverQuota;
 use holdfast_metadata::snapshots::HistoryError;
 use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_net::server::AbortReason;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{BucketName, ObjectKey, UploadId, VersionId};
 use holdfast_types::{Drive, FailureDomain, Layout, Region};
 
 use crate::metrics::PutFailure;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::{BucketName, ObjectKey, UploadId, VersionId};
 
 /// What a request is about: the names that go into an error's details.
 #[derive(Debug, Clone, Copy)]
@@ -210,13 +211,6 @@ pub fn metadata_failure(error: MetadataError) -> S3Error {
         }
         other => S3Error::internal(other),
     }
-}
-
-/// The message for `MetadataError::OlderProcess`, whose own text names a host.
-pub(crate) fn needs_upgrade(release: &str) -> String {
-    format!(
-        "This request needs Holdfast {release} or newer on all servers. Ask the operator to finish the upgrade."
-    )
 }
 
 /// 400: versions of this bucket can't be locked.

@@ -20,18 +20,19 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 pub(super) use self::memory::BatchMemory;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    BufferedObject, ChecksumMode, GetObjectInput, GetObjectOutput, GetObjectsInput,
+    GetObjectsOutput, ObjectToGet, ObjectsPiece, OperationKind, ReadConditions, ResponseOverrides,
+    Select,
+};
+
 use self::memory::Window;
 use self::small::SmallRead;
 use super::Handler;
 use super::encryption::kms_of;
 use crate::access::{self, Object};
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    BufferedObject, ChecksumMode, GetObjectInput, GetObjectOutput, GetObjectsInput,
-    GetObjectsOutput, ObjectToGet, ObjectsPiece, OperationKind, ReadConditions, ResponseOverrides,
-    Select,
-};
 
 /// How many ordinary GetObjects of one request run at once.
 const CONCURRENT_GETS: usize = 16;

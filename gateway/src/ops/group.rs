@@ -10,15 +10,15 @@ use holdfast_metadata::groups::{CommitGroup, GroupState, GroupWrite};
 use holdfast_metadata::model::{Bucket, CommitMode, OpId};
 use holdfast_metadata::regions::destinations::Candidate;
 use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{CreateGroupInput, GroupEntry, GroupId, GroupInput, GroupOutput};
 use holdfast_types::Region;
 
 use super::error::Target;
 use super::handler::WriteMode;
 use super::{Handler, convert};
 use crate::access;
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::op::{CreateGroupInput, GroupEntry, GroupId, GroupInput, GroupOutput};
 
 impl Handler {
     pub(super) async fn create_group(

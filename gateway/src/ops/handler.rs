@@ -8,14 +8,14 @@ use holdfast_metadata::foreign::Foreign;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::{Bucket, ChangeCause, CommitMode, Origin};
 use holdfast_net::server::ClientKey;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::own_headers::CommitWish;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::Gateway;
 use crate::request::Request;
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::own_headers::CommitWish;
 
 /// A gateway that works for one request. Cheap to clone.
 #[derive(Clone)]

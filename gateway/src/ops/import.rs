@@ -7,13 +7,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_metadata::model::{
     Bucket, BucketId, BucketLock, Found, ListPage, ListQuery, ObjectPart, Version, Versioning,
 };
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
+use holdfast_s3::op::{ByteStream, OperationKind, WriteCondition};
 
 use super::error::{Target, unavailable};
 use super::overlay::KeyWrite;
 use super::{Gateway, Handler, convert};
-use crate::s3::error::S3Error;
-use crate::s3::name::{BucketName, ObjectKey, VersionId};
-use crate::s3::op::{ByteStream, OperationKind, WriteCondition};
 
 /// Keys of one DeleteObjects that are imported at once.
 const KEYS_AT_ONCE: usize = 8;

@@ -5,11 +5,11 @@
 
 use futures::{FutureExt, TryStreamExt};
 use holdfast_metadata::model::{Bucket, Encryption, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
 
 use super::Handler;
 use super::error::metadata_failure;
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
 
 impl Handler {
     /// Fails if a version's first byte can't be read here while an import's source may have its bytes.

@@ -8,17 +8,18 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_metadata::MetadataError;
+use holdfast_metadata::error::needs_upgrade;
 use holdfast_metadata::model::{KmsEncryption, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::header;
+use holdfast_s3::op::{AppliedEncryption, KmsRequest};
 use holdfast_sealing::CustomerKey;
 
 use super::Handler;
 use super::encryption::Chosen;
-use super::error::{Target, metadata_failure, needs_upgrade, unavailable};
+use super::error::{Target, metadata_failure, unavailable};
 use crate::access::{KeyUse, authorize_key_use, has_key_rights_by_object};
 use crate::kms::{Kms, KmsError, KmsKeyName};
-use crate::s3::error::S3Error;
-use crate::s3::header;
-use crate::s3::op::{AppliedEncryption, KmsRequest};
 
 /// Older releases can't read a version with SSE-KMS, and would use a master key for a bucket with that default.
 const FIRST_RELEASE: &str = "0.10.0";

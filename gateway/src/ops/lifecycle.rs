@@ -10,19 +10,19 @@ use holdfast_metadata::lifecycle::{
     Expiration, LifecycleChange, LifecycleFilter, LifecycleRule, LifecycleRules,
     NoncurrentExpiration, Standing, Subject, Transition, TransitionTime,
 };
-use holdfast_metadata::model::{Bucket, Policy, Version};
-use holdfast_metadata::storage_class::is_aws_class;
-
-use super::Handler;
-use super::error::{Target, corrupt};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op;
-use crate::s3::op::{
+use holdfast_metadata::model::{Bucket, Version};
+use holdfast_metadata::storage_class::{self, is_aws_class};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op;
+use holdfast_s3::op::{
     BucketInput, LifecycleConfiguration, LifecycleExpiration, LifecycleNotice, LifecycleStatus,
     PutBucketLifecycleInput, StorageClass, TransitionMinimum,
 };
-use crate::s3::time::Timestamp;
+
+use super::Handler;
+use super::error::{Target, corrupt};
 
 impl Handler {
     pub(super) async fn put_bucket_lifecycle(
@@ -45,7 +45,7 @@ impl Handler {
         let transitions = rules.flat_map(|rule| &rule.transitions);
         let classes: BTreeSet<&str> = transitions.map(|it| it.storage_class.as_str()).collect();
         for class in classes.into_iter().filter(|class| !is_aws_class(class)) {
-            let name = Policy::name_of_class(class);
+            let name = storage_class::policy_name(class);
             if self.policy_called(&input.bucket, &name).await?.is_none() {
                 return Err(StorageClass::invalid(class));
             }

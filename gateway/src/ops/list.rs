@@ -5,16 +5,16 @@
 
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{BucketId, ListEntry, ListPage, ListQuery, Version};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::{
+    ETag, ListFilter, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
+    ListPosition, MAX_KEYS, ObjectEntry, Owner,
+};
 
 use super::Handler;
 use super::error::corrupt;
 use super::{convert, owners};
-use crate::s3::error::S3Error;
-use crate::s3::op::{
-    ETag, ListFilter, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
-    ListPosition, MAX_KEYS, ObjectEntry, Owner,
-};
-use crate::s3::time::Timestamp;
 
 impl Handler {
     pub(super) async fn list_objects(

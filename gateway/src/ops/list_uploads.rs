@@ -4,15 +4,17 @@ use holdfast_identity::BucketAccess;
 use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::model::Upload;
 use holdfast_metadata::{UploadEntry as FoundEntry, UploadPage};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::UploadId;
+use holdfast_s3::op::{
+    ListMultipartUploadsInput, ListMultipartUploadsOutput, MAX_KEYS, UploadEntry,
+};
 
 use super::Handler;
 use super::error::Target;
 use super::list;
 use super::{convert, owners};
-use crate::s3::error::S3Error;
-use crate::s3::name::UploadId;
-use crate::s3::op::{ListMultipartUploadsInput, ListMultipartUploadsOutput, MAX_KEYS, UploadEntry};
-use crate::s3::time::Timestamp;
 
 impl Handler {
     pub(super) async fn list_multipart_uploads(

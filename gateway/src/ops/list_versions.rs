@@ -2,16 +2,16 @@
 
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::model::{ListEntry, Version};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::VersionId;
+use holdfast_s3::op::{
+    ListObjectVersionsInput, ListObjectVersionsOutput, Owner, VersionEntry, VersionKind,
+};
 
 use super::Handler;
 use super::list;
 use super::{convert, owners};
-use crate::s3::error::S3Error;
-use crate::s3::name::VersionId;
-use crate::s3::op::{
-    ListObjectVersionsInput, ListObjectVersionsOutput, Owner, VersionEntry, VersionKind,
-};
-use crate::s3::time::Timestamp;
 
 impl Handler {
     pub(super) async fn list_object_versions(

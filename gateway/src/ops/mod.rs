@@ -1,6 +1,6 @@
 //! S3's operations over the rooms behind the gateway: metadata decides, `erasure` moves the bytes.
 //!
-//! [`Gateway`] implements [`S3Service`](crate::s3::op::S3Service), with a method of `Handler` for each
+//! [`Gateway`] implements [`S3Service`](crate::s3::service::S3Service), with a method of `Handler` for each
 //! operation; each group of them is a file of its own. The order is the same everywhere: bytes first,
 //! truth second. A write's bytes are durable on their quorum before the one metadata command that
 //! makes them visible, and the answer follows that command. Everything that writes runs in a task of
@@ -69,6 +69,9 @@ use holdfast_erasure::Blobs;
 use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
 use holdfast_sealing::Keyring;
 use holdfast_types::Region;
 use tokio_util::task::TaskTracker;
@@ -77,13 +80,10 @@ use tracing::Instrument;
 use self::handler::Handler;
 use crate::kms::{Kms, RecentFailure};
 use crate::metrics::Metrics;
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::time::Timestamp;
 
 pub(crate) use cors::stored_cors_rules;
 pub use debts::{DebtReporter, DebtWriter};
-pub(crate) use error::{metadata_failure, needs_upgrade};
+pub(crate) use error::metadata_failure;
 pub use stream_in::NewObject;
 pub(crate) use website::stored_website;
 

@@ -2,17 +2,17 @@
 //! number of those that held when it was committed.
 
 use holdfast_metadata::notification::NotificationRule as StoredRule;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    BucketInput, NotificationConfiguration, NotificationRule,
+    PutBucketNotificationConfigurationInput, TargetArn, TargetKind,
+};
 use uuid::Uuid;
 
 use super::Handler;
 use super::error::Target;
 use crate::access;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    BucketInput, NotificationConfiguration, NotificationRule,
-    PutBucketNotificationConfigurationInput, TargetArn, TargetKind,
-};
 
 impl Handler {
     pub(super) async fn put_bucket_notification_configuration(

@@ -1,6 +1,12 @@
 //! GetObjectAttributes: a version's row, and a page of its parts if they are asked for.
 
 use holdfast_metadata::model::{ObjectPart, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::PartNumber;
+use holdfast_s3::op::{
+    GetObjectAttributesInput, GetObjectAttributesOutput, ObjectAttribute, ObjectPartEntry,
+    ObjectPartsPage,
+};
 
 use super::Handler;
 use super::convert;
@@ -8,12 +14,6 @@ use super::encryption::check_key;
 use super::error::{Target, corrupt};
 use super::part::NoPartNumber;
 use super::version::{LOOKUPS, kept_changing};
-use crate::s3::error::S3Error;
-use crate::s3::name::PartNumber;
-use crate::s3::op::{
-    GetObjectAttributesInput, GetObjectAttributesOutput, ObjectAttribute, ObjectPartEntry,
-    ObjectPartsPage,
-};
 
 impl Handler {
     pub(super) async fn get_object_attributes(

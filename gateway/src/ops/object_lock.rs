@@ -8,20 +8,20 @@ use holdfast_metadata::command::{PutLegalHold, PutRetention};
 use holdfast_metadata::model::{
     self, Bucket, BucketLock, Bypass, ChangeCause, LockState, VersionLock, VersionSelector,
 };
-
-use super::Handler;
-use super::error::{Target, corrupt, no_object_lock};
-use super::version::{LOOKUPS, kept_changing};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::header;
-use crate::s3::op::{
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::op::{
     BodyClaims, BucketInput, DefaultRetention, GovernanceBypass, LegalHold, ObjectLock,
     ObjectLockConfiguration, ObjectLockInput, PutObjectLegalHoldInput,
     PutObjectLockConfigurationInput, PutObjectRetentionInput, Retention, RetentionMode,
     RetentionPeriod,
 };
-use crate::s3::parse::has_digest;
-use crate::s3::time::Timestamp;
+use holdfast_s3::parse::has_digest;
+
+use super::Handler;
+use super::error::{Target, corrupt, no_object_lock};
+use super::version::{LOOKUPS, kept_changing};
 
 /// What carries the bytes of an object that is to be locked, for AWS's words about it.
 #[derive(Debug, Clone, Copy)]

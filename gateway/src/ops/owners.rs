@@ -3,8 +3,7 @@
 use holdfast_identity::{BucketAccess, Identity, ObjectOwnership};
 use holdfast_metadata::identity::Initiator;
 use holdfast_metadata::model::{Attributes, Upload};
-
-use crate::s3::op::Owner;
+use holdfast_s3::op::Owner;
 
 /// The owner of an object; `None` if it is the bucket's owner.
 pub(super) fn of_object(bucket: &BucketAccess, object: &Attributes) -> Option<Owner> {

@@ -12,6 +12,14 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::command::PutPart;
 use holdfast_metadata::model::{Part, Upload};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::PartNumber;
+use holdfast_s3::op::{
+    Checksum, ChecksumAlgorithm, ChecksumType, ListPartsInput, ListPartsOutput, ObjectBody,
+    ObjectChecksum, PartEntry, UploadPartInput, UploadPartOutput,
+};
 
 use super::Handler;
 use super::error::{Target, corrupt};
@@ -19,14 +27,6 @@ use super::object_lock::Carrier;
 use super::quota::Adds;
 use super::write::Written;
 use super::{convert, owners};
-use crate::s3::checksum::ChecksumHasher;
-use crate::s3::error::S3Error;
-use crate::s3::name::PartNumber;
-use crate::s3::op::{
-    Checksum, ChecksumAlgorithm, ChecksumType, ListPartsInput, ListPartsOutput, ObjectBody,
-    ObjectChecksum, PartEntry, UploadPartInput, UploadPartOutput,
-};
-use crate::s3::time::Timestamp;
 
 /// The most parts of one page: AWS's own.
 const MAX_PARTS: u32 = 1000;

@@ -9,15 +9,15 @@ use std::ops::RangeInclusive;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy, Upload};
 use holdfast_metadata::regions::destinations::{Candidate, Destination, destinations};
 use holdfast_metadata::regions::{BytesOf, Promise};
-use holdfast_metadata::storage_class::is_aws_class;
+use holdfast_metadata::storage_class::{self, is_aws_class};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::StorageClass;
 use holdfast_types::Region;
 
 use super::error::{Target, corrupt};
 use super::{Handler, convert};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::header;
-use crate::s3::name::BucketName;
-use crate::s3::op::StorageClass;
 
 /// See the module.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Handler {
         let of_bucket = stored.ok_or_else(|| corrupt(NoPolicy(bucket.policy.clone())))?;
         let mut of_class = None;
         if let Some(class) = class.filter(|class| !class.is_standard()) {
-            let called = Policy::name_of_class(class.as_str());
+            let called = storage_class::policy_name(class.as_str());
             if called != of_bucket.name {
                 of_class = self.policy_called(name, &called).await?;
                 if of_class.is_none() && !is_aws_class(class.as_str()) {

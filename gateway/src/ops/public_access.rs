@@ -2,15 +2,15 @@
 //! settings are changed.
 
 use holdfast_metadata::identity::{AccessRefusal, BucketAccessChange};
-
-use super::Handler;
-use super::error::Target;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
     BucketInput, OwnershipControls, PublicAccessBlockConfiguration,
     PutBucketOwnershipControlsInput, PutPublicAccessBlockInput,
 };
+
+use super::Handler;
+use super::error::Target;
 
 /// The stored value of a setting that reads back as absent while its default stays in force.
 const DELETED_MARKER: &str = "\"deleted\"";

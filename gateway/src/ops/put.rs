@@ -7,6 +7,11 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutObject;
 use holdfast_metadata::model::{Attributes, Bucket, ChangeCause, VersionSelector};
 use holdfast_metadata::regions::destinations::Candidate;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::ObjectKey;
+use holdfast_s3::op::{
+    ChecksumAlgorithm, ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition,
+};
 
 use super::Handler;
 use super::convert;
@@ -14,11 +19,6 @@ use super::error::Target;
 use super::object_lock::Carrier;
 use super::quota::Adds;
 use super::write::Written;
-use crate::s3::error::S3Error;
-use crate::s3::name::ObjectKey;
-use crate::s3::op::{
-    ChecksumAlgorithm, ObjectBody, ObjectChecksum, PutObjectInput, PutObjectOutput, WriteCondition,
-};
 
 impl Handler {
     pub(super) async fn put_object(

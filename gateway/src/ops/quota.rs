@@ -8,12 +8,12 @@ use holdfast_metadata::model::{
     AccountUsage, Bucket, ChangeCause, Usage, VersionSelector, Versioning,
 };
 use holdfast_metadata::snapshots::HistoryError;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::ObjectKey;
 use uuid::Uuid;
 
 use super::Handler;
 use super::error::{Target, over_quota};
-use crate::s3::error::S3Error;
-use crate::s3::name::ObjectKey;
 
 /// A smaller body is not worth a query for the account's totals. The command that publishes it has them anyway.
 const ACCOUNT_CHECK_BYTES: u64 = 16 << 20;

@@ -16,6 +16,9 @@ use futures::{FutureExt, StreamExt, stream};
 use holdfast_erasure::{BlobStream, GetError, Reader};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{LocatedSlice, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Select};
 use holdfast_sealing::{CustomerKey, Open, OpenError, Tampered};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
@@ -27,9 +30,6 @@ use super::encryption::Unopened;
 use super::error::{Target, corrupt, get_error, unavailable_in};
 use super::version::{LOOKUPS, View, kept_changing};
 use super::whole::whole;
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::op::{ByteRange, ByteStream, GetObjectInput, GetObjectOutput, Select};
 
 /// The stretch whose rows are read before the first block, where that one's is not known yet: at parts
 /// of 5 MiB or more some 50 rows.

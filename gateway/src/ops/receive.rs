@@ -11,13 +11,13 @@ use holdfast_metadata::command::Published;
 use holdfast_metadata::foreign::{Arrival, Foreign, ForeignWrite};
 use holdfast_metadata::model::{Bucket, Version, VersionId};
 use holdfast_metadata::regions::Replication;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::header::REPLICA;
+use holdfast_s3::op::{OperationKind, ReplicationStatus};
 
 use crate::ops::error::metadata_failure;
 use crate::ops::handler::WriteMode;
 use crate::ops::{Handler, convert};
-use crate::s3::error::S3Error;
-use crate::s3::header::REPLICA;
-use crate::s3::op::{OperationKind, ReplicationStatus};
 
 const MAX_FIELD_LEN: usize = 128;
 

@@ -8,6 +8,7 @@ use futures::Stream;
 use holdfast_erasure::{NotTogether, PutError, PutSpec, Receipt};
 use holdfast_metadata::model::Bucket;
 use holdfast_metadata::regions::{BytesOf, Promise};
+use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_types::{BlobId, Region};
 use tokio::time::Instant;
 
@@ -16,7 +17,6 @@ use super::error::{Target, put_error};
 use super::plan::WritePlan;
 use super::write::Unpublished;
 use crate::metrics::PutFailure;
-use crate::s3::error::{ErrorCode, S3Error};
 
 impl Handler {
     /// Refuses bytes of a bucket that may not be in this region.

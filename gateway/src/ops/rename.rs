@@ -8,6 +8,8 @@ use holdfast_metadata::command::{ClientToken, ExpectedObject, RenameObject};
 use holdfast_metadata::model::{Bucket, Detail, OpId};
 use holdfast_metadata::regions::BytesOf;
 use holdfast_metadata::regions::destinations::Candidate;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{ETagCondition, ReadConditions, RenameObjectInput, Verdict};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
@@ -16,8 +18,6 @@ use super::error::Target;
 use super::version::{Found, LOOKUPS, kept_changing};
 use super::{Handler, convert};
 use crate::access::{self, Object};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{ETagCondition, ReadConditions, RenameObjectInput, Verdict};
 
 impl Handler {
     pub(super) async fn rename_object(&self, input: RenameObjectInput) -> Result<(), S3Error> {

@@ -6,15 +6,17 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::links::{Destination, RoutePlan, RuleAuthor};
 use holdfast_metadata::model::Versioning;
 use holdfast_metadata::regions::destinations::{self, ObjectFilter};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    BucketInput, PutBucketReplicationInput, ReplicationDocument, ReplicationRule,
+};
 use holdfast_types::Region;
 
 use super::Handler;
 use super::error::Target;
 use crate::access;
 use crate::audit::Trail;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{BucketInput, PutBucketReplicationInput, ReplicationDocument, ReplicationRule};
 
 impl Handler {
     pub(super) async fn put_bucket_replication(

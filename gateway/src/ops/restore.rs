@@ -4,10 +4,10 @@
 
 use holdfast_metadata::foreign::VersionLocation;
 use holdfast_metadata::model::Version;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{RestoreObjectInput, StorageClass};
 
 use super::{Handler, convert};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{RestoreObjectInput, StorageClass};
 
 /// Whether the version has an archive class, and its bytes are in this store.
 pub(super) fn is_restored(version: &Version) -> bool {

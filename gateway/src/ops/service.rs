@@ -1,4 +1,4 @@
-//! [`Gateway`] as an [`S3Service`](op::S3Service): each operation of the list is the method of that
+//! [`Gateway`] as an [`S3Service`]: each operation of the list is the method of that
 //! name of the request's `Handler`.
 
 use std::sync::Arc;
@@ -7,18 +7,19 @@ use async_trait::async_trait;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::Context;
 use holdfast_metadata::model::ChangeCause;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    self, CorsConfiguration, ObjectBody, ObjectLock, ObjectLockInput, OperationKind,
+    PutObjectInput, PutObjectOutput,
+};
+use holdfast_s3::operations;
 use tokio_util::sync::CancellationToken;
 
 use super::overlay::Write as _;
 use super::{Gateway, Handler};
-use crate::s3::error::S3Error;
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    self, CorsConfiguration, ObjectBody, ObjectLock, ObjectLockInput, OperationKind,
-    PutObjectInput, PutObjectOutput, RequestContext,
-};
-use crate::s3::operations::operations;
 use crate::s3::pipeline::LocalStore;
+use crate::s3::service::{RequestContext, S3Service};
 
 /// What set off an operation's changes, for the change log.
 const fn cause(kind: OperationKind) -> ChangeCause {
@@ -64,7 +65,7 @@ macro_rules! serve {
     ) => {
         #[async_trait]
         #[allow(unused_parens, reason = "an entry that answers nothing leaves `()`")]
-        impl op::S3Service for Gateway {
+        impl S3Service for Gateway {
             $(
                 async fn $method(
                     &self,
@@ -123,7 +124,7 @@ impl LocalStore for Gateway {
         &self.metadata
     }
 
-    fn reading_from(&self, metadata: Metadata) -> Arc<dyn op::S3Service> {
+    fn reading_from(&self, metadata: Metadata) -> Arc<dyn S3Service> {
         Arc::new(Self {
             metadata,
             ..self.clone()

@@ -1,15 +1,15 @@
 //! CreateSnapshot, ListSnapshots, DeleteSnapshot and ListChanges. Locks and regions are set by the admin API only.
 
 use holdfast_metadata::snapshots::NewSnapshot;
-
-use super::Handler;
-use super::error::Target;
-use crate::s3::encode::token;
-use crate::s3::error::S3Error;
-use crate::s3::op::{
+use holdfast_s3::encode::token;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::{
     CreateSnapshotOutput, ListChangesInput, ListChangesOutput, ListPosition, ListSnapshotsInput,
     ListSnapshotsOutput, SnapshotInput,
 };
+
+use super::Handler;
+use super::error::Target;
 
 impl Handler {
     pub(super) async fn create_snapshot(

@@ -13,21 +13,21 @@ use futures::{Stream, StreamExt, stream};
 use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Version;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
+use holdfast_s3::op::{
+    AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumClaim,
+    CompleteMultipartUploadInput, CompletedPart, CreateBucketInput, CreateMultipartUploadInput,
+    ObjectAttributes, ObjectLock, TagSet, UploadPartInput, WriteCondition, WriteEncryption,
+};
 
 use super::convert;
 use super::copy_bytes::digested;
 use super::error::Target;
 use super::{Gateway, Handler};
 use crate::request::Request;
-use crate::s3::checksum::ChecksumHasher;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
-use crate::s3::op::{
-    AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumClaim,
-    CompleteMultipartUploadInput, CompletedPart, CreateBucketInput, CreateMultipartUploadInput,
-    ObjectAttributes, ObjectLock, RequestContext, S3Service, TagSet, UploadPartInput,
-    WriteCondition, WriteEncryption,
-};
+use crate::s3::service::{RequestContext, S3Service};
 
 /// Bytes of a part, and of memory: 10,000 of them are 156 GiB.
 const PART_LEN: usize = 16 << 20;

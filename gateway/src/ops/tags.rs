@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::command::PutTags;
 use holdfast_metadata::model::VersionSelector;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
+    BucketInput, ObjectTaggingInput, ObjectTaggingOutput, PutBucketTaggingInput,
+    PutObjectTaggingInput, TagSet, Tagged,
+};
 
 use super::Handler;
 use super::convert;
 use super::error::{Target, corrupt};
 use super::version::{LOOKUPS, kept_changing};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
-    BucketInput, ObjectTaggingInput, ObjectTaggingOutput, PutBucketTaggingInput,
-    PutObjectTaggingInput, TagSet, Tagged,
-};
 
 /// The setting that a bucket's tags are: a JSON object.
 const SETTING: &str = "tags";

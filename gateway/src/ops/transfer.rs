@@ -23,18 +23,19 @@ pub use super::import::{CopyUp, ImportSource};
 pub use super::kms::context_json;
 pub use super::object_lock::{shown_lock, stored_lock};
 pub use super::receive::{replica_header, replica_id};
+use holdfast_s3::address::Addressing;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{self, ByteStream, ObjectBody, Operation};
+use holdfast_s3::parse::{self, BodyUse};
+use holdfast_s3::response::ResponseBody;
+use holdfast_s3::route::Route;
+
 use super::{Gateway, Handler};
 use crate::access::{self, Facts};
 use crate::request::Request;
-use crate::s3::address::Addressing;
 use crate::s3::dispatch::{Asked, dispatch};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::head::Headers;
-use crate::s3::name::BucketName;
-use crate::s3::op::{self, ByteStream, ObjectBody, Operation};
-use crate::s3::parse::{self, BodyUse};
-use crate::s3::response::ResponseBody;
-use crate::s3::route::Route;
 
 /// Makes requests to one bucket in its owner's name, without authorization. Cheap to clone.
 #[derive(Clone)]

@@ -5,17 +5,17 @@ use holdfast_metadata::command::CreateUpload;
 use holdfast_metadata::foreign::Provenance;
 use holdfast_metadata::model::{Attributes, Bucket, Upload, UploadState};
 use holdfast_metadata::regions::destinations::Candidate;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey, UploadId};
+use holdfast_s3::op::{
+    AbortMultipartUploadInput, AbortMultipartUploadOutput, CreateMultipartUploadInput,
+    CreateMultipartUploadOutput, StorageClass,
+};
 
 use super::Handler;
 use super::error::Target;
 use super::{convert, owners};
 use crate::access::{self, Object};
-use crate::s3::error::S3Error;
-use crate::s3::name::{BucketName, ObjectKey, UploadId};
-use crate::s3::op::{
-    AbortMultipartUploadInput, AbortMultipartUploadOutput, CreateMultipartUploadInput,
-    CreateMultipartUploadOutput, StorageClass,
-};
 
 impl Handler {
     pub(super) async fn create_multipart_upload(

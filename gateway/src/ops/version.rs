@@ -5,6 +5,13 @@ use std::ops::Range;
 use futures::FutureExt;
 use holdfast_metadata::model::{Bucket, Detail, LocatedSlice, ObjectPart, Version};
 use holdfast_metadata::regions::Replication;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{BucketName, ObjectKey, PartNumber, VersionId};
+use holdfast_s3::op::{
+    ByteRange, ChecksumType, GetObjectInput, HeadObjectInput, HeadObjectOutput, ObjectChecksum,
+    ObjectHead, OperationKind, ResponseOverrides, Select, TagSet,
+};
 use holdfast_types::Region;
 use http::header::{CACHE_CONTROL, EXPIRES};
 
@@ -14,13 +21,6 @@ use super::encryption::check_key;
 use super::error::{Target, unavailable};
 use super::object_lock;
 use crate::access::{self, Object};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::{BucketName, ObjectKey, PartNumber, VersionId};
-use crate::s3::op::{
-    ByteRange, ChecksumType, GetObjectInput, HeadObjectInput, HeadObjectOutput, ObjectChecksum,
-    ObjectHead, OperationKind, ResponseOverrides, Select, TagSet,
-};
-use crate::s3::time::Timestamp;
 
 /// How often a version that went away between two questions is looked up again. Two questions are
 /// less than a millisecond apart, so even a key that is overwritten all the time is found.
@@ -56,7 +56,7 @@ impl View {
 
 impl Found {
     /// The version's tag and Last-Modified, on which conditions are decided.
-    pub(super) fn validators(&self) -> (crate::s3::op::ETag, Timestamp) {
+    pub(super) fn validators(&self) -> (holdfast_s3::op::ETag, Timestamp) {
         (
             convert::etag(&self.version.etag),
             Timestamp::from_ms(self.version.last_modified_ms),

@@ -1,12 +1,12 @@
 //! Put, Get and DeleteBucketWebsite.
 
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{BucketInput, PutBucketWebsiteInput, WebsiteConfiguration};
 
 use super::Handler;
 use super::error::{Target, corrupt};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{BucketInput, PutBucketWebsiteInput, WebsiteConfiguration};
 
 impl Handler {
     pub(super) async fn put_bucket_website(

@@ -8,12 +8,12 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_metadata::model::Version;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::ByteStream;
+use holdfast_s3::op::checksum::{Checksum, ChecksumType};
 
 use super::convert;
-use crate::s3::checksum::ChecksumHasher;
-use crate::s3::error::S3Error;
-use crate::s3::op::ByteStream;
-use crate::s3::op::checksum::{Checksum, ChecksumType};
 
 /// The bytes that were read are not those that were written.
 #[derive(Debug, thiserror::Error)]

@@ -15,6 +15,8 @@ use holdfast_erasure::{QuorumLost, Receipt};
 use holdfast_metadata::command::{CondemnOutcome, NewBlob, NewCopy};
 use holdfast_metadata::model::OpId;
 use holdfast_metadata::{ErrorKind, MetadataError};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{BodyDigests, MAX_SINGLE_BODY_LEN, ObjectBody};
 use holdfast_sealing::{Seal, sealed_len};
 use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId};
 
@@ -23,8 +25,6 @@ use super::encryption::Chosen;
 use super::error::{commit_failure, corrupt, unavailable};
 use super::plan::WritePlan;
 use crate::metrics::PutFailure;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{BodyDigests, MAX_SINGLE_BODY_LEN, ObjectBody};
 
 /// A body that is durable and visible to nobody.
 pub(super) struct Written {

@@ -4,19 +4,20 @@
 //! written. The functions below are those of which there is more to say.
 
 use holdfast_metadata::model::Versioning;
-use http::{Response, StatusCode};
-
-use super::error::{ErrorCode, S3Error};
-use super::header::{DELETE_MARKER, REPLICA};
-use super::op::{
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header::{DELETE_MARKER, REPLICA};
+use holdfast_s3::op::{
     BucketInput, CompleteMultipartUploadInput, DeleteObjectsInput, HeadBucketInput, ObjectBody,
     ObjectLock, ObjectLockInput, ObjectTaggingInput, Operation, OperationKind, PostObjectInput,
-    PutBucketLifecycleInput, PutObjectTaggingInput, RequestContext, S3Service, TagSet,
+    PutBucketLifecycleInput, PutObjectTaggingInput, TagSet,
 };
-use super::operations::operations;
-use super::post;
-use super::response::{self, ResponseBody, document};
-use super::xml;
+use holdfast_s3::operations;
+use holdfast_s3::post;
+use holdfast_s3::response::{self, ResponseBody, document};
+use holdfast_s3::xml;
+use http::{Response, StatusCode};
+
+use crate::s3::service::{RequestContext, S3Service};
 
 /// What an operation is answered with: or AWS's error.
 type Answer = Result<Response<ResponseBody>, S3Error>;

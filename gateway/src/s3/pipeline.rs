@@ -21,6 +21,14 @@ use holdfast_metadata::identity::BucketContext;
 use holdfast_net::server::{
     AbortReason, BodyError, HttpService, Refusal, RequestBody, RequestId, Scheme,
 };
+use holdfast_s3::address::{Addressing, Target};
+use holdfast_s3::cors::{self, Preflight};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::header;
+use holdfast_s3::op::GroupId;
+use holdfast_s3::response::{self, ResponseBody};
+use holdfast_s3::route::Route;
+use holdfast_s3::sigv4::{Verifier, claimed_access_key};
 use holdfast_types::Clock;
 use http::header::{CONNECTION, USER_AGENT};
 use http::request::Parts;
@@ -33,18 +41,11 @@ use tracing::Span;
 
 use self::cached::CopyBudget;
 use self::read_modes::ReadPlan;
-use super::address::{Addressing, Target};
-use super::cors::{self, Preflight};
-use super::error::{ErrorCode, S3Error};
-use super::header;
-use super::op::{GroupId, S3Service};
-use super::response::{self, ResponseBody};
-use super::route::Route;
-use super::sigv4::{Verifier, claimed_access_key};
 use crate::audit::{AuditLog, AuditService, AuditUnavailable, Trail};
-use crate::iam::api::{IamApi, is_iam_request};
+use crate::iam_api::{IamApi, is_iam_request};
 use crate::metrics::Metrics;
 use crate::rate::{Metered, Meters, RateLimits};
+use crate::s3::service::S3Service;
 
 pub use self::read_modes::LocalStore;
 

@@ -1,14 +1,14 @@
 //! The parsers of access control: policies, IAM forms, ACLs and website configurations.
 
-use holdfast_gateway::iam::api::Form;
-use holdfast_gateway::s3::op::{AclRequest, MAX_GRANTS, RequestedGrantee};
-use holdfast_gateway::s3::parse::grantees;
-use holdfast_gateway::s3::xml::acl::access_control_policy;
-use holdfast_gateway::s3::xml::website::{website_configuration, website_document};
+use holdfast_gateway::iam_api::Form;
 use holdfast_identity::{
     AccessPolicy, Account, BucketAccess, ConditionValues, GrantedPolicy, Identity, PolicyKind,
     Principal, PublicAccessBlock, Query, User, covers, covers_removal, evaluate,
 };
+use holdfast_s3::op::{AclRequest, MAX_GRANTS, RequestedGrantee};
+use holdfast_s3::parse::grantees;
+use holdfast_s3::xml::acl::access_control_policy;
+use holdfast_s3::xml::website::{website_configuration, website_document};
 
 use super::fuzz;
 

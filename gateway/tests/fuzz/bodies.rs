@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use holdfast_gateway::s3::body::object_body;
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::parse;
-use holdfast_gateway::s3::query::Query;
-use holdfast_gateway::s3::sigv4::Authenticated;
 use holdfast_net::server::BodyError;
+use holdfast_s3::body::object_body;
+use holdfast_s3::head::Headers;
+use holdfast_s3::parse;
+use holdfast_s3::query::Query;
+use holdfast_s3::sigv4::Authenticated;
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::StreamBody;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_gateway::s3::address::Addressing;
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::op::OperationKind;
-use holdfast_gateway::s3::parse::{self, BodyUse};
-use holdfast_gateway::s3::route::{Entry, Level, OPERATIONS, Route, Verb};
+use holdfast_s3::address::Addressing;
+use holdfast_s3::head::Headers;
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::parse::{self, BodyUse};
+use holdfast_s3::route::{Entry, Level, OPERATIONS, Route, Verb};
 
 use super::fuzz;
 use super::signing::head;

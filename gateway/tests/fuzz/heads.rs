@@ -1,10 +1,10 @@
 //! Heads: who signed them, what they ask for, and what their headers say.
 
-use holdfast_gateway::s3::address::{Addressing, Target};
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::parse;
-use holdfast_gateway::s3::route::Route;
-use holdfast_gateway::s3::sigv4::decode_query;
+use holdfast_s3::address::{Addressing, Target};
+use holdfast_s3::head::Headers;
+use holdfast_s3::parse;
+use holdfast_s3::route::Route;
+use holdfast_s3::sigv4::decode_query;
 use http::Method;
 use http::request::Parts;
 

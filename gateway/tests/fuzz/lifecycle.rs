@@ -1,7 +1,7 @@
 //! Lifecycle rules: whatever is accepted is read back as it was written, and can be followed.
 
-use holdfast_gateway::s3::op::TransitionMinimum;
-use holdfast_gateway::s3::xml::lifecycle::{lifecycle_configuration, lifecycle_document};
+use holdfast_s3::op::TransitionMinimum;
+use holdfast_s3::xml::lifecycle::{lifecycle_configuration, lifecycle_document};
 
 use super::fuzz;
 

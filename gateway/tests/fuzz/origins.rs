@@ -1,8 +1,8 @@
 //! Preflights: whoever asks, only what a rule allows is allowed.
 
-use holdfast_gateway::s3::address::{Addressing, Target};
-use holdfast_gateway::s3::cors::Preflight;
-use holdfast_gateway::s3::xml::cors::cors_configuration;
+use holdfast_s3::address::{Addressing, Target};
+use holdfast_s3::cors::Preflight;
+use holdfast_s3::xml::cors::cors_configuration;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ORIGIN,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::FutureExt;
-use holdfast_gateway::s3::sigv4::{
+use holdfast_identity::{Account, Identity};
+use holdfast_s3::sigv4::{
     AuthError, Authenticated, Credential, CredentialScope, CredentialStore, CredentialStoreError,
     SecretKey, SigningKey, Verifier, encode_query_component,
 };
-use holdfast_identity::{Account, Identity};
 use holdfast_types::Clock;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
-use holdfast_gateway::s3::address::Addressing;
-use holdfast_gateway::s3::op::OperationKind;
-use holdfast_gateway::s3::route::Route;
-use holdfast_gateway::s3::sigv4::{Credential, SecretKey, encode_query_component};
 use holdfast_identity::{Account, Identity};
+use holdfast_s3::address::Addressing;
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::route::Route;
+use holdfast_s3::sigv4::{Credential, SecretKey, encode_query_component};
 use sha1::Sha1;
 
 use super::fuzz;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use holdfast_gateway::access::{Question, explain};
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{PutObjectInput, S3Service, TagSet, Tagged};
+use holdfast_gateway::s3::service::S3Service;
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::BucketAccessChange;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{PutObjectInput, TagSet, Tagged};
 
 use crate::lab::{Lab, body, get_input, put_input};
 

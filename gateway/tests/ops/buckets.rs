@@ -1,10 +1,10 @@
 //! Buckets: made, found, listed, removed.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
     BucketInput, CreateBucketInput, DeleteBucketInput, GetBucketLocationInput,
-    GetBucketVersioningInput, HeadBucketInput, ListBucketsInput, S3Service, TagSet, Tagged,
-    VersioningStatus,
+    GetBucketVersioningInput, HeadBucketInput, ListBucketsInput, TagSet, Tagged, VersioningStatus,
 };
 
 use crate::lab::{Lab, bucket, code, noise};

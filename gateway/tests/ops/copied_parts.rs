@@ -1,10 +1,11 @@
 //! UploadPartCopy: parts of bytes that are there already.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::name::{PartNumber, UploadId};
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::name::{PartNumber, UploadId};
+use holdfast_s3::op::{
     ChecksumAlgorithm, ChecksumType, CopySource, ETagCondition, ObjectChecksum, ReadConditions,
-    S3Service, UploadPartCopyInput, UploadPartOutput, VersioningStatus,
+    UploadPartCopyInput, UploadPartOutput, VersioningStatus,
 };
 
 use crate::lab::{

@@ -1,10 +1,11 @@
 //! CopyObject: no byte moves, and the copy stands on its own.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
     ChecksumAlgorithm, ContentHeaders, CopyObjectInput, ETagCondition, MetadataDirective,
-    ObjectAttributes, ObjectChecksum, PutObjectInput, ReadConditions, S3Service, StorageClass,
-    UserMetadata, VersioningStatus, WriteCondition,
+    ObjectAttributes, ObjectChecksum, PutObjectInput, ReadConditions, StorageClass, UserMetadata,
+    VersioningStatus, WriteCondition,
 };
 
 use crate::lab::{

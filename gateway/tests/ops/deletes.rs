@@ -1,9 +1,9 @@
 //! DeleteObject and DeleteObjects, in buckets of each kind.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
-    DeleteObjectOutput, DeleteObjectsInput, ETag, ObjectToDelete, S3Service, VersioningStatus,
-    WriteCondition,
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
+    DeleteObjectOutput, DeleteObjectsInput, ETag, ObjectToDelete, VersioningStatus, WriteCondition,
 };
 
 use crate::lab::{Lab, bucket, code, etag_of, get_version, object_key, version_id};

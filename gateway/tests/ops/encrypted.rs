@@ -1,15 +1,15 @@
 //! Encryption: what lies on the drives, who can read it, and what copies and parts do with keys.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::name::PartNumber;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::name::PartNumber;
+use holdfast_s3::op::{
     AppliedEncryption, BlockedEncryption, BucketEncryption, BucketInput, CopyObjectInput,
     CreateMultipartUploadInput, ETag, GetObjectAttributesInput, GetObjectInput, MetadataDirective,
     ObjectAttribute, ObjectAttributes, ObjectChecksum, PutBucketEncryptionInput, PutObjectInput,
-    ReadConditions, S3Service, UploadPartCopyInput, UploadPartInput, UploadPartOutput,
-    WriteEncryption,
+    ReadConditions, UploadPartCopyInput, UploadPartInput, UploadPartOutput, WriteEncryption,
 };
-use holdfast_gateway::s3::op::{ChecksumAlgorithm, CopySource};
+use holdfast_s3::op::{ChecksumAlgorithm, CopySource};
 use holdfast_sealing::{CHUNK_LEN, CustomerKey, MasterKey};
 
 use crate::lab::{
@@ -290,7 +290,7 @@ async fn an_object_can_be_encrypted_in_its_place() {
     );
 }
 
-fn part(key: &str, upload: &holdfast_gateway::s3::name::UploadId, number: u32) -> UploadPartInput {
+fn part(key: &str, upload: &holdfast_s3::name::UploadId, number: u32) -> UploadPartInput {
     UploadPartInput {
         bucket: bucket("films"),
         key: object_key(key),
@@ -641,7 +641,7 @@ async fn an_etag_of_a_customers_object_is_no_md5_and_holds_in_conditions() {
     assert_eq!(ETag::from_text(first.etag.as_str()), first.etag);
     let same = GetObjectInput {
         conditions: ReadConditions {
-            if_match: Some(holdfast_gateway::s3::op::ETagCondition::OneOf(vec![
+            if_match: Some(holdfast_s3::op::ETagCondition::OneOf(vec![
                 first.etag.clone(),
             ])),
             ..ReadConditions::default()

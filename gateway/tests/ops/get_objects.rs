@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
-    GetObjectsInput, GetObjectsOutput, ObjectToGet, ObjectsPiece, S3Service,
-};
+use holdfast_gateway::s3::service::S3Service;
 use holdfast_identity::{Account, Identity, KeyLimit, Principal};
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{GetObjectsInput, GetObjectsOutput, ObjectToGet, ObjectsPiece};
 use holdfast_types::DriveState;
 
 use crate::lab::{Lab, bucket, bytes_of, noise, object_key};

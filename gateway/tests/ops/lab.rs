@@ -9,21 +9,22 @@ use holdfast_erasure::{Blobs, Config};
 use holdfast_gateway::metrics::Metrics;
 use holdfast_gateway::ops::{DebtReporter, Gateway, GatewayParts};
 use holdfast_gateway::request::Request;
-use holdfast_gateway::s3::checksum::ChecksumHasher;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::{RequestContext, S3Service};
+use holdfast_metadata::model::{Policy, VersionSelector};
+use holdfast_metadata::{Metadata, MetadataConfig};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{BucketName, ObjectKey, PartNumber, UploadId, VersionId};
+use holdfast_s3::op::{
     BodyClaims, BodyDigests, ByteRange, Checksum, ChecksumAlgorithm, ChecksumClaim, ChecksumMode,
     Claimed, CompleteMultipartUploadInput, CompletedPart, CopyObjectInput, CopySource,
     CreateBucketInput, CreateMultipartUploadInput, DeleteObjectInput, DeleteObjectOutput,
     DigestSlot, ETag, GetObjectInput, GetObjectOutput, HeadObjectOutput, ListFilter,
     MetadataDirective, ObjectAttributes, ObjectBody, PutBucketVersioningInput, PutObjectInput,
-    PutObjectOutput, ReadConditions, RequestContext, ResponseOverrides, S3Service, Select, TagSet,
-    UploadPartInput, UploadPartOutput, VersioningStatus, WriteCondition,
+    PutObjectOutput, ReadConditions, ResponseOverrides, Select, TagSet, UploadPartInput,
+    UploadPartOutput, VersioningStatus, WriteCondition,
 };
-use holdfast_gateway::s3::time::Timestamp;
-use holdfast_metadata::model::{Policy, VersionSelector};
-use holdfast_metadata::{Metadata, MetadataConfig};
 use holdfast_sealing::{Keyring, MasterKey};
 use holdfast_types::{FailureDomain, Layout, ManualClock, Region, SizeRule};
 use md5::{Digest, Md5};
@@ -207,7 +208,7 @@ impl Lab {
     pub(crate) async fn begin(
         &self,
         key: &str,
-        checksum: Option<(ChecksumAlgorithm, holdfast_gateway::s3::op::ChecksumType)>,
+        checksum: Option<(ChecksumAlgorithm, holdfast_s3::op::ChecksumType)>,
     ) -> UploadId {
         let input = CreateMultipartUploadInput {
             acl: None,
@@ -290,7 +291,7 @@ impl Lab {
     pub(crate) async fn complete(
         &self,
         input: CompleteMultipartUploadInput,
-    ) -> Outcome<holdfast_gateway::s3::op::CompleteMultipartUploadOutput> {
+    ) -> Outcome<holdfast_s3::op::CompleteMultipartUploadOutput> {
         self.gateway
             .complete_multipart_upload(&self.context, input)
             .await
@@ -364,7 +365,7 @@ pub(crate) fn copy_input(from: &str, to: &str) -> CopyObjectInput {
         bucket: bucket("films"),
         key: object_key(to),
         metadata: MetadataDirective::Copy,
-        tagging: holdfast_gateway::s3::op::TaggingDirective::Copy,
+        tagging: holdfast_s3::op::TaggingDirective::Copy,
         storage_class: None,
         checksum_algorithm: None,
         condition: WriteCondition::Always,

@@ -1,9 +1,10 @@
 //! Listings of objects, versions and uploads, page by page.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
     ListMultipartUploadsInput, ListObjectVersionsInput, ListObjectsInput, ListObjectsV2Input,
-    S3Service, VersionKind, VersioningStatus,
+    VersionKind, VersioningStatus,
 };
 
 use crate::lab::{Lab, bucket, code, etag_of, filter, version_id};

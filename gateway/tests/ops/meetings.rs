@@ -1,9 +1,10 @@
 //! Requests that meet at one exact statement, and commits whose replies are lost.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::name::{PartNumber, VersionId};
-use holdfast_gateway::s3::op::{
-    AbortMultipartUploadInput, GetObjectInput, PutObjectInput, S3Service, Select, VersioningStatus,
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::name::{PartNumber, VersionId};
+use holdfast_s3::op::{
+    AbortMultipartUploadInput, GetObjectInput, PutObjectInput, Select, VersioningStatus,
     WriteCondition,
 };
 

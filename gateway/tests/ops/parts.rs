@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_erasure::PutSpec;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::name::{PartNumber, UploadId};
-use holdfast_gateway::s3::op::{
-    AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumType,
-    CompleteMultipartUploadInput, CreateMultipartUploadInput, ETag, GetObjectInput, ListPartsInput,
-    ObjectAttributes, ObjectChecksum, S3Service, Select, StorageClass, UploadPartInput,
-    WriteCondition,
-};
+use holdfast_gateway::s3::service::S3Service;
 use holdfast_metadata::command::{CompleteUpload, CreateUpload, NewBlob, PutPart};
 use holdfast_metadata::model::{Attributes, OpId, VersionSelector};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{PartNumber, UploadId};
+use holdfast_s3::op::{
+    AbortMultipartUploadInput, BodyClaims, ChecksumAlgorithm, ChecksumType,
+    CompleteMultipartUploadInput, CreateMultipartUploadInput, ETag, GetObjectInput, ListPartsInput,
+    ObjectAttributes, ObjectChecksum, Select, StorageClass, UploadPartInput, WriteCondition,
+};
 use holdfast_types::{BlobId, FailureDomain, Generation, Layout, Pool, Region};
 use md5::{Digest, Md5};
 

@@ -1,9 +1,10 @@
 //! PutObject: what is kept, when it is refused, and what is left of what was refused.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
     ChecksumAlgorithm, ContentHeaders, ETag, ObjectAttributes, ObjectChecksum, PutObjectInput,
-    S3Service, StorageClass, UserMetadata, VersioningStatus, WriteCondition,
+    StorageClass, UserMetadata, VersioningStatus, WriteCondition,
 };
 use holdfast_types::DriveState;
 
@@ -259,7 +260,7 @@ async fn an_internal_write_outlives_its_caller() {
     let gateway = lab.gateway.clone();
     let (context, whole) = (lab.context.clone(), body(&bytes));
     let request = async move {
-        use holdfast_gateway::s3::op::S3Service;
+        use holdfast_gateway::s3::service::S3Service;
         gateway.put_object(&context, put_input("a"), whole).await
     };
     let mut request = Box::pin(request);
@@ -332,7 +333,7 @@ async fn newer_checksums_are_refused_while_release_0_4_0_runs() {
     lab.metadata.announce(older).await.unwrap();
     let put = |algorithm| {
         let mut input = put_input("k");
-        input.claims.checksum = holdfast_gateway::s3::op::ChecksumClaim::Algorithm(algorithm);
+        input.claims.checksum = holdfast_s3::op::ChecksumClaim::Algorithm(algorithm);
         lab.put_as(input, body_by(b"bytes", Some(algorithm)))
     };
     put(ChecksumAlgorithm::Sha256).await.unwrap();

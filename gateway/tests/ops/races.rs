@@ -1,9 +1,9 @@
 //! Requests that meet each other, as they do in life: exactly one wins, and the store agrees.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
-    AbortMultipartUploadInput, CopyObjectInput, PutObjectInput, S3Service, VersioningStatus,
-    WriteCondition,
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
+    AbortMultipartUploadInput, CopyObjectInput, PutObjectInput, VersioningStatus, WriteCondition,
 };
 
 use crate::lab::{

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::name::PartNumber;
-use holdfast_gateway::s3::op::{
-    ETagCondition, GetObjectInput, ReadConditions, Select, VersioningStatus,
-};
-use holdfast_gateway::s3::time::Timestamp;
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::name::PartNumber;
+use holdfast_s3::op::{ETagCondition, GetObjectInput, ReadConditions, Select, VersioningStatus};
 use holdfast_types::DriveState;
 
 use crate::lab::{Lab, STRIPE, bytes_of, code, etag_of, get_input, get_range, get_version, noise};
@@ -193,7 +191,7 @@ async fn a_delete_marker_is_not_there_and_says_so() {
     lab.versioning(VersioningStatus::Enabled).await;
     lab.put("a", b"bytes").await.unwrap();
     let marker = lab.delete("a", None).await.unwrap().version_id.unwrap();
-    let header = |error: &holdfast_gateway::s3::error::S3Error, wanted: &str| {
+    let header = |error: &holdfast_s3::error::S3Error, wanted: &str| {
         let found = error.headers().find(|(name, _)| name == wanted);
         found.map(|(_, value)| value.to_str().unwrap().to_owned())
     };

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use futures::stream;
 use holdfast_gateway::ops::NewObject;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::op::{ListMultipartUploadsInput, S3Service};
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::ListMultipartUploadsInput;
 
 use crate::lab::{Lab, Outcome, bucket, code, filter, get_input, noise, object_key};
 

@@ -1,11 +1,12 @@
 //! Tags of objects and buckets, ownership, and what GetObjectAttributes says.
 
-use holdfast_gateway::s3::error::ErrorCode;
-use holdfast_gateway::s3::op::{
+use holdfast_gateway::s3::service::S3Service;
+use holdfast_s3::error::ErrorCode;
+use holdfast_s3::op::{
     BucketInput, ChecksumAlgorithm, CopyObjectInput, CorsConfiguration, CorsMethod, CorsRule,
     CreateMultipartUploadInput, GetObjectAttributesInput, ObjectAttribute, ObjectAttributes,
     ObjectChecksum, ObjectTaggingInput, PutBucketCorsInput, PutBucketTaggingInput, PutObjectInput,
-    PutObjectTaggingInput, S3Service, TagSet, Tagged, TaggingDirective, VersioningStatus,
+    PutObjectTaggingInput, TagSet, Tagged, TaggingDirective, VersioningStatus,
 };
 
 use crate::lab::{

@@ -14,10 +14,10 @@ use crate::commands::quota::{self, Growth};
 use crate::commands::release::{self, Place};
 use crate::commands::{Apply, buckets, policies};
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Policy, Upload, UploadState, Usage};
+use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState, Usage};
 use crate::regions::tables::copies;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
-use crate::storage_class::is_aws_class;
+use crate::storage_class::{self, is_aws_class};
 use crate::versions::drop_bytes::Dropped;
 
 /// Begins an upload with an id that is given, so that a lost reply leaves at most one.
@@ -83,7 +83,7 @@ impl Apply for BeginUpload {
 /// Takes the bucket, and the policy that the storage class names: parts follow it until the upload ends.
 async fn lock_for_upload(tx: &mut Tx<'_>, create: &CreateUpload) -> Result<Bucket, MetadataError> {
     let class = create.attributes.storage_class.as_deref();
-    let Some(policy) = class.map(Policy::name_of_class) else {
+    let Some(policy) = class.map(storage_class::policy_name) else {
         return buckets::lock_for_publish(tx, &create.bucket).await;
     };
     let mut reads = Reads::new();

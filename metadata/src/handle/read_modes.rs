@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_model::read_mode::{ReadMode, SETTING};
+use holdfast_model::session::SessionToken;
 
 use super::{Metadata, Result};
 use crate::drive_numbers::DriveNumbers;
@@ -13,8 +15,6 @@ use crate::engine::requester::Requester;
 use crate::engine::{Engine, Extent, Reader};
 use crate::error::MetadataError;
 use crate::queries::buckets;
-use crate::read_mode::{ReadMode, SETTING};
-use crate::session::SessionToken;
 
 /// The region's own server, found fresh enough for one request.
 #[derive(Debug)]

@@ -16,7 +16,5 @@ mod starts;
 pub(crate) mod status;
 
 pub use differences::{Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject};
-pub use model::{
-    Comparison, Conflict, Destination, Link, LinkRule, LinkSettings, QueuedKey, Receipt, Route,
-    RoutePlan, RouteStatus, RuleAuthor,
-};
+pub use holdfast_model::route::{Destination, LinkRule, RoutePlan, RuleAuthor};
+pub use model::{Comparison, Conflict, Link, LinkSettings, QueuedKey, Receipt, Route, RouteStatus};

@@ -1,13 +1,11 @@
 //! Links, routes and their state.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Pair;
+use super::{LinkRule, Pair, RoutePlan, RuleAuthor};
 use crate::model::{BucketId, Encryption, LockState, Retention, Version, VersionLock};
 
 /// Another S3 service.
@@ -71,167 +69,30 @@ impl LinkSettings {
     }
 }
 
-/// A bucket that receives replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Destination {
-    /// `None` for this store.
-    pub link: Option<String>,
-    /// Its name there.
-    pub bucket: String,
-}
-
-impl fmt::Display for Destination {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.link {
-            Some(link) => write!(f, "{link}/{}", self.bucket),
-            None => f.write_str(&self.bucket),
-        }
-    }
-}
-
-/// A replication rule that names another bucket.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkRule {
-    /// Keys that begin with this.
-    pub prefix: String,
-    /// Objects that have all these tags.
-    pub tags: BTreeMap<String, String>,
-    /// Delete markers from this time on follow; `None`: none do. The time is set as for `from_ms`.
-    pub deletes_from_ms: Option<u64>,
-    /// The storage class of replicas.
-    pub class: Option<String>,
-    /// `ReplicationTime`.
-    pub objective_seconds: Option<u64>,
-    /// Only versions from this time on. Any value stands for the time at which the rule is first stored.
-    pub from_ms: Option<u64>,
-    /// Objects with SSE-KMS are left out.
-    pub skips_kms: bool,
-    /// It sends nothing, but keeps its start and the route's receipts.
-    pub is_disabled: bool,
-}
-
-impl LinkRule {
-    /// Whether a tag of the filter also occurs in another letter case, with another value. A Deny sees both.
-    fn is_contradicted_by(&self, tags: &BTreeMap<String, String>) -> bool {
-        let folded = |name: &str| {
-            name.chars()
-                .flat_map(char::to_lowercase)
-                .collect::<String>()
-        };
-        self.tags.iter().any(|(name, value)| {
-            let mut others = tags.iter().filter(|it| it.1 != value);
-            others.any(|it| folded(it.0) == folded(name))
-        })
-    }
-
-    pub(super) fn selects(&self, key: &[u8], tags: &BTreeMap<String, String>) -> bool {
-        key.starts_with(self.prefix.as_bytes())
-            && self
-                .tags
-                .iter()
-                .all(|(name, value)| tags.get(name) == Some(value))
-    }
-}
-
-/// The caller whose rights a replication or notification rule was checked against.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum RuleAuthor {
-    /// A root key, or a federated user, whose rights end with the session.
-    Account,
-    /// The user with this id.
-    User(String),
-    /// A session of the role with this id.
-    Role(String),
-}
-
-/// A bucket's rules for one destination.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoutePlan {
-    /// The destination.
-    pub destination: Destination,
-    /// The highest priority first. None for the mirror of an import.
-    pub rules: Vec<LinkRule>,
-    /// For a mirror: changes up to this sequence are older than the import, and are not sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub after_sequence: Option<u64>,
-    /// The author of the rules. `None` for a mirror, and for rules that an older release saved without checking them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub author: Option<RuleAuthor>,
-    /// The address from which the author saved them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub author_address: Option<IpAddr>,
-}
-
-impl RoutePlan {
-    /// Whether the route keeps the current objects of an import's source up to date.
-    #[must_use]
-    pub const fn is_mirror(&self) -> bool {
-        self.rules.is_empty()
-    }
-
-    /// Whether all its rules are disabled.
-    #[must_use]
-    pub fn is_disabled(&self) -> bool {
-        !self.is_mirror() && self.enabled_rules().next().is_none()
-    }
-
-    /// Whether its enabled rules are the leading ones of `stored`, apart from their times. Storing can append rules.
-    #[must_use]
-    pub fn repeats(&self, stored: &Self) -> bool {
-        let undated = |rule: &LinkRule| LinkRule {
-            from_ms: rule.from_ms.and(Some(0)),
-            deletes_from_ms: rule.deletes_from_ms.and(Some(0)),
-            ..rule.clone()
-        };
-        let mut old = stored.enabled_rules().map(undated);
-        self.destination == stored.destination
-            && self
-                .enabled_rules()
-                .all(|it| old.next() == Some(undated(it)))
-    }
-
-    /// The date of the oldest versions that a rule sends; `None` if it sends all.
-    pub(super) fn earliest_ms(&self) -> Option<u64> {
-        self.rules.iter().map(|it| it.from_ms).min().flatten()
-    }
-
-    fn enabled_rules(&self) -> impl Iterator<Item = &LinkRule> {
-        self.rules.iter().filter(|it| !it.is_disabled)
-    }
-
+impl Version {
     /// The enabled rules whose filters match, whatever the version's date and origin.
-    pub fn matching(&self, version: &Version) -> impl Iterator<Item = &LinkRule> {
-        let has_kms = matches!(version.attributes.encryption, Some(Encryption::Kms(_)));
+    pub fn matching_rules<'p>(&self, plan: &'p RoutePlan) -> impl Iterator<Item = &'p LinkRule> {
+        let has_kms = matches!(self.attributes.encryption, Some(Encryption::Kms(_)));
         // The author's rights were checked for the filter's values only.
-        let is_of_user = matches!(self.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
-        self.enabled_rules().filter(move |it| {
+        let is_of_user = matches!(plan.author, Some(RuleAuthor::User(_) | RuleAuthor::Role(_)));
+        plan.enabled_rules().filter(move |it| {
             let is_left_out = (has_kms && it.skips_kms)
-                || (is_of_user && it.is_contradicted_by(&version.attributes.tags));
-            it.selects(&version.key, &version.attributes.tags) && !is_left_out
+                || (is_of_user && it.is_contradicted_by(&self.attributes.tags));
+            it.selects(&self.key, &self.attributes.tags) && !is_left_out
         })
     }
 
     /// The rule by which a version is sent. A replica is not sent on, so routes can form a cycle.
     #[must_use]
-    pub fn rule_for(&self, version: &Version) -> Option<&LinkRule> {
-        if version.replica_origin().is_some() || version.is_expiry() {
+    pub fn link_rule<'p>(&self, plan: &'p RoutePlan) -> Option<&'p LinkRule> {
+        if self.replica_origin().is_some() || self.is_expiry() {
             return None;
         }
-        let at_ms = version.last_modified_ms;
-        let rule = self.matching(version).find(|it| it.from_ms <= Some(at_ms));
-        rule.filter(|it| {
-            !version.is_delete_marker || it.deletes_from_ms.is_some_and(|ms| ms <= at_ms)
-        })
-    }
-
-    /// Whether the prefix of an enabled rule matches the key.
-    #[must_use]
-    pub fn covers(&self, key: &[u8]) -> bool {
-        self.is_mirror()
-            || self
-                .enabled_rules()
-                .any(|rule| key.starts_with(rule.prefix.as_bytes()))
+        let at_ms = self.last_modified_ms;
+        let rule = self
+            .matching_rules(plan)
+            .find(|it| it.from_ms <= Some(at_ms));
+        rule.filter(|it| !self.is_delete_marker || it.deletes_from_ms.is_some_and(|ms| ms <= at_ms))
     }
 }
 

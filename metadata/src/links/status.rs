@@ -73,12 +73,7 @@ pub(crate) async fn is_unsent(tx: &mut Tx<'_>, uid: &Uuid) -> Result<bool> {
         .fetch(OF_VERSION, values![version.bucket.0, &version.key, uid])
         .await?
     {
-        if row.optional_text(1)?.is_none()
-            && row
-                .json::<super::RoutePlan>(0)?
-                .rule_for(&version)
-                .is_some()
-        {
+        if row.optional_text(1)?.is_none() && version.link_rule(&row.json(0)?).is_some() {
             return Ok(true);
         }
     }
@@ -97,7 +92,7 @@ pub(crate) async fn of_version(tx: &mut Tx<'_>, version: &Version) -> Result<Vec
     {
         let plan: super::RoutePlan = row.json(0)?;
         let is_mirrored = plan.is_mirror() && version.is_current && !version.is_imported();
-        if is_mirrored || plan.rule_for(version).is_some() {
+        if is_mirrored || version.link_rule(&plan).is_some() {
             states.push(
                 match (row.optional_json::<Receipt>(1)?, row.optional_text(2)?) {
                     (Some(receipt), _) if receipt.is_skipped => Replication::Failed,

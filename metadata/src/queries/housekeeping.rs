@@ -196,10 +196,10 @@ fn read_change(row: &Row) -> Result<Change, MetadataError> {
         bucket: BucketId(row.signed(2)?),
         key: row.bytes(3)?,
         sequence: row.number(4)?,
-        kind: ChangeKind::parse(&row.text(5)?)?,
+        kind: named(row.str(5)?, "a change", ChangeKind::parse)?,
         event: match storage_class {
             Some(_) => ChangeEvent::Transition,
-            None => ChangeEvent::parse(&row.text(6)?)?,
+            None => named(row.str(6)?, "a change's event", ChangeEvent::parse)?,
         },
         storage_class,
         version_id: VersionId(row.text(7)?),
@@ -211,4 +211,8 @@ fn read_change(row: &Row) -> Result<Change, MetadataError> {
         at_ms: row.number(13)?,
         notification: row.number(14)?,
     })
+}
+
+fn named<T>(text: &str, column: &str, parse: fn(&str) -> Option<T>) -> Result<T, MetadataError> {
+    parse(text).ok_or_else(|| MetadataError::Corrupt(format!("{column} is `{text}`")))
 }

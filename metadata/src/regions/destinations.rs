@@ -12,6 +12,7 @@ use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Attributes, Bucket, Policy};
+use crate::storage_class;
 
 /// Selects the objects that meet all its conditions. The default selects all.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -155,7 +156,8 @@ impl ObjectFilter {
             ..
         } = object.attributes;
         let class = storage_class.as_deref().unwrap_or("STANDARD");
-        let is_class = |wanted| Policy::name_of_class(wanted) == Policy::name_of_class(class);
+        let is_class =
+            |wanted| storage_class::policy_name(wanted) == storage_class::policy_name(class);
         object.key.starts_with(self.prefix.as_bytes())
             && self
                 .tags

@@ -5,9 +5,9 @@
 //! 3. [`Confirm`] makes it readable.
 
 use async_trait::async_trait;
+use holdfast_model::point::time_text;
 
 use super::histories::HistoryRow;
-use super::point::time_text;
 use super::{HistoryError, Point};
 use crate::commands::Apply;
 use crate::commands::locks;

@@ -12,8 +12,8 @@ pub mod workers;
 use std::sync::Arc;
 
 use holdfast_gateway::ops::Gateway;
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::Metadata;
+use holdfast_model::timestamp::Timestamp;
 use holdfast_s3_client::{Client, Transport};
 
 pub use self::import::{ImportOptions, ImportPreview, ImportStep};

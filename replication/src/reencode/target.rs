@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{BlobOwner, BlobOwners, MetBlob};
+use holdfast_metadata::storage_class;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, BlobLocation, Drive, Layout, Pool, Region, Scheme};
 
@@ -52,7 +53,7 @@ impl Policies {
 
     /// The policy of the class or, if the class names none, the bucket's.
     fn storing(&self, class: Option<&str>, bucket_policy: &str) -> Option<&Policy> {
-        let of_class = class.and_then(|class| self.named(&Policy::name_of_class(class)));
+        let of_class = class.and_then(|class| self.named(&storage_class::policy_name(class)));
         of_class.or_else(|| self.named(bucket_policy))
     }
 

@@ -10,7 +10,7 @@ use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest};
 use holdfast_admin::iam::entities::EntityKind;
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
-use holdfast_gateway::iam::provider_name;
+use holdfast_iam::provider_name;
 use holdfast_identity::PolicyKind;
 use holdfast_metadata::identity::OidcSettings;
 

@@ -12,7 +12,7 @@ use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest, ImportedKey};
 use holdfast_admin::iam::entities::{EntityKind, EntityView, IamKeyView};
-use holdfast_gateway::iam::KeyPair;
+use holdfast_iam::KeyPair;
 use holdfast_identity::PolicyKind;
 use holdfast_identity::limits::{
     ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS,

@@ -5,12 +5,12 @@ use holdfast_identity::{
     ObjectOwnership, Permission, PublicAccessBlock,
 };
 use holdfast_metadata::identity::{AccessRefusal, NewBucketAccess};
-
-use crate::ops::public_access::refusal;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::{
     AccessControlPolicy, AclRequest, AclUpdate, ListedGrant, ListedGrantee, Owner, RequestedGrantee,
 };
+
+use crate::ops::public_access::refusal;
 
 /// The owner of a new object; `None` if the bucket has ACLs disabled. `writer` is `None` for an
 /// anonymous upload.
@@ -144,9 +144,9 @@ fn acls_apply(bucket: &BucketAccess) -> bool {
 #[cfg(test)]
 mod tests {
     use ObjectOwnership::{BucketOwnerEnforced, BucketOwnerPreferred, ObjectWriter};
+    use holdfast_s3::op::RequestedGrant;
 
     use super::*;
-    use crate::s3::op::RequestedGrant;
 
     fn guest() -> Account {
         Account {

@@ -5,10 +5,9 @@
 use std::sync::Arc;
 
 use holdfast_net::server::AbortReason;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::op::ObjectToGet;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::s3::error::S3Error;
-use crate::s3::op::ObjectToGet;
 
 /// How many requests have a large window at once.
 const LARGE_WINDOWS: usize = 16;
@@ -81,9 +80,10 @@ impl BatchMemory {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_s3::error::ErrorCode;
+    use holdfast_s3::name::ObjectKey;
+
     use super::*;
-    use crate::s3::error::ErrorCode;
-    use crate::s3::name::ObjectKey;
 
     #[test]
     fn memory_is_bounded_and_short_requests_are_never_refused() {

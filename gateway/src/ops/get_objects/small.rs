@@ -8,13 +8,13 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_erasure::Blobs;
 use holdfast_metadata::model::{LocatedSlice, Version};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::op::BufferedObject;
 use holdfast_sealing::Open;
 use holdfast_types::BlobLocation;
 
 use crate::ops::Handler;
 use crate::ops::whole::whole;
-use crate::s3::op::BufferedObject;
-use crate::s3::time::Timestamp;
 
 /// A range of an object that lies in one small blob.
 pub(super) struct SmallRead {

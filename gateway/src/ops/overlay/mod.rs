@@ -10,7 +10,7 @@ mod write;
 use holdfast_metadata::model::Bucket;
 
 pub(super) use self::write::{KeyWrite, Write};
-use crate::s3::name::BucketName;
+use holdfast_s3::name::BucketName;
 
 /// The layer beneath a bucket's own rows.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -10,12 +10,12 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{
     Bucket, Detail, Found, ListPage, ListQuery, LocatedSlice, Version, VersionSelector,
 };
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
 
 use super::Base;
 use crate::ops::error::Target;
 use crate::ops::{Handler, convert};
-use crate::s3::error::S3Error;
-use crate::s3::name::{BucketName, ObjectKey, VersionId};
 
 /// An object, with its only slice if that is known.
 type Row = Arc<(Version, Option<LocatedSlice>)>;

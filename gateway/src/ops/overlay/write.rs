@@ -7,14 +7,14 @@
 use futures::FutureExt;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::Bucket;
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{BucketName, ObjectKey, VersionId};
+use holdfast_s3::op::{self, ObjectToDelete, WriteCondition};
 
 use super::Base;
 use crate::access::{self, Object};
 use crate::ops::Handler;
 use crate::ops::error::Target;
-use crate::s3::error::S3Error;
-use crate::s3::name::{BucketName, ObjectKey, VersionId};
-use crate::s3::op::{self, ObjectToDelete, WriteCondition};
 
 /// The input of an operation that writes.
 pub(in crate::ops) trait Write {

@@ -8,6 +8,11 @@ use std::sync::Arc;
 
 use holdfast_metadata::{CacheUse, ContextStatus, Metadata, MetadataError};
 use holdfast_net::server::AbortReason;
+use holdfast_s3::address::Addressing;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::response::ResponseBody;
+use holdfast_s3::route::Route;
 use http::Response;
 use http::request::Parts;
 use http_body::Body;
@@ -18,11 +23,6 @@ use super::rewind::Recorder;
 use super::{InternalBody, Pipeline};
 use crate::audit::Trail;
 use crate::ops::metadata_failure;
-use crate::s3::address::Addressing;
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::OperationKind;
-use crate::s3::response::ResponseBody;
-use crate::s3::route::Route;
 
 /// The longest body that is kept for a second attempt: 1 MiB and its chunk signatures.
 const MAX_COPY_LEN: u32 = (1 << 20) + (16 << 10);

@@ -4,6 +4,10 @@ use std::net::SocketAddr;
 
 use holdfast_metadata::console::RecordKind;
 use holdfast_net::server::Scheme;
+use holdfast_s3::address::{Target, host, without_port};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::response::{ResponseBody, bare, full};
+use holdfast_s3::sigv4::is_signed;
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
@@ -11,10 +15,6 @@ use quick_xml::escape::escape;
 
 use super::Pipeline;
 use crate::ops::metadata_failure;
-use crate::s3::address::{Target, host, without_port};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::response::{ResponseBody, bare, full};
-use crate::s3::sigv4::is_signed;
 
 impl Pipeline {
     /// Tells browsers that open the listener's root where the console is.

@@ -11,7 +11,24 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::{BucketContext, Context};
+use holdfast_model::timestamp::Timestamp;
 use holdfast_net::server::{AbortReason, Scheme};
+use holdfast_s3::address::{Addressing, Target, host};
+use holdfast_s3::body::{object_body, read_small};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
+use holdfast_s3::name::{BucketName, ObjectKey};
+use holdfast_s3::op::{GroupId, ObjectBody, Operation, OperationKind};
+use holdfast_s3::own_headers::{CommitWish, ReadHeaders};
+use holdfast_s3::parse::{self, BodyUse};
+use holdfast_s3::post::{Form, FormReader, PostObject, file_body};
+use holdfast_s3::query::Query;
+use holdfast_s3::response::ResponseBody;
+use holdfast_s3::route::{Route, is_bare_bucket};
+use holdfast_s3::sigv4::{
+    AuthError, Payload, SHARE_PARAMETER, claimed_access_key, claimed_token, encode_query_component,
+    is_signed,
+};
 use http::Response;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -25,24 +42,8 @@ use crate::audit::Trail;
 use crate::credentials::usable;
 use crate::rate::{Metered, Meters};
 use crate::request::Request;
-use crate::s3::address::{Addressing, Target, host};
-use crate::s3::body::{object_body, read_small};
 use crate::s3::dispatch::{Asked, dispatch};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::head::Headers;
-use crate::s3::name::{BucketName, ObjectKey};
-use crate::s3::op::{GroupId, ObjectBody, Operation, OperationKind, RequestContext};
-use crate::s3::own_headers::{CommitWish, ReadHeaders};
-use crate::s3::parse::{self, BodyUse};
-use crate::s3::post::{Form, FormReader, PostObject, file_body};
-use crate::s3::query::Query;
-use crate::s3::response::ResponseBody;
-use crate::s3::route::{Route, is_bare_bucket};
-use crate::s3::sigv4::{
-    AuthError, Payload, SHARE_PARAMETER, claimed_access_key, claimed_token, encode_query_component,
-    is_signed,
-};
-use crate::s3::time::Timestamp;
+use crate::s3::service::RequestContext;
 
 /// A client that does not know a bucket's region signs GetBucketLocation for this one.
 const GLOBAL_REGION: &str = "us-east-1";
@@ -172,7 +173,7 @@ impl Pipeline {
             Span::current().record("access_key", access_key);
         }
         let context = self.load(access_key.as_deref(), bucket).await?;
-        let regions = [self.verifier.region(), GLOBAL_REGION];
+        let regions = [&**self.verifier.region(), GLOBAL_REGION];
         let regions = match route {
             Some(route) if route.kind == OperationKind::GetBucketLocation => &regions[..],
             _ => &regions[..1],
@@ -208,7 +209,7 @@ impl Pipeline {
         context: &Context,
         mut facts: Facts,
     ) -> Request {
-        facts.region = Some(Arc::clone(&self.verifier.region));
+        facts.region = Some(Arc::clone(self.verifier.region()));
         let (client, trail) = (head.extensions.get::<SocketAddr>(), Trail::of(head));
         if let Principal::Signed(identity) = &principal {
             trail.identity(identity);

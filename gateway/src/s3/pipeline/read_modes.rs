@@ -9,18 +9,19 @@ use bytes::Bytes;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::{LocalView, Metadata, ReadMode, SessionToken};
 use holdfast_net::server::BodyError;
+use holdfast_s3::address::{Addressing, Target};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::own_headers::{READ, ReadHeaders, SESSION, STALENESS};
+use holdfast_s3::response::ResponseBody;
+use holdfast_s3::route::Route;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Empty};
 
 use super::Pipeline;
 use crate::rate::Meters;
-use crate::s3::address::{Addressing, Target};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::op::{OperationKind, S3Service};
-use crate::s3::own_headers::{READ, ReadHeaders, SESSION, STALENESS};
-use crate::s3::response::ResponseBody;
-use crate::s3::route::Route;
+use crate::s3::service::S3Service;
 
 /// A store that can be read through another metadata handle than its own.
 pub trait LocalStore: Send + Sync + 'static {

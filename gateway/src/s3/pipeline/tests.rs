@@ -20,14 +20,14 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4;
 use holdfast_net::server::Scheme;
+use holdfast_s3::op::Operation;
+use holdfast_s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
 use holdfast_types::ManualClock;
 use http_body_util::{BodyExt, Full};
+use store::RecordingStore;
 use tokio::time::Instant;
 
 use super::*;
-use crate::s3::op::Operation;
-use crate::s3::sigv4::{Credential, CredentialStore, CredentialStoreError, SecretKey};
-use store::RecordingStore;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";

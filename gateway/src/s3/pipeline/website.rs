@@ -7,6 +7,17 @@ use std::sync::Arc;
 
 use holdfast_identity::Principal;
 use holdfast_metadata::identity::Context;
+use holdfast_s3::address::Target;
+use holdfast_s3::cors::{self, Preflight};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
+use holdfast_s3::name::{BucketName, ObjectKey};
+use holdfast_s3::op::OperationKind;
+use holdfast_s3::parse;
+use holdfast_s3::query::Query;
+use holdfast_s3::response::ResponseBody;
+use holdfast_s3::route::Route;
+use holdfast_s3::website::{self, Objects, Read, error_page};
 use http::header::{
     ALLOW, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
 };
@@ -17,18 +28,7 @@ use tracing::Span;
 use super::{Pipeline, log, metered};
 use crate::audit::{AuditService, Trail};
 use crate::ops::{stored_cors_rules, stored_website};
-use crate::s3::address::Target;
-use crate::s3::cors::{self, Preflight};
 use crate::s3::dispatch::{Asked, dispatch};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::head::Headers;
-use crate::s3::name::{BucketName, ObjectKey};
-use crate::s3::op::OperationKind;
-use crate::s3::parse;
-use crate::s3::query::Query;
-use crate::s3::response::ResponseBody;
-use crate::s3::route::Route;
-use crate::s3::website::{self, Objects, Read, error_page};
 
 /// The operation of website requests in the log and the metrics.
 const OPERATION: &str = "Website";

@@ -9,6 +9,8 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use holdfast_model::read_mode::{self, ReadMode};
+use holdfast_model::session::{LogPosition, SessionToken};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,8 +21,6 @@ use super::hosts::PATIENCE;
 use super::progress::Progress;
 use super::replica::{Replica, ReplicaState};
 use crate::engine::requester::Requester;
-use crate::read_mode::{self, ReadMode};
-use crate::session::{LogPosition, SessionToken};
 
 /// See the module.
 pub(crate) struct LocalReads {

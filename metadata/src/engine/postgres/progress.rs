@@ -3,9 +3,8 @@
 //! A standby does not tell an unprivileged role which timeline it replays. So each process records a new
 //! leader's timeline in a row before it writes anything there, and the row reaches standbys with the log.
 
+use holdfast_model::session::{LogPosition, SessionToken};
 use sqlx::PgConnection;
-
-use crate::session::{LogPosition, SessionToken};
 
 /// Records the leader's system identifier and timeline, unless they are there.
 pub(super) const RECORD_TIMELINE: &str = "INSERT INTO settings (name, value) \

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_model::session::SessionToken;
 use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, timeout};
@@ -20,7 +21,6 @@ use super::watch::new_marker;
 use crate::drive_numbers::DriveNumbers;
 use crate::engine::{Bounds, Reader, Surroundings};
 use crate::error::MetadataError;
-use crate::session::SessionToken;
 
 /// See the module.
 pub(crate) struct Replica {

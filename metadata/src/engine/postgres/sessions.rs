@@ -1,8 +1,8 @@
 //! Sessions on the leader: its position for their tokens, and waiting until it shows what they have seen.
 
-use std::time::Duration;
-
 use futures::future::BoxFuture;
+use holdfast_model::session::{LogPosition, SessionToken};
+use holdfast_runtime::Backoff;
 use sqlx::PgConnection;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -12,7 +12,6 @@ use super::{PostgresEngine, Shared, late};
 use crate::engine::DEADLINE;
 use crate::engine::requester::Requester;
 use crate::error::MetadataError;
-use crate::session::{LogPosition, SessionToken};
 
 impl PostgresEngine {
     /// A position that includes all that the leader has shown so far, if it says so in time.
@@ -38,13 +37,13 @@ impl PostgresEngine {
         let deadline = Instant::now() + DEADLINE;
         let mut pending = self.shared.committing().await?;
         pending.retain(|xid| token.may_have_seen(*xid));
-        let mut pause = Duration::from_millis(1);
+        let mut pause = RETRY.first;
         while !pending.is_empty() {
             if Instant::now() >= deadline {
                 return Err(late());
             }
             sleep(pause).await;
-            pause = MAX_PAUSE.min(2 * pause);
+            pause = RETRY.after(pause);
             let still = self.shared.committing().await?;
             pending.retain(|xid| still.contains(xid));
         }
@@ -83,4 +82,4 @@ impl Shared {
     }
 }
 
-const MAX_PAUSE: Duration = Duration::from_millis(200);
+const RETRY: Backoff = Backoff::from_millis(1, 200);

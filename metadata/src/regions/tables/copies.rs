@@ -25,6 +25,7 @@ use crate::regions::tables::{objectives, searches};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::copies::is_snapshot_pending;
 use crate::sql::{Row, Statement, Tx, Value, Writes, values};
+use crate::storage_class;
 
 /// Policies as a transaction has read them, after it took its bucket's lock.
 #[derive(Default)]
@@ -104,7 +105,7 @@ impl Policies {
 /// The policy that the storage class names, if it does.
 pub(crate) fn class_of(attributes: &Attributes) -> String {
     let class = attributes.storage_class.as_deref();
-    let class = class.map(Policy::name_of_class);
+    let class = class.map(storage_class::policy_name);
     class.filter(|class| class != STANDARD).unwrap_or_default()
 }
 

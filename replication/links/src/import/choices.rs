@@ -3,13 +3,13 @@
 //! A key with a record is compared byte by byte in every pass, so only a repair or a choice ends its report.
 
 use futures::FutureExt;
-use holdfast_gateway::s3::op::{ETag, WriteCondition};
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
 use holdfast_metadata::links::{
     Choice, Difference, DifferenceKind, DifferenceRecord, Pair, Subject,
 };
 use holdfast_metadata::model::Version;
+use holdfast_s3::op::{ETag, WriteCondition};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 

@@ -4,17 +4,17 @@ use std::ops::Range;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer::{self, Owner, digested};
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
-use holdfast_gateway::s3::op::{
+use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
+use holdfast_metadata::model::{BucketId, Upload, Version};
+use holdfast_metadata::{MetadataError, UploadEntry};
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::{ObjectKey, PartNumber, UploadId, VersionId};
+use holdfast_s3::op::{
     AbortMultipartUploadInput, BodyClaims, ByteStream, ChecksumAlgorithm, ChecksumClaim,
     CompleteMultipartUploadInput, CompletedPart, CreateMultipartUploadInput, DeleteObjectInput,
     GovernanceBypass, MAX_SINGLE_BODY_LEN, ObjectLock, PutObjectInput, UploadPartInput,
     WriteCondition, WriteEncryption,
 };
-use holdfast_metadata::foreign::{Arrival, Foreign, ImportPlace, Provenance};
-use holdfast_metadata::model::{BucketId, Upload, Version};
-use holdfast_metadata::{MetadataError, UploadEntry};
 use holdfast_types::mutant::{self, Mutant};
 use http::Method;
 use md5::{Digest, Md5};

@@ -3,10 +3,10 @@
 //! Until a sync after the switch has ended, the source may have a newer state of any key that no client has changed here.
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use holdfast_gateway::s3::name::{ObjectKey, VersionId};
-use holdfast_gateway::s3::op::ByteStream;
 use holdfast_metadata::imports::{KeyState, Sighting, VersionState};
 use holdfast_metadata::model::{Bucket, BucketId, Found, ObjectPart, Version, Versioning};
+use holdfast_s3::name::{ObjectKey, VersionId};
+use holdfast_s3::op::ByteStream;
 use http::Method;
 
 use super::labels;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use async_trait::async_trait;
 use holdfast_gateway::ops::Gateway;
 use holdfast_gateway::ops::transfer::{CopyUp, ImportSource};
-use holdfast_gateway::s3::error::S3Error;
-use holdfast_gateway::s3::name::{ObjectKey, VersionId};
-use holdfast_gateway::s3::op::ByteStream;
 use holdfast_metadata::model::{Bucket, BucketId, Found, ListPage, ListQuery, ObjectPart, Version};
+use holdfast_s3::error::S3Error;
+use holdfast_s3::name::{ObjectKey, VersionId};
+use holdfast_s3::op::ByteStream;
 
 use super::read_through::unless_ended;
 use super::sync_key::Mode;

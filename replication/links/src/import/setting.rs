@@ -2,13 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_gateway::s3::address::Target;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::op::{BucketInput, Operation, OperationKind};
-use holdfast_gateway::s3::parse;
-use holdfast_gateway::s3::query::Query;
-use holdfast_gateway::s3::route::Route;
+use holdfast_s3::address::Target;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::head::Headers;
+use holdfast_s3::op::{BucketInput, Operation, OperationKind};
+use holdfast_s3::parse;
+use holdfast_s3::query::Query;
+use holdfast_s3::route::Route;
 use http::HeaderMap;
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_gateway::ops::transfer;
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::name::BucketName;
-use holdfast_gateway::s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::foreign::VersionLocation;
 use holdfast_metadata::imports::{Import, ImportPhase, SourceFacts};
 use holdfast_metadata::model::{Attributes, BucketId, Version, VersionId, VersionLock};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{ByteStream, MAX_SINGLE_BODY_LEN, MIN_PART_LEN};
 use holdfast_s3_client::{
     Body, Client, Error, ListRequest, Listed, Marker, Page, Request, Response,
 };

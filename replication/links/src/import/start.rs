@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use holdfast_gateway::request::Request;
-use holdfast_gateway::s3::name::BucketName;
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::imports::{ImportJob, ImportPhase, ImportProblem, Pass, SourceFacts};
 use holdfast_metadata::model::{BucketId, Version};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::name::BucketName;
 use holdfast_s3_client::{ListRequest, Marker};
 use http::Method;
 

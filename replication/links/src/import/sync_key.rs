@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use futures::{FutureExt, TryStreamExt};
-use holdfast_gateway::s3::checksum::ChecksumHasher;
-use holdfast_gateway::s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use holdfast_metadata::foreign::ImportPlace;
 use holdfast_metadata::imports::{KeyState, Seen, Sighting};
 use holdfast_metadata::model::{RetentionMode, Version};
+use holdfast_s3::checksum::ChecksumHasher;
+use holdfast_s3::op::{ByteStream, Checksum, ChecksumAlgorithm};
 use http::Method;
 
 use super::choices::{Cause, Finding};

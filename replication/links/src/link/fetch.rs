@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use holdfast_gateway::s3::op::MAX_SINGLE_BODY_LEN;
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Encryption, Version};
+use holdfast_s3::op::MAX_SINGLE_BODY_LEN;
 use holdfast_s3_client::{Body, Request, xml::texts};
 use http::Method;
 

@@ -2,10 +2,10 @@
 
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
-use holdfast_gateway::s3::header::REPLICATION_STATUS;
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_metadata::links::Receipt;
 use holdfast_metadata::model::{Encryption, Version, Versioning};
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::header::REPLICATION_STATUS;
 use holdfast_s3_client::{ListRequest, Listed, Marker, Request, xml};
 use http::Method;
 

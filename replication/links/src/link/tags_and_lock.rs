@@ -4,11 +4,11 @@
 //! request for them, so they are read just before. A retention is never weakened.
 
 use holdfast_gateway::ops::transfer::{self, shown_lock};
-use holdfast_gateway::s3::xml::{object_lock, tags};
 use holdfast_metadata::links::{Choice, DifferenceKind, Receipt};
 use holdfast_metadata::model::{
     Attributes, LockState, Retention, RetentionMode, Version, VersionLock,
 };
+use holdfast_s3::xml::{object_lock, tags};
 use holdfast_s3_client::Request;
 use http::Method;
 use serde_json::json;

@@ -1,13 +1,13 @@
 //! An object of another store, as its response to a GET or HEAD describes it.
 
 use holdfast_gateway::ops::transfer;
-use holdfast_gateway::s3::head::Headers;
-use holdfast_gateway::s3::op::{
-    Checksum, ChecksumAlgorithm, ContentHeaders, ObjectAttributes, StorageClass, TagSet, Tagged,
-};
-use holdfast_gateway::s3::{header, parse};
 use holdfast_metadata::model::{Attributes, LockState};
 use holdfast_metadata::storage_class::AWS_CLASSES;
+use holdfast_s3::head::Headers;
+use holdfast_s3::op::{
+    Checksum, ChecksumAlgorithm, ContentHeaders, ObjectAttributes, StorageClass, TagSet, Tagged,
+};
+use holdfast_s3::{header, parse};
 use holdfast_s3_client::{Request, xml};
 use http::{HeaderMap, HeaderValue};
 

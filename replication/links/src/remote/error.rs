@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use holdfast_gateway::ops::transfer::{metadata_failure, unavailable};
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
 use holdfast_metadata::MetadataError;
+use holdfast_s3::error::{ErrorCode, S3Error};
 use holdfast_s3_client::Error;
 
 const RETRY_AFTER_MS: [u64; 6] = [0, 50, 100, 300, 1000, 2000];

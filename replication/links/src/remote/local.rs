@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
-use holdfast_gateway::s3::error::{ErrorCode, S3Error};
-use holdfast_gateway::s3::response;
 use holdfast_identity::AccountId;
 use holdfast_net::server::Scheme;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::response;
 use holdfast_s3_client::{Body, Client, Error, Transport};
 use http::{Request, Response};
 use http_body_util::BodyExt;

@@ -14,9 +14,10 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use holdfast_gateway::s3::header::IMPORTER;
 use holdfast_metadata::links::{Link, LinkSettings};
 use holdfast_net::Allowance;
+use holdfast_runtime::TokenBucket;
+use holdfast_s3::header::IMPORTER;
 use holdfast_s3_client::{Client, Credentials, Endpoint, HttpTransport, Key};
 use http::Method;
 use tokio::sync::{OnceCell, Semaphore};
@@ -51,8 +52,7 @@ pub struct Remote {
     pub(crate) limitations: Limitations,
     /// `None` within this process.
     transport: Option<Arc<HttpTransport>>,
-    bytes_per_second: Option<u64>,
-    spent_until: Mutex<Instant>,
+    bandwidth: Option<Arc<Mutex<TokenBucket>>>,
     /// Set once the store has been recognised as MinIO.
     seen_as_minio: OnceCell<()>,
 }
@@ -112,8 +112,8 @@ impl Remote {
             client,
             slots: Semaphore::new(parallel),
             parallel,
-            bytes_per_second,
-            spent_until: Mutex::new(Instant::now()),
+            bandwidth: bytes_per_second
+                .map(|rate| Arc::new(Mutex::new(TokenBucket::empty(rate, BURST, Instant::now())))),
             seen_as_minio: OnceCell::new(),
             line: Line::new(),
             limitations: Limitations::default(),
@@ -173,13 +173,12 @@ impl Remote {
 
     /// Slows `body` down to its share of the bandwidth limit.
     pub(crate) fn throttle<E: Send + 'static>(
-        self: &Arc<Self>,
+        &self,
         body: BoxStream<'static, std::result::Result<Bytes, E>>,
     ) -> BoxStream<'static, std::result::Result<Bytes, E>> {
-        let Some(rate) = self.bytes_per_second else {
+        let Some(bandwidth) = self.bandwidth.clone() else {
             return body;
         };
-        let remote = Arc::clone(self);
         let pieces = body.map_ok(|mut bytes| {
             stream::iter(std::iter::from_fn(move || {
                 (!bytes.is_empty())
@@ -187,16 +186,13 @@ impl Remote {
             }))
         });
         let pay = move |piece: Bytes| {
-            let mut spent_until = remote
-                .spent_until
+            let pause = bandwidth
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            let until = (*spent_until).max(Instant::now() - BURST)
-                + Duration::from_secs_f64(piece.len() as f64 / rate as f64);
-            *spent_until = until;
+                .unwrap_or_else(PoisonError::into_inner)
+                .reserve(piece.len() as u64, Instant::now());
             async move {
-                if until > Instant::now() {
-                    tokio::time::sleep_until(until).await;
+                if !pause.is_zero() {
+                    tokio::time::sleep(pause).await;
                 }
                 Ok(piece)
             }

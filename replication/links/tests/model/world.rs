@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_gateway::s3::time::Timestamp;
 use holdfast_links::{ImportOptions, ImportStep};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::imports::{Import, ImportPhase};
 use holdfast_metadata::links::{Choice, Comparison, Difference, Pair, Route, Subject};
+use holdfast_model::timestamp::Timestamp;
 use holdfast_types::ManualClock;
 use http::Method;
 

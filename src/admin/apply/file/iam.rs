@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use holdfast_admin::quotas::QuotaView;
 use holdfast_admin::rate_limits::RateLimitView;
-use holdfast_gateway::iam::provider_name;
+use holdfast_iam::provider_name;
 use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use holdfast_admin::iam::roles::{RoleSettings, web_identity_trust};
-use holdfast_gateway::iam::{MAX_SESSION_SECONDS, provider_name};
+use holdfast_iam::{MAX_SESSION_SECONDS, provider_name};
 use holdfast_identity::{AccessPolicy, PolicyKind};
 use holdfast_metadata::identity::OidcSettings;
 use serde::{Deserialize, Deserializer};

@@ -11,7 +11,7 @@ use holdfast_admin::api;
 use holdfast_admin::endpoint::Endpoint as _;
 use holdfast_admin::iam::changes::{HolderName, IamRequest};
 use holdfast_admin::iam::entities::EntityView;
-use holdfast_gateway::iam::provider_name;
+use holdfast_iam::provider_name;
 use holdfast_identity::builtin;
 
 use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use holdfast_gateway::s3::route::{Entry, Level, OPERATIONS, Verb};
+use holdfast_s3::route::{Entry, Level, OPERATIONS, Verb};
 
 use super::{BUCKET, Case, SENTINEL};
 use crate::support::client::{Call, Client, Payload};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_gateway::s3::route::{Entry, Level, OPERATIONS, Verb, WORDS};
+use holdfast_s3::route::{Entry, Level, OPERATIONS, Verb, WORDS};
 
 use crate::support::client::Call;
 

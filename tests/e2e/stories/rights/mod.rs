@@ -12,7 +12,7 @@ mod trial;
 
 use std::collections::BTreeSet;
 
-use holdfast_gateway::s3::route::OPERATIONS;
+use holdfast_s3::route::OPERATIONS;
 use serde_json::{Value, json};
 
 use crate::support::client::{Call, Client};

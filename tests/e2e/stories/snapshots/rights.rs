@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use holdfast_gateway::s3::route::{Level, OPERATIONS, Verb};
+use holdfast_s3::route::{Level, OPERATIONS, Verb};
 use serde_json::{Value, json};
 
 use super::state::etags;

@@ -1,8 +1,9 @@
 //! Buckets in the host's name although no domain is configured, and headers in a signed query.
 
+use holdfast_s3::op::WriteCondition;
+
 use super::store::THERE;
 use super::*;
-use crate::s3::op::WriteCondition;
 
 async fn ask(bench: &Bench, method: &str, host: &str, path: &str) -> Answer {
     let uri = format!("http://{host}{path}");

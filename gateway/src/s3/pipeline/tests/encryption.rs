@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use holdfast_s3::op::WriteEncryption;
+
 use super::*;
-use crate::s3::op::WriteEncryption;
 
 const KEY: &str = "MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIzNDU2Nzg5MDE=";
 const TRIPLE: [(&str, &str); 3] = [

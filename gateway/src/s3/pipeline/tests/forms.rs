@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_s3::sigv4::{AmzDate, CredentialScope, PolicyClaim, SigningKey};
 
 use super::*;
-use crate::s3::sigv4::{AmzDate, CredentialScope, PolicyClaim, SigningKey};
 
 const DATE: &str = "20231114T221320Z";
 const BOUNDARY: &str = "----WebKitFormBoundaryX";
@@ -174,7 +174,7 @@ impl Draft {
     }
 }
 
-fn put_of(bench: &Bench) -> crate::s3::op::PutObjectInput {
+fn put_of(bench: &Bench) -> holdfast_s3::op::PutObjectInput {
     match bench.store.last() {
         Operation::PutObject(input) => input,
         other => panic!("{other:?}"),

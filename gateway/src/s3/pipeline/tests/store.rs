@@ -12,11 +12,10 @@ use holdfast_identity::{
 };
 use holdfast_metadata::identity::{BucketContext, Caller, Context};
 use holdfast_metadata::model::{Bucket, BucketId, Versioning};
-
-use super::{ACCESS_KEY, OTHER_KEY, SECRET, keys};
-use crate::s3::error::{ErrorCode, S3Error};
-use crate::s3::name::BucketName;
-use crate::s3::op::{
+use holdfast_model::timestamp::Timestamp;
+use holdfast_s3::error::{ErrorCode, S3Error};
+use holdfast_s3::name::BucketName;
+use holdfast_s3::op::{
     BucketInput, CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CorsConfiguration,
     DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeleteResult, ETag,
     GetBucketLocationInput, GetBucketLocationOutput, GetObjectInput, GetObjectOutput,
@@ -24,9 +23,11 @@ use crate::s3::op::{
     ObjectHead, ObjectLock, ObjectLockConfiguration, ObjectLockInput, Operation,
     PutBucketCorsInput, PutBucketLifecycleInput, PutBucketNotificationConfigurationInput,
     PutObjectInput, PutObjectLegalHoldInput, PutObjectLockConfigurationInput, PutObjectOutput,
-    PutObjectRetentionInput, RequestContext, S3Service, Select, StorageClass,
+    PutObjectRetentionInput, Select, StorageClass,
 };
-use crate::s3::time::Timestamp;
+
+use super::{ACCESS_KEY, OTHER_KEY, SECRET, keys};
+use crate::s3::service::{RequestContext, S3Service};
 
 /// The one bucket that is there, as far as the edge asks.
 pub(super) const THERE: &str = "photos";
@@ -220,7 +221,7 @@ impl S3Service for RecordingStore {
         input: DeleteObjectsInput,
     ) -> Result<DeleteObjectsOutput, S3Error> {
         self.record(Operation::DeleteObjects(input.clone()));
-        let deleted = |object: crate::s3::op::ObjectToDelete| DeleteResult {
+        let deleted = |object: holdfast_s3::op::ObjectToDelete| DeleteResult {
             key: object.key,
             version_id: object.version_id,
             outcome: Ok(DeleteObjectOutput::default()),

@@ -1,0 +1,381 @@
+//! Which bucket and key a request names: path style, or virtual-host style for configured domains,
+//! and for buckets that are there below `localhost`.
+//!
+//! The path is split at its first slash and each half decoded once. Only a setting changes a key: it drops leading slashes.
+
+use std::net::IpAddr;
+
+use http::header::HOST;
+use http::request::Parts;
+
+use super::encode::decode_path;
+use super::error::{ErrorCode, S3Error};
+use super::header;
+use super::name::{BucketName, ObjectKey};
+
+/// Where virtual-host style requests come in: none by default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Addressing {
+    domains: Vec<String>,
+    drops_leading_slashes: bool,
+}
+
+impl Addressing {
+    /// `domains`: with `s3.example.com`, a request to `b.s3.example.com` names bucket `b`.
+    #[must_use]
+    pub fn new(domains: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            domains: domains
+                .into_iter()
+                .map(|domain| domain.to_ascii_lowercase())
+                .collect(),
+            drops_leading_slashes: false,
+        }
+    }
+
+    /// Whether the key `/a` means `a`, as in MinIO.
+    #[must_use]
+    pub const fn dropping_leading_slashes(mut self, drops: bool) -> Self {
+        self.drops_leading_slashes = drops;
+        self
+    }
+
+    /// Whether keys lose their leading slashes.
+    #[must_use]
+    pub const fn drops_leading_slashes(&self) -> bool {
+        self.drops_leading_slashes
+    }
+
+    /// Whether the host is one of the domains, or lies below one.
+    fn covers(&self, host: &str) -> bool {
+        lowest_domain(host, &self.domains).is_some()
+    }
+
+    /// The bucket that a request names if [`LOCALHOST`] is a domain, which nobody said.
+    #[must_use]
+    pub fn below_localhost(&self, head: &Parts) -> Option<BucketName> {
+        let host = plain(host(head)?);
+        if self.covers(&host) {
+            return None;
+        }
+        let bucket = host.strip_suffix(LOCALHOST)?.strip_suffix('.')?;
+        BucketName::parse_addressed(bucket).ok()
+    }
+
+    /// The same, with [`LOCALHOST`] as a domain.
+    #[must_use]
+    pub fn with_localhost(&self) -> Self {
+        let mut domains = self.domains.clone();
+        domains.push(LOCALHOST.to_owned());
+        Self { domains, ..*self }
+    }
+
+    /// The host of a request outside all domains, and the buckets that its name may begin with.
+    #[must_use]
+    pub fn possible_buckets(&self, head: &Parts) -> (String, Vec<BucketName>) {
+        let host = plain(host(head).unwrap_or_default());
+        if self.covers(&host) || host.parse::<IpAddr>().is_ok() {
+            return (host, Vec::new());
+        }
+        let names = host.match_indices('.').map(|(at, _)| &host[..at]);
+        let buckets = names.filter_map(|name| BucketName::parse_addressed(name).ok());
+        let buckets = buckets.take(MAX_POSSIBLE).collect();
+        (host, buckets)
+    }
+
+    /// The bucket that the request's host names, if it is in virtual-host style.
+    #[must_use]
+    pub fn bucket_in_host(&self, head: &Parts) -> Option<String> {
+        self.bucket_of(host(head)?)
+    }
+
+    /// The bucket whose website the request's host is, below one of `website_domains`. Where a website
+    /// domain and an S3 domain lie below one another, the host belongs to the lower one.
+    #[must_use]
+    pub fn website_in_host(&self, head: &Parts, website_domains: &[String]) -> Option<String> {
+        let host = plain(host(head)?);
+        let domain = lowest_domain(&host, website_domains)?;
+        if lowest_domain(&host, &self.domains).is_some_and(|s3| s3.len() >= domain.len()) {
+            return None;
+        }
+        Some(host.strip_suffix(domain)?.strip_suffix('.')?.to_owned())
+    }
+
+    /// The bucket that the host names, if it names one. Where one domain lies below another, a host
+    /// belongs to the lower one; and no domain is a bucket of another.
+    fn bucket_of(&self, host: &str) -> Option<String> {
+        let host = plain(host);
+        if self.domains.contains(&host) {
+            return None;
+        }
+        self.domains
+            .iter()
+            .filter_map(|domain| host.strip_suffix(domain.as_str())?.strip_suffix('.'))
+            .filter(|bucket| !bucket.is_empty())
+            .min_by_key(|bucket| bucket.len())
+            .map(str::to_owned)
+    }
+}
+
+/// Names below it are this machine (RFC 6761), and SDKs put a bucket there if they are told nothing.
+const LOCALHOST: &str = "localhost";
+/// Where AWS's S3 Control API is, whose hosts begin with an account's number.
+const CONTROL: &str = "/v20180820/";
+/// Buckets that are looked for in one host's name.
+const MAX_POSSIBLE: usize = 8;
+
+/// The longest of `domains` that `host` is or lies below.
+fn lowest_domain<'d>(host: &str, domains: &'d [String]) -> Option<&'d str> {
+    let covers = |domain: &&str| {
+        host.strip_suffix(*domain)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
+    domains
+        .iter()
+        .map(String::as_str)
+        .filter(covers)
+        .max_by_key(|domain| domain.len())
+}
+
+/// A host without port and final dot, in lower case.
+fn plain(host: &str) -> String {
+    let host = without_port(host);
+    host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
+}
+
+/// The name or address in a `Host` header.
+#[must_use]
+pub fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
+        _ => host,
+    }
+}
+
+/// What a request is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// The service: `/`.
+    Service,
+    /// A bucket.
+    Bucket(BucketName),
+    /// An object, there or not.
+    Object(BucketName, ObjectKey),
+}
+
+impl Target {
+    /// Reads it from a request's head.
+    ///
+    /// # Errors
+    /// `InvalidURI`, `InvalidBucketName`, `KeyTooLongError`; `MethodNotAllowed` for the requests of
+    /// another API, whose clients then use this one.
+    pub fn of(head: &Parts, addressing: &Addressing) -> Result<Self, S3Error> {
+        let path = head.uri.path();
+        if path.starts_with(CONTROL) && head.headers.contains_key(header::ACCOUNT_ID) {
+            return Err(S3Error::new(ErrorCode::MethodNotAllowed).for_control_api());
+        }
+        let path = path.strip_prefix('/').unwrap_or(path);
+        let in_host = addressing.bucket_in_host(head);
+        let (bucket, key) = match &in_host {
+            Some(bucket) => (bucket.as_str(), path),
+            None => path.split_once('/').unwrap_or((path, "")),
+        };
+        if bucket.is_empty() && key.is_empty() {
+            return Ok(Self::Service);
+        }
+        let bucket = BucketName::parse_addressed(&decode_path(bucket)?)?;
+        if key.is_empty() {
+            return Ok(Self::Bucket(bucket));
+        }
+        let mut key = ObjectKey::parse(&decode_path(key)?)?;
+        if addressing.drops_leading_slashes {
+            key.drop_leading_slashes();
+        }
+        Ok(Self::Object(bucket, key))
+    }
+
+    /// The bucket, if it names one.
+    #[must_use]
+    pub const fn bucket(&self) -> Option<&BucketName> {
+        match self {
+            Self::Service => None,
+            Self::Bucket(bucket) | Self::Object(bucket, _) => Some(bucket),
+        }
+    }
+
+    /// The key, if it names one.
+    #[must_use]
+    pub const fn key(&self) -> Option<&ObjectKey> {
+        match self {
+            Self::Object(_, key) => Some(key),
+            _ => None,
+        }
+    }
+}
+
+/// The host that a request was sent to.
+#[must_use]
+pub fn host(head: &Parts) -> Option<&str> {
+    head.uri
+        .host()
+        .or_else(|| head.headers.get(HOST).and_then(|value| value.to_str().ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target(uri: &str, host: &str, domains: &[&str]) -> Result<Target, S3Error> {
+        let (head, ()) = http::Request::get(uri)
+            .header(HOST, host)
+            .body(())
+            .unwrap()
+            .into_parts();
+        Target::of(
+            &head,
+            &Addressing::new(domains.iter().map(|d| (*d).to_owned())),
+        )
+    }
+
+    fn object(bucket: &str, key: &str) -> Target {
+        Target::Object(
+            BucketName::parse(bucket).unwrap(),
+            ObjectKey::parse(key).unwrap(),
+        )
+    }
+
+    #[test]
+    fn a_host_belongs_to_the_lowest_domain_of_either_kind() {
+        let addressing = Addressing::new(["s3.example.org".to_owned()]);
+        let websites = ["example.org", "web.s3.example.org"].map(str::to_owned);
+        for (host, bucket) in [
+            ("WWW.example.org.:9000", Some("www")),
+            ("a.b.web.s3.example.org", Some("a.b")),
+            ("example.org", None),
+            ("s3.example.org", None),
+            ("films.s3.example.org", None),
+            ("notexample.org", None),
+        ] {
+            let request = http::Request::get("/").header(HOST, host);
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            assert_eq!(
+                addressing.website_in_host(&head, &websites).as_deref(),
+                bucket,
+                "{host}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_path_names_bucket_and_key() {
+        let bucket = Target::Bucket(BucketName::parse("buc").unwrap());
+        for (path, expected) in [
+            ("/", Target::Service),
+            ("/buc", bucket.clone()),
+            ("/buc/", bucket),
+            ("/buc/k", object("buc", "k")),
+            ("/buc//", object("buc", "/")),
+            ("/buc//k", object("buc", "/k")),
+            ("/buc/a//b/", object("buc", "a//b/")),
+            ("/buc/../other/k", object("buc", "../other/k")),
+            ("/buc/%2e%2e/%2E", object("buc", "../.")),
+            ("/buc/./k", object("buc", "./k")),
+            ("/buc/a+b%2Bc%2520", object("buc", "a+b+c%20")),
+            ("/buc/%F0%9F%A6%80%00", object("buc", "🦀\0")),
+        ] {
+            assert_eq!(
+                target(path, "localhost:9000", &[]).unwrap(),
+                expected,
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_is_no_name_is_refused() {
+        let long = format!("/buc/{}", "k".repeat(1025));
+        for (path, code) in [
+            ("/BUC/k", ErrorCode::InvalidBucketName),
+            ("//k", ErrorCode::InvalidBucketName),
+            ("/b%2Fc/k", ErrorCode::InvalidBucketName),
+            ("/../k", ErrorCode::InvalidBucketName),
+            ("/buc/%FF", ErrorCode::InvalidURI),
+            ("/buc/%C3%28", ErrorCode::InvalidURI),
+            ("/buc/100%", ErrorCode::InvalidURI),
+            (&long, ErrorCode::KeyTooLongError),
+        ] {
+            assert_eq!(
+                target(path, "localhost", &[]).unwrap_err().code(),
+                code,
+                "{path}"
+            );
+        }
+        let longest = format!("/buc/{}", "%6B".repeat(1024));
+        assert!(
+            target(&longest, "localhost", &[]).is_ok(),
+            "the decoded key counts"
+        );
+    }
+
+    #[test]
+    fn the_control_api_is_no_object() {
+        let uri = "/v20180820/tags/arn%3Aaws%3As3%3A%3A%3Abuc";
+        let of = |account: Option<&str>| {
+            let mut request = http::Request::get(uri).header(HOST, "123456789012.s3.example.com");
+            if let Some(account) = account {
+                request = request.header(header::ACCOUNT_ID, account);
+            }
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            let domains = ["s3.example.com".to_owned()];
+            Target::of(&head, &Addressing::new(domains)).map_err(|error| error.code())
+        };
+        assert_eq!(of(Some("123456789012")), Err(ErrorCode::MethodNotAllowed));
+        let key = "v20180820/tags/arn:aws:s3:::buc";
+        assert_eq!(of(None), Ok(object("123456789012", key)));
+    }
+
+    #[test]
+    fn a_host_names_a_bucket_only_under_a_configured_domain() {
+        let domains = ["s3.example.com"];
+        let cases = [
+            ("buc.s3.example.com", "/k", object("buc", "k")),
+            (
+                "BUC.S3.example.com:9000",
+                "/other/k",
+                object("buc", "other/k"),
+            ),
+            ("a.b.s3.example.com", "/k", object("a.b", "k")),
+            ("s3.example.com", "/buc/k", object("buc", "k")),
+            ("xs3.example.com", "/buc/k", object("buc", "k")),
+            ("buc.elsewhere.com", "/buc/k", object("buc", "k")),
+        ];
+        for (host, path, expected) in cases {
+            assert_eq!(
+                target(path, host, &domains).unwrap(),
+                expected,
+                "{host}{path}"
+            );
+        }
+        let nested = ["example.com", "s3.example.com"];
+        for (host, expected) in [
+            ("buc.s3.example.com", object("buc", "other/k")),
+            ("s3.example.com:80", object("other", "k")),
+            ("example.com", object("other", "k")),
+            ("buc.example.com.", object("buc", "other/k")),
+            ("a.b.example.com", object("a.b", "other/k")),
+            ("[::1]:9000", object("other", "k")),
+            ("", object("other", "k")),
+        ] {
+            for domains in [nested, [nested[1], nested[0]]] {
+                let found = target("/other/k", host, &domains);
+                assert_eq!(found.unwrap(), expected, "{host} {domains:?}");
+            }
+        }
+        let bucket = Target::Bucket(BucketName::parse("buc").unwrap());
+        assert_eq!(target("/", "buc.s3.example.com", &domains).unwrap(), bucket);
+        assert_eq!(
+            target("//", "buc.s3.example.com", &domains).unwrap(),
+            object("buc", "/")
+        );
+    }
+}

@@ -1,0 +1,524 @@
+//! A request's headers as the operations see them, and the features that are refused.
+//!
+//! A presigner may put headers into the query, where they are signed too: they count as headers
+//! here. A header whose feature is not built is answered 501 before anything is done: an
+//! object that the client believes encrypted or locked must not be stored as if it were.
+
+use holdfast_model::timestamp::Timestamp;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use super::error::S3Error;
+use super::header;
+use super::op::ChecksumAlgorithm;
+use super::query::Query;
+
+/// A request's headers, those hoisted into its query included.
+#[derive(Debug, Clone)]
+pub struct Headers {
+    map: HeaderMap,
+    /// The [`bit_of`] each name. An operation asks for dozens of absent headers, and most need no hashing.
+    names: u128,
+}
+
+impl Headers {
+    /// Takes the headers of a request, and refuses those whose feature is not built.
+    ///
+    /// # Errors
+    /// `NotImplemented` or `InvalidArgument`.
+    pub fn of(head: &Parts, query: &Query) -> Result<Self, S3Error> {
+        let headers = Self::of_unchecked(head, query)?;
+        headers.check_features()?;
+        Ok(headers)
+    }
+
+    /// Takes the headers of a request for authorization, which precedes [`Self::check_features`].
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a query parameter stands for a header and is not a valid one.
+    pub fn of_unchecked(head: &Parts, query: &Query) -> Result<Self, S3Error> {
+        let mut headers = head.headers.clone();
+        let is_presigned = query.is_presigned();
+        for (name, value) in query.iter() {
+            let name = name.to_ascii_lowercase();
+            let of_aws = name.starts_with("x-amz-") && !is_not_hoisted(&name);
+            let counts = of_aws || (is_presigned && is_hoisted(&name));
+            if !counts {
+                continue;
+            }
+            // What describes the object is the client's to say: browsers add to what was signed.
+            if DESCRIBING.contains(&name.as_str()) && head.headers.contains_key(&name) {
+                continue;
+            }
+            let invalid = || S3Error::invalid_argument("Invalid header", &name, value);
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
+            // A client may send what it signed in the query as a header too.
+            if !headers.get_all(&name).iter().any(|sent| *sent == value) {
+                headers.append(name, value);
+            }
+        }
+        Ok(Self::unchecked(headers))
+    }
+
+    /// [`Self::of_unchecked`] for the fields of a form.
+    #[must_use]
+    pub fn unchecked(fields: HeaderMap) -> Self {
+        let bits = fields.keys().map(bit_of);
+        let names = bits.fold(0, |all, bit| all | bit);
+        Self { map: fields, names }
+    }
+
+    fn may_have(&self, name: &HeaderName) -> bool {
+        self.names & bit_of(name) != 0
+    }
+
+    fn has(&self, name: &HeaderName) -> bool {
+        self.may_have(name) && self.map.contains_key(name)
+    }
+
+    /// Takes the headers that a form's fields are, and refuses those whose feature is not built.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn of_form(fields: HeaderMap) -> Result<Self, S3Error> {
+        let headers = Self::unchecked(fields);
+        headers.check_features()?;
+        Ok(headers)
+    }
+
+    /// The one value of a header, as text without outer spaces.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it has several values that differ, or one that is not UTF-8.
+    pub fn get(&self, name: &HeaderName) -> Result<Option<&str>, S3Error> {
+        if !self.may_have(name) {
+            return Ok(None);
+        }
+        let mut values = self.map.get_all(name).iter();
+        let Some(first) = values.next() else {
+            return Ok(None);
+        };
+        if values.any(|other| other != first) {
+            let message = "The header must be given once";
+            return Err(S3Error::invalid_argument(message, name.as_str(), ""));
+        }
+        text(name, first).map(Some)
+    }
+
+    /// All values of a header that may be a list, joined with a comma.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if one is not UTF-8.
+    pub fn joined(&self, name: &HeaderName) -> Result<Option<String>, S3Error> {
+        if !self.may_have(name) {
+            return Ok(None);
+        }
+        let mut values = Vec::new();
+        for value in self.map.get_all(name) {
+            values.push(text(name, value)?);
+        }
+        Ok((!values.is_empty()).then(|| values.join(",")))
+    }
+
+    /// A header's date. An invalid date or a list of dates is ignored, as RFC 9110 (13.1.3) requires.
+    ///
+    /// # Errors
+    /// `InvalidArgument` as [`Self::joined`].
+    pub fn date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
+        let text = self.joined(name)?;
+        Ok(text.as_deref().and_then(Timestamp::from_http_date))
+    }
+
+    /// A header's date on which it depends whether something is done.
+    ///
+    /// # Errors
+    /// `InvalidArgument` as [`Self::get`], and for what is no date.
+    pub fn deciding_date(&self, name: &HeaderName) -> Result<Option<Timestamp>, S3Error> {
+        let Some(text) = self.get(name)? else {
+            return Ok(None);
+        };
+        let date = Timestamp::from_http_date(text);
+        date.map(Some)
+            .ok_or_else(|| S3Error::invalid_argument("The date can't be read", name.as_str(), text))
+    }
+
+    /// Names (without the prefix) and values of all headers that begin so.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if a value is not UTF-8.
+    pub fn with_prefix(&self, prefix: &str) -> Result<Vec<(String, String)>, S3Error> {
+        let mut found = Vec::new();
+        for (name, value) in &self.map {
+            if let Some(rest) = name.as_str().strip_prefix(prefix) {
+                found.push((rest.to_owned(), text(name, value)?.to_owned()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether the name of any header begins with `prefix`.
+    #[must_use]
+    pub fn has_prefix(&self, prefix: &str) -> bool {
+        self.map
+            .keys()
+            .any(|name| name.as_str().starts_with(prefix))
+    }
+
+    /// Whether there is a customer's key among them, which must not be sent where others can read.
+    #[must_use]
+    pub fn carry_customer_key(&self) -> bool {
+        let names = [
+            header::CUSTOMER_ALGORITHM,
+            header::CUSTOMER_KEY,
+            header::CUSTOMER_KEY_MD5,
+            header::COPY_SOURCE_CUSTOMER_ALGORITHM,
+            header::COPY_SOURCE_CUSTOMER_KEY,
+            header::COPY_SOURCE_CUSTOMER_KEY_MD5,
+        ];
+        names.iter().any(|name| self.has(name))
+    }
+
+    /// Combinations of encryption that contradict themselves, before single headers are looked at.
+    fn check_encryption(&self) -> Result<(), S3Error> {
+        let name = header::ENCRYPTION;
+        let method = self.get(&name)?.unwrap_or_default();
+        let has_service = method.starts_with("aws:");
+        let message = if has_service && self.has(&header::CUSTOMER_ALGORITHM) {
+            "Server Side Encryption with Customer provided key is incompatible with the encryption \
+             method specified"
+        } else if !has_service
+            && (self.has(&header::KMS_KEY_ID) || self.has(&header::ENCRYPTION_CONTEXT))
+        {
+            "Server Side Encryption with AWS KMS managed key requires HTTP header \
+             x-amz-server-side-encryption : aws:kms"
+        } else {
+            return Ok(());
+        };
+        Err(S3Error::invalid_argument(message, name.as_str(), method))
+    }
+
+    /// Refuses headers whose feature is not built.
+    ///
+    /// # Errors
+    /// `NotImplemented` or `InvalidArgument`.
+    pub fn check_features(&self) -> Result<(), S3Error> {
+        self.check_encryption()?;
+        for (name, value) in &self.map {
+            let name = name.as_str();
+            if name.starts_with("x-amz-") {
+                check(name, value.to_str().unwrap_or_default().trim())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One of 128 bits, by the name's length and last letter.
+fn bit_of(name: &HeaderName) -> u128 {
+    let name = name.as_str().as_bytes();
+    let last = name.last().copied().map_or(0, usize::from);
+    1 << ((name.len() * 27 + last) % 128)
+}
+
+fn text<'v>(name: &HeaderName, value: &'v HeaderValue) -> Result<&'v str, S3Error> {
+    std::str::from_utf8(value.as_bytes())
+        .map(str::trim)
+        .map_err(|_| S3Error::invalid_argument("The header is not UTF-8", name.as_str(), ""))
+}
+
+/// What is stored with an object and read with it, in lower case.
+const DESCRIBING: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+
+/// Headers of HTTP's that presigners put into the query, in lower case: what decides whether
+/// something is done, and what is stored with an object.
+#[must_use]
+pub fn is_hoisted(name: &str) -> bool {
+    const HOISTED: [&str; 13] = [
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-md5",
+        "content-type",
+        "expires",
+        "if-match",
+        "if-modified-since",
+        "if-none-match",
+        "if-range",
+        "if-unmodified-since",
+        "range",
+    ];
+    HOISTED.contains(&name)
+}
+
+/// What the signature's check reads itself, and what AWS ignores in a query: a presigner that has
+/// no body at hand signs the checksum of an empty one there.
+fn is_not_hoisted(name: &str) -> bool {
+    const OF_THE_SIGNATURE: [&str; 8] = [
+        "x-amz-algorithm",
+        "x-amz-content-sha256",
+        "x-amz-credential",
+        "x-amz-date",
+        "x-amz-expires",
+        "x-amz-security-token",
+        "x-amz-signature",
+        "x-amz-signedheaders",
+    ];
+    OF_THE_SIGNATURE.contains(&name)
+        || (name.starts_with("x-amz-checksum-") && name != header::CHECKSUM_MODE.as_str())
+        || name == header::SDK_CHECKSUM_ALGORITHM.as_str()
+}
+
+/// What is done about a header of AWS's.
+#[derive(Debug, Clone, Copy)]
+enum Rule {
+    /// Its feature is not built.
+    Refuse,
+    /// These values are; other values of AWS's are not built, and any other value is invalid.
+    Canned {
+        built: &'static [&'static str],
+        known: &'static [&'static str],
+    },
+    /// The operations that have a use for it read it.
+    Parsed,
+}
+
+/// By whole name.
+const BY_NAME: &[(&str, Rule)] = &[
+    (
+        "x-amz-bucket-object-lock-enabled",
+        Rule::Canned {
+            built: &["true", "True", "TRUE", "false", "False", "FALSE"],
+            known: &[],
+        },
+    ),
+    (
+        "x-amz-bypass-governance-retention",
+        Rule::Canned {
+            built: &["true", "True", "TRUE", "false", "False", "FALSE"],
+            known: &[],
+        },
+    ),
+    (
+        "x-amz-bucket-namespace",
+        Rule::Canned {
+            built: &["global"],
+            known: &["account-regional"],
+        },
+    ),
+    (
+        "x-amz-copy-source-server-side-encryption-customer-algorithm",
+        Rule::Parsed,
+    ),
+    (
+        "x-amz-copy-source-server-side-encryption-customer-key",
+        Rule::Parsed,
+    ),
+    (
+        "x-amz-copy-source-server-side-encryption-customer-key-md5",
+        Rule::Parsed,
+    ),
+    ("x-amz-mfa", Rule::Refuse),
+    // No object has annotations: both are true of a copy.
+    (
+        "x-amz-object-annotation-directive",
+        Rule::Canned {
+            built: &["COPY", "EXCLUDE"],
+            known: &[],
+        },
+    ),
+    (
+        "x-amz-object-lock-event-hold",
+        Rule::Canned {
+            built: &["OFF"],
+            known: &["ON"],
+        },
+    ),
+    ("x-amz-server-side-encryption", Rule::Parsed),
+    ("x-amz-server-side-encryption-aws-kms-key-id", Rule::Parsed),
+    ("x-amz-server-side-encryption-context", Rule::Parsed),
+    (
+        "x-amz-server-side-encryption-bucket-key-enabled",
+        Rule::Parsed,
+    ),
+    (
+        "x-amz-server-side-encryption-customer-algorithm",
+        Rule::Parsed,
+    ),
+    ("x-amz-server-side-encryption-customer-key", Rule::Parsed),
+    (
+        "x-amz-server-side-encryption-customer-key-md5",
+        Rule::Parsed,
+    ),
+    (
+        "x-amz-tagging-directive",
+        Rule::Canned {
+            built: &["COPY", "REPLACE"],
+            known: &[],
+        },
+    ),
+    ("x-amz-write-offset-bytes", Rule::Refuse),
+];
+
+/// By how the name begins.
+const BY_PREFIX: &[(&str, Rule)] = &[
+    ("x-amz-annotation", Rule::Refuse),
+    ("x-amz-copy-source-server-side-encryption", Rule::Refuse),
+    ("x-amz-if-match-", Rule::Refuse),
+    ("x-amz-object-if-match", Rule::Refuse),
+    ("x-amz-object-lock-event-hold", Rule::Refuse),
+    ("x-amz-server-side-encryption", Rule::Refuse),
+];
+
+fn check(name: &str, value: &str) -> Result<(), S3Error> {
+    let by_name = BY_NAME.iter().find(|(known, _)| *known == name);
+    let by_prefix = || {
+        BY_PREFIX
+            .iter()
+            .find(|(prefix, _)| name.starts_with(prefix))
+    };
+    let Some((_, rule)) = by_name.or_else(by_prefix) else {
+        return check_checksum_name(name, value);
+    };
+    match *rule {
+        Rule::Canned { built, .. } if built.contains(&value) => Ok(()),
+        Rule::Refuse => Err(S3Error::header_not_implemented(name, value)),
+        Rule::Canned { known, .. } if known.contains(&value) => {
+            Err(S3Error::header_not_implemented(name, value))
+        }
+        Rule::Canned { .. } => Err(S3Error::invalid_argument("Invalid value", name, value)),
+        Rule::Parsed => Ok(()),
+    }
+}
+
+/// A checksum by an algorithm that is not built would be stored unverified.
+fn check_checksum_name(name: &str, value: &str) -> Result<(), S3Error> {
+    match name.strip_prefix("x-amz-checksum-") {
+        None | Some("algorithm" | "mode" | "type") => Ok(()),
+        Some(_) if ChecksumAlgorithm::from_header(name).is_some() => Ok(()),
+        Some(_) => Err(S3Error::header_not_implemented(name, value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ErrorCode;
+
+    fn headers(uri: &str, pairs: &[(&str, &str)]) -> Result<Headers, S3Error> {
+        let mut request = http::Request::put(uri);
+        for (name, value) in pairs {
+            request = request.header(*name, *value);
+        }
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        let query = Query::parse(head.uri.query().unwrap_or_default()).unwrap();
+        Headers::of(&head, &query)
+    }
+
+    #[test]
+    fn a_header_whose_feature_is_not_built_is_never_a_fake_success() {
+        for (name, value) in [
+            ("x-amz-copy-source-server-side-encryption", "AES256"),
+            ("x-amz-mfa", "serial 1"),
+            ("x-amz-write-offset-bytes", "0"),
+            ("x-amz-if-match-size", "1"),
+            ("x-amz-if-match-last-modified-time", "x"),
+            ("x-amz-object-lock-event-hold", "ON"),
+            ("x-amz-object-lock-event-hold-duration-days", "3"),
+            ("x-amz-object-if-match", "x"),
+            ("x-amz-bucket-namespace", "account-regional"),
+            ("x-amz-checksum-blake3", "AAAAAAAAAAA="),
+        ] {
+            let error = headers("/b/k", &[(name, value)]).unwrap_err();
+            assert_eq!(error.code(), ErrorCode::NotImplemented, "{name}: {value}");
+            assert_eq!(error.extra("Header"), Some(name));
+            let hoisted = format!("/b/k?{}={value}", name.replace("x-amz", "X-Amz"));
+            let hoisted = hoisted.replace(' ', "%20");
+            if !name.starts_with("x-amz-checksum") {
+                let error = headers(&hoisted, &[]).unwrap_err();
+                assert_eq!(error.code(), ErrorCode::NotImplemented, "{hoisted}");
+            }
+        }
+    }
+
+    #[test]
+    fn encryption_that_contradicts_itself_is_invalid() {
+        let key_id = header::KMS_KEY_ID;
+        let method = "x-amz-server-side-encryption";
+        let customer = "x-amz-server-side-encryption-customer-algorithm";
+        for pairs in [
+            &[(key_id.as_str(), "k")][..],
+            &[(key_id.as_str(), "k"), (method, "AES256")],
+            &[(customer, "AES256"), (method, "aws:kms")],
+        ] {
+            let error = headers("/b/k", pairs).unwrap_err();
+            assert_eq!(error.code(), ErrorCode::InvalidArgument, "{pairs:?}");
+            assert_eq!(error.extra("ArgumentName"), Some(method));
+        }
+        let asked = [(key_id.as_str(), "k"), (method, "aws:kms")];
+        assert!(headers("/b/k", &asked).is_ok());
+    }
+
+    #[test]
+    fn what_asks_for_nothing_more_passes() {
+        for (name, value) in [
+            ("x-amz-acl", "private"),
+            ("x-amz-acl", "bucket-owner-full-control"),
+            ("x-amz-tagging-directive", "COPY"),
+            ("x-amz-bucket-object-lock-enabled", "false"),
+            ("x-amz-bucket-object-lock-enabled", "true"),
+            ("x-amz-bypass-governance-retention", "true"),
+            ("x-amz-object-lock-mode", "GOVERNANCE"),
+            ("x-amz-object-lock-event-hold", "OFF"),
+            ("x-amz-object-annotation-directive", "EXCLUDE"),
+            ("x-amz-bucket-namespace", "global"),
+            ("x-amz-object-ownership", "BucketOwnerEnforced"),
+            ("x-amz-request-payer", "requester"),
+            ("x-amz-user-agent", "sdk"),
+            ("x-amz-checksum-crc32", "AAAAAA=="),
+            ("amz-sdk-invocation-id", "1"),
+        ] {
+            assert!(headers("/b/k", &[(name, value)]).is_ok(), "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn headers_in_the_query_count() {
+        let uri = "/b/k?X-Amz-Meta-A=1&x-amz-storage-class=cold&X-Amz-Signature=s\
+                   &x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32";
+        let headers = headers(uri, &[("x-amz-meta-b", "2")]).unwrap();
+        assert_eq!(headers.get(&header::STORAGE_CLASS).unwrap(), Some("cold"));
+        let mut metadata = headers.with_prefix("x-amz-meta-").unwrap();
+        metadata.sort();
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(metadata, [pair("a", "1"), pair("b", "2")]);
+        assert!(headers.with_prefix("x-amz-checksum").unwrap().is_empty());
+        assert!(headers.with_prefix("x-amz-signature").unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_header_given_twice_must_say_the_same() {
+        let same = headers(
+            "/",
+            &[("x-amz-storage-class", "a"), ("x-amz-storage-class", "a")],
+        );
+        assert_eq!(
+            same.unwrap().get(&header::STORAGE_CLASS).unwrap(),
+            Some("a")
+        );
+        let differs = headers(
+            "/",
+            &[("x-amz-storage-class", "a"), ("x-amz-storage-class", "b")],
+        );
+        let error = differs.unwrap().get(&header::STORAGE_CLASS).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::InvalidArgument);
+    }
+}

@@ -1,0 +1,27 @@
+//! The S3 protocol, and no store: what comes in is parsed into typed operations, what they answer is
+//! written as AWS writes it.
+//!
+//! The gateway's pipeline calls [`route`], then [`sigv4`], then [`parse`] (with [`body`] and [`xml`]) to get an
+//! [`op::Operation`], and [`response`] for its result. Names, codes and statuses are AWS's.
+
+pub mod address;
+pub mod body;
+pub mod checksum;
+pub mod cors;
+pub mod encode;
+pub mod error;
+pub mod head;
+pub mod header;
+pub mod name;
+pub mod op;
+mod operations;
+pub mod own_headers;
+pub mod parse;
+pub mod post;
+pub mod query;
+pub mod response;
+pub mod route;
+mod sigv2;
+pub mod sigv4;
+pub mod website;
+pub mod xml;

@@ -1,0 +1,121 @@
+//! The conditions of reads and writes.
+
+use holdfast_model::timestamp::Timestamp;
+use http::HeaderName;
+use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE};
+
+use crate::error::S3Error;
+use crate::head::Headers;
+use crate::header;
+use crate::op::{ETag, ETagCondition, IfRange, ReadConditions, WriteCondition};
+
+/// The most tags that one condition may list: a header has no room for many more.
+const MAX_ETAGS: usize = 256;
+
+/// How tags are compared, by RFC 9110 (8.8.3.2).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comparison {
+    /// For If-Match: ours are strong, so a weak tag equals none of them.
+    Strong,
+    /// For If-None-Match: the mark of a weak tag does not count.
+    Weak,
+}
+
+/// Reads `*` or a list of tags. Quotes may be left out, as clients of S3 do.
+///
+/// # Errors
+/// `InvalidArgument` for a list of too many.
+pub fn etag_condition(text: &str, comparison: Comparison) -> Result<ETagCondition, S3Error> {
+    let text = text.trim();
+    if text == "*" {
+        return Ok(ETagCondition::Any);
+    }
+    let unmarked = |tag| match comparison {
+        // With its mark it stays a text that no tag of ours has.
+        Comparison::Strong => tag,
+        Comparison::Weak => str::strip_prefix(tag, "W/").unwrap_or(tag),
+    };
+    // A comma inside quotes belongs to its tag.
+    let mut is_quoted = false;
+    let tags: Vec<ETag> = text
+        .split(|character: char| {
+            is_quoted ^= character == '"';
+            character == ',' && !is_quoted
+        })
+        .map(|tag| unmarked(tag.trim()))
+        .filter(|tag| !tag.is_empty())
+        .map(ETag::from_text)
+        .collect();
+    if tags.len() > MAX_ETAGS {
+        return Err(S3Error::invalid_argument(
+            "Invalid list of entity tags",
+            "ETag",
+            text,
+        ));
+    }
+    Ok(ETagCondition::OneOf(tags))
+}
+
+/// The conditions of a read.
+pub(super) fn read(headers: &Headers) -> Result<ReadConditions, S3Error> {
+    // A weak tag keeps its `W/`, so it matches no object.
+    let if_range = headers.joined(&IF_RANGE)?.map(|text| {
+        let date = Timestamp::from_http_date(&text);
+        date.map_or_else(|| IfRange::ETag(ETag::from_text(&text)), IfRange::Date)
+    });
+    Ok(ReadConditions {
+        if_match: tags(headers, &IF_MATCH, Comparison::Strong)?,
+        if_none_match: tags(headers, &IF_NONE_MATCH, Comparison::Weak)?,
+        if_modified_since: headers.date(&IF_MODIFIED_SINCE)?,
+        if_unmodified_since: headers.date(&IF_UNMODIFIED_SINCE)?,
+        if_range,
+    })
+}
+
+/// The conditions of a copy on its source.
+pub(super) fn copy_source(headers: &Headers) -> Result<ReadConditions, S3Error> {
+    Ok(ReadConditions {
+        if_match: tags(headers, &header::COPY_SOURCE_IF_MATCH, Comparison::Strong)?,
+        if_none_match: tags(
+            headers,
+            &header::COPY_SOURCE_IF_NONE_MATCH,
+            Comparison::Weak,
+        )?,
+        if_modified_since: headers.date(&header::COPY_SOURCE_IF_MODIFIED_SINCE)?,
+        if_unmodified_since: headers.deciding_date(&header::COPY_SOURCE_IF_UNMODIFIED_SINCE)?,
+        if_range: None,
+    })
+}
+
+/// The condition of a write or a delete.
+pub(super) fn publish(headers: &Headers) -> Result<WriteCondition, S3Error> {
+    let if_match = tags(headers, &IF_MATCH, Comparison::Strong)?;
+    let if_none_match = tags(headers, &IF_NONE_MATCH, Comparison::Weak)?;
+    let if_unmodified_since = match if_match {
+        Some(_) => None,
+        None => headers.deciding_date(&IF_UNMODIFIED_SINCE)?,
+    };
+    Ok(match (if_match, if_none_match, if_unmodified_since) {
+        (None, None, None) => WriteCondition::Always,
+        (None, Some(ETagCondition::Any), None) => WriteCondition::IfAbsent,
+        (Some(ETagCondition::Any), None, None) => WriteCondition::IfPresent,
+        (Some(ETagCondition::OneOf(mut tags)), None, None) if tags.len() == 1 => {
+            WriteCondition::IfETag(tags.remove(0))
+        }
+        (if_match, if_none_match, if_unmodified_since) => WriteCondition::Other {
+            if_match,
+            if_none_match,
+            if_unmodified_since,
+        },
+    })
+}
+
+pub(super) fn tags(
+    headers: &Headers,
+    name: &HeaderName,
+    comparison: Comparison,
+) -> Result<Option<ETagCondition>, S3Error> {
+    let text = headers.joined(name)?;
+    text.map(|text| etag_condition(&text, comparison))
+        .transpose()
+}

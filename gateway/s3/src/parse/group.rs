@@ -1,0 +1,39 @@
+//! Requests about atomic groups. The group's id is the value of the word that chooses the operation.
+
+use super::{FromRequest, Request};
+use crate::error::S3Error;
+use crate::header;
+use crate::op::{CreateGroupInput, GroupId, GroupInput};
+
+const WORD: &str = "x-holdfast-group";
+
+impl FromRequest for CreateGroupInput {
+    fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
+        // A 200 would look like that of a commit.
+        if let Some(id) = request.parameter(WORD)? {
+            let message = "To commit a group, POST ?x-holdfast-group-commit=ID.";
+            return Err(S3Error::invalid_argument(message, WORD, id));
+        }
+        if request.headers.get(&header::COMMIT)?.is_some() {
+            let message = "Send x-holdfast-commit with the group's writes or with its commit.";
+            return Err(S3Error::invalid_request(message));
+        }
+        Ok(Self {
+            bucket: request.bucket()?,
+        })
+    }
+}
+
+impl FromRequest for GroupInput {
+    fn from_request(request: &Request<'_>) -> Result<Self, S3Error> {
+        let word = request
+            .query
+            .iter()
+            .find(|(name, _)| name.starts_with(WORD));
+        let id = request.query.get(word.map_or(WORD, |(name, _)| name))?;
+        Ok(Self {
+            bucket: request.bucket()?,
+            id: GroupId::parse(id.unwrap_or_default())?,
+        })
+    }
+}

@@ -1,0 +1,273 @@
+//! From a routed request (its headers, its query and, where it has one, its XML) to an operation.
+//!
+//! Everything that can be refused without looking into the store is refused here, in AWS's words.
+
+mod acl;
+mod bucket;
+mod claims;
+mod conditions;
+mod configuration;
+mod encryption;
+mod group;
+mod list;
+mod multipart;
+mod object;
+mod object_attributes;
+mod object_lock;
+mod rename;
+mod restore;
+mod snapshot;
+mod tags;
+
+use super::address::Target;
+use super::error::S3Error;
+use super::head::Headers;
+use super::header;
+use super::name::{BucketName, ObjectKey, VersionId};
+use super::op::{self, Operation, OperationKind, PostObjectInput, PutObjectInput};
+use super::query::Query;
+use super::route::Route;
+use super::xml::request::{MAX_CONFIGURATION_LEN, MAX_LIST_LEN};
+use crate::operations;
+
+pub use acl::grantees;
+pub use claims::{body_claims, document_claims};
+pub use conditions::{Comparison, etag_condition};
+pub use object_lock::has_digest;
+
+/// What an operation's body is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BodyUse {
+    /// Not looked at.
+    None,
+    /// The bytes of an object or a part: streamed.
+    Object,
+    /// A document: read whole, at most so many bytes.
+    Document {
+        /// The most bytes.
+        max_len: usize,
+    },
+}
+
+impl BodyUse {
+    /// A document that configures something.
+    pub const CONFIGURATION: Self = Self::Document {
+        max_len: MAX_CONFIGURATION_LEN,
+    };
+    /// A document that lists keys or parts.
+    pub const LIST: Self = Self::Document {
+        max_len: MAX_LIST_LEN,
+    };
+}
+
+/// What an operation is asked, as its request says it. An operation is parsed by its input's type.
+pub(super) trait FromRequest: Sized {
+    /// What the request's body is.
+    const BODY: BodyUse = BodyUse::None;
+    /// Whether it may name a version. On all other operations the id would be dropped silently: a PUT
+    /// can't write one.
+    const TAKES_A_VERSION: bool = false;
+
+    /// Parses the request.
+    fn from_request(request: &Request<'_>) -> Result<Self, S3Error>;
+}
+
+/// A routed request that is being parsed.
+pub(super) struct Request<'r> {
+    target: &'r Target,
+    query: &'r Query,
+    pub(super) headers: &'r Headers,
+    /// The body, where [`FromRequest::BODY`] says that it is a document.
+    pub(super) document: &'r [u8],
+}
+
+macro_rules! parse {
+    (
+        store { $(
+            $(#[$doc:meta])*
+            $run:ident $name:ident($input:ident $(, $body:ident)?) $(-> $output:ident)? {
+                $($more:tt)*
+            }
+        )* }
+        dispatch { $(
+            $(#[$other_doc:meta])*
+            $other:ident($other_input:ident) { $($other_more:tt)* }
+        )* }
+    ) => {
+        /// What the body of an operation is.
+        #[must_use]
+        pub const fn body_use(kind: OperationKind) -> BodyUse {
+            match kind {
+                $(OperationKind::$name => <op::$input as FromRequest>::BODY,)*
+                $(OperationKind::$other => <op::$other_input as FromRequest>::BODY,)*
+            }
+        }
+
+        const fn takes_a_version(kind: OperationKind) -> bool {
+            match kind {
+                $(OperationKind::$name => <op::$input as FromRequest>::TAKES_A_VERSION,)*
+                $(OperationKind::$other => <op::$other_input as FromRequest>::TAKES_A_VERSION,)*
+            }
+        }
+
+        fn parse(kind: OperationKind, request: &Request<'_>) -> Result<Operation, S3Error> {
+            Ok(match kind {
+                $(OperationKind::$name => Operation::$name(FromRequest::from_request(request)?),)*
+                $(OperationKind::$other => Operation::$other(FromRequest::from_request(request)?),)*
+            })
+        }
+    };
+}
+
+operations!(parse);
+
+/// Parses a routed request. `document`: the body where [`body_use`] says that it is one, else empty.
+///
+/// # Errors
+/// What is wrong with it, in AWS's codes.
+pub fn operation(route: &Route, headers: &Headers, document: &[u8]) -> Result<Operation, S3Error> {
+    let request = Request {
+        target: &route.target,
+        query: &route.query,
+        headers,
+        document,
+    };
+    let r = &request;
+    if !takes_a_version(route.kind) && r.query.has("versionId") {
+        let message = "This operation does not accept a version-id.";
+        let version = r.query.get("versionId")?.unwrap_or_default();
+        return Err(S3Error::invalid_argument(message, "versionId", version));
+    }
+    check_headers(route.kind, headers)?;
+    parse(route.kind, r)
+}
+
+/// A form is parsed in `post`: who gets here sent none.
+impl FromRequest for PostObjectInput {
+    fn from_request(_: &Request<'_>) -> Result<Self, S3Error> {
+        Err(
+            S3Error::not_implemented("The requested operation is not implemented")
+                .with("Operation", OperationKind::PostObject.name()),
+        )
+    }
+}
+
+/// Refuses headers whose feature only other operations have: what they ask for would not be done.
+fn check_headers(kind: OperationKind, headers: &Headers) -> Result<(), S3Error> {
+    let makes_an_object = matches!(
+        kind,
+        OperationKind::PutObject | OperationKind::CopyObject | OperationKind::CreateMultipartUpload
+    );
+    if !makes_an_object {
+        encryption::refuse_on_reads(kind, headers)?;
+    }
+    acl::refuse_unused_headers(kind, headers)?;
+    if kind != OperationKind::RenameObject {
+        rename::refuse_headers(headers)?;
+    }
+    for (name, has_a_use) in [
+        (
+            header::COPY_SOURCE_RANGE,
+            kind == OperationKind::UploadPartCopy,
+        ),
+        (header::TAGGING, makes_an_object),
+        (header::WEBSITE_REDIRECT_LOCATION, makes_an_object),
+        (header::OBJECT_LOCK_MODE, makes_an_object),
+        (header::OBJECT_LOCK_RETAIN_UNTIL_DATE, makes_an_object),
+        (header::OBJECT_LOCK_LEGAL_HOLD, makes_an_object),
+    ] {
+        let value = headers.get(&name)?.unwrap_or_default();
+        if !has_a_use && !value.is_empty() {
+            return Err(S3Error::header_not_implemented(name.as_str(), value));
+        }
+    }
+    let name = header::BUCKET_OBJECT_LOCK_ENABLED;
+    let value = headers.get(&name)?.unwrap_or_default();
+    if kind != OperationKind::CreateBucket && value.eq_ignore_ascii_case("true") {
+        return Err(S3Error::header_not_implemented(name.as_str(), value));
+    }
+    Ok(())
+}
+
+/// What a form puts, whose fields count as headers.
+///
+/// # Errors
+/// What is wrong with them, in AWS's codes.
+pub fn post_object(
+    bucket: BucketName,
+    key: ObjectKey,
+    fields: &Headers,
+) -> Result<PutObjectInput, S3Error> {
+    object::of_form(bucket, key, fields)
+}
+
+/// The metadata and the lock in another store's response to a GET or HEAD.
+pub fn described_object(
+    headers: &Headers,
+) -> Result<(op::ObjectAttributes, op::ObjectLock), S3Error> {
+    Ok((
+        object::attributes(headers)?,
+        object_lock::of_headers(headers)?,
+    ))
+}
+
+impl Request<'_> {
+    pub(super) fn bucket(&self) -> Result<BucketName, S3Error> {
+        self.target.bucket().cloned().ok_or_else(no_such_resource)
+    }
+
+    fn key(&self) -> Result<ObjectKey, S3Error> {
+        self.target.key().cloned().ok_or_else(no_such_resource)
+    }
+
+    fn version_id(&self) -> Result<Option<VersionId>, S3Error> {
+        self.query
+            .get("versionId")?
+            .map(VersionId::parse)
+            .transpose()
+    }
+
+    /// A parameter that means nothing where it is empty.
+    fn parameter(&self, name: &str) -> Result<Option<&str>, S3Error> {
+        Ok(self.query.get(name)?.filter(|value| !value.is_empty()))
+    }
+
+    /// A count of entries: absent or empty means `most`, and more than that means it too.
+    fn count(&self, name: &str, most: u32) -> Result<u32, S3Error> {
+        let Some(text) = self.parameter(name)? else {
+            return Ok(most);
+        };
+        count(name, text).map(|count| count.min(most))
+    }
+}
+
+/// A count: 0 to 2,147,483,647.
+fn count(name: &str, text: &str) -> Result<u32, S3Error> {
+    let digits = text.bytes().all(|b| b.is_ascii_digit());
+    let value = if digits {
+        text.parse::<u32>().ok()
+    } else {
+        None
+    };
+    value
+        .filter(|count| *count <= i32::MAX as u32)
+        .ok_or_else(|| {
+            let message = match text.strip_prefix('-') {
+                Some(rest) if rest.bytes().all(|b| b.is_ascii_digit()) => {
+                    format!("Argument {name} must be an integer between 0 and 2147483647")
+                }
+                _ => format!("Provided {name} not an integer or within integer range"),
+            };
+            S3Error::invalid_argument(message, name, text)
+        })
+}
+
+/// The table routes no operation on a bucket or an object without one: this would be our mistake.
+fn no_such_resource() -> S3Error {
+    S3Error::new(super::error::ErrorCode::InternalError)
+}
+
+#[cfg(test)]
+mod compatibility;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! Names in a query that choose no operation.
+
+use super::table::{Level, Verb};
+use super::{Query, is_word};
+use crate::head::is_hoisted;
+use crate::header;
+
+/// What narrows or shapes an answer, in lower case and in order.
+const PARAMETERS: &[&str] = &[
+    "annotation-prefix",
+    "annotationname",
+    "bucket-region",
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "id",
+    "key-marker",
+    "marker",
+    "max-annotation-results",
+    "max-buckets",
+    "max-directory-buckets",
+    "max-keys",
+    "max-parts",
+    "max-uploads",
+    "part-number-marker",
+    "prefix",
+    "start-after",
+    "upload-id-marker",
+    "version-id-marker",
+    "versionid",
+];
+
+/// Headers that boto3 repeats in the query of a Version 2 URL. Only the headers count.
+const REPEATED_BY_VERSION_2: [&str; 2] = ["content-md5", "content-type"];
+
+/// The parameters of a request that is signed by Signature Version 2.
+const OF_VERSION_2: [&str; 3] = ["awsaccesskeyid", "expires", "signature"];
+
+/// The first name that may ask for something which is not understood, and so must not be ignored.
+pub(super) fn not_understood(verb: Verb, level: Level, query: &Query) -> Option<&str> {
+    let is_read = matches!(verb, Verb::Get | Verb::Head);
+    let is_presigned = query.is_presigned();
+    let is_version_2 = query.has("AWSAccessKeyId");
+    let understood = |name: &str, value: &str| {
+        let lower = name.to_ascii_lowercase();
+        // If it were ignored, the client would take the present for the past.
+        if lower == header::AS_OF.as_str() {
+            return false;
+        }
+        // A promise such as `x-holdfast-commit` is a header: in the query of a write it would not be kept.
+        (lower.starts_with("x-") && (is_read || !lower.starts_with("x-holdfast-")))
+            || lower.starts_with("response-")
+            || is_word(name)
+            || PARAMETERS.contains(&lower.as_str())
+            || OF_VERSION_2.contains(&lower.as_str())
+            || (is_version_2 && REPEATED_BY_VERSION_2.contains(&lower.as_str()))
+            || (is_presigned && is_hoisted(&lower))
+            // Operations are chosen by names without a value; pages add others to get past caches,
+            // and so they do with numbers.
+            || (is_read && !value.is_empty())
+            || (is_read && level == Level::Object && name.bytes().all(|b| b.is_ascii_digit()))
+    };
+    let mut names = query.iter();
+    names
+        .find(|(name, value)| !understood(name, value))
+        .map(|(name, _)| name)
+}

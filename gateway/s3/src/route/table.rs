@@ -1,0 +1,466 @@
+//! Every operation of S3 and how a request asks for it: the allow-list, and the compatibility table.
+//!
+//! A request names an operation by its method, what it is about (service, bucket, object) and the
+//! *sub-resource words* in its query, all of them. `docs/s3-compat.md` has a row for each entry here;
+//! a test compares the two.
+
+use Level::{Bucket, Object, Service};
+use Verb::{Delete, Get, Head, Post, Put};
+
+use crate::op::OperationKind;
+
+/// What an operation is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Level {
+    /// The service.
+    Service,
+    /// A bucket.
+    Bucket,
+    /// An object.
+    Object,
+}
+
+/// The methods that S3 uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Verb {
+    /// GET.
+    Get,
+    /// HEAD.
+    Head,
+    /// PUT.
+    Put,
+    /// POST.
+    Post,
+    /// DELETE.
+    Delete,
+}
+
+/// One operation.
+#[derive(Debug, Clone, Copy)]
+pub struct Entry {
+    /// AWS's name.
+    pub name: &'static str,
+    /// Its method.
+    pub verb: Verb,
+    /// What it is about.
+    pub level: Level,
+    /// The words that its query has, no more and no fewer.
+    pub words: &'static [&'static str],
+    /// Words that it may also have.
+    pub optional: &'static [&'static str],
+    /// Whether `x-amz-copy-source` must be there. Elsewhere it must not.
+    pub copies: bool,
+    /// What answers it, if `operations.rs` lists it; `None`: 501.
+    pub built: Option<OperationKind>,
+}
+
+const fn entry(
+    name: &'static str,
+    verb: Verb,
+    level: Level,
+    words: &'static [&'static str],
+) -> Entry {
+    Entry {
+        name,
+        verb,
+        level,
+        words,
+        optional: &[],
+        copies: false,
+        built: OperationKind::named(name),
+    }
+}
+
+impl Entry {
+    const fn may_have(mut self, optional: &'static [&'static str]) -> Self {
+        self.optional = optional;
+        self
+    }
+
+    const fn copies(mut self) -> Self {
+        self.copies = true;
+        self
+    }
+}
+
+/// Every operation.
+pub const OPERATIONS: &[Entry] = &[
+    entry("ListBuckets", Get, Service, &[]),
+    entry("CreateBucket", Put, Bucket, &[]),
+    entry("DeleteBucket", Delete, Bucket, &[]),
+    entry("HeadBucket", Head, Bucket, &[]),
+    entry("GetBucketLocation", Get, Bucket, &["location"]),
+    entry("PutBucketVersioning", Put, Bucket, &["versioning"]),
+    entry("GetBucketVersioning", Get, Bucket, &["versioning"]),
+    entry("ListObjects", Get, Bucket, &[]),
+    entry("ListObjectsV2", Get, Bucket, &["list-type"]),
+    entry("ListObjectVersions", Get, Bucket, &["versions"]),
+    entry("ListMultipartUploads", Get, Bucket, &["uploads"]),
+    entry("DeleteObjects", Post, Bucket, &["delete"]),
+    entry("PutObject", Put, Object, &[]),
+    entry("CopyObject", Put, Object, &[]).copies(),
+    entry("GetObject", Get, Object, &[]).may_have(&["partNumber"]),
+    entry("HeadObject", Head, Object, &[]).may_have(&["partNumber"]),
+    entry("DeleteObject", Delete, Object, &[]),
+    entry("CreateMultipartUpload", Post, Object, &["uploads"]),
+    entry("UploadPart", Put, Object, &["partNumber", "uploadId"]),
+    entry("ListParts", Get, Object, &["uploadId"]),
+    entry("CompleteMultipartUpload", Post, Object, &["uploadId"]),
+    entry("AbortMultipartUpload", Delete, Object, &["uploadId"]),
+    entry("UploadPartCopy", Put, Object, &["partNumber", "uploadId"]).copies(),
+    entry("GetObjectAttributes", Get, Object, &["attributes"]),
+    entry("PutObjectTagging", Put, Object, &["tagging"]),
+    entry("GetObjectTagging", Get, Object, &["tagging"]),
+    entry("DeleteObjectTagging", Delete, Object, &["tagging"]),
+    entry("PutBucketTagging", Put, Bucket, &["tagging"]),
+    entry("GetBucketTagging", Get, Bucket, &["tagging"]),
+    entry("DeleteBucketTagging", Delete, Bucket, &["tagging"]),
+    entry("GetBucketAcl", Get, Bucket, &["acl"]),
+    entry("PutBucketAcl", Put, Bucket, &["acl"]),
+    entry("GetObjectAcl", Get, Object, &["acl"]),
+    entry("PutObjectAcl", Put, Object, &["acl"]),
+    entry(
+        "PutBucketOwnershipControls",
+        Put,
+        Bucket,
+        &["ownershipControls"],
+    ),
+    entry(
+        "GetBucketOwnershipControls",
+        Get,
+        Bucket,
+        &["ownershipControls"],
+    ),
+    entry(
+        "DeleteBucketOwnershipControls",
+        Delete,
+        Bucket,
+        &["ownershipControls"],
+    ),
+    entry("GetBucketPolicy", Get, Bucket, &["policy"]),
+    entry("GetBucketPolicyStatus", Get, Bucket, &["policyStatus"]),
+    entry("GetBucketEncryption", Get, Bucket, &["encryption"]),
+    entry("PutBucketEncryption", Put, Bucket, &["encryption"]),
+    entry("DeleteBucketEncryption", Delete, Bucket, &["encryption"]),
+    entry("GetObjectLockConfiguration", Get, Bucket, &["object-lock"]),
+    entry("PutObjectLockConfiguration", Put, Bucket, &["object-lock"]),
+    entry("PutObjectRetention", Put, Object, &["retention"]),
+    entry("GetObjectRetention", Get, Object, &["retention"]),
+    entry("PutObjectLegalHold", Put, Object, &["legal-hold"]),
+    entry("GetObjectLegalHold", Get, Object, &["legal-hold"]),
+    entry(
+        "GetBucketLifecycleConfiguration",
+        Get,
+        Bucket,
+        &["lifecycle"],
+    ),
+    entry(
+        "PutBucketLifecycleConfiguration",
+        Put,
+        Bucket,
+        &["lifecycle"],
+    ),
+    entry("DeleteBucketLifecycle", Delete, Bucket, &["lifecycle"]),
+    entry("GetBucketReplication", Get, Bucket, &["replication"]),
+    entry("GetBucketWebsite", Get, Bucket, &["website"]),
+    entry("GetPublicAccessBlock", Get, Bucket, &["publicAccessBlock"]),
+    entry("PutPublicAccessBlock", Put, Bucket, &["publicAccessBlock"]),
+    entry(
+        "DeletePublicAccessBlock",
+        Delete,
+        Bucket,
+        &["publicAccessBlock"],
+    ),
+    entry(
+        "GetBucketNotificationConfiguration",
+        Get,
+        Bucket,
+        &["notification"],
+    ),
+    entry(
+        "PutBucketNotificationConfiguration",
+        Put,
+        Bucket,
+        &["notification"],
+    ),
+    entry("GetBucketLogging", Get, Bucket, &["logging"]),
+    entry("GetBucketRequestPayment", Get, Bucket, &["requestPayment"]),
+    entry(
+        "GetBucketAccelerateConfiguration",
+        Get,
+        Bucket,
+        &["accelerate"],
+    ),
+    entry("DeleteBucketCors", Delete, Bucket, &["cors"]),
+    entry("GetBucketCors", Get, Bucket, &["cors"]),
+    entry("PutBucketCors", Put, Bucket, &["cors"]),
+    entry("PostObject", Post, Bucket, &[]),
+    entry(
+        "CreateBucketMetadataConfiguration",
+        Post,
+        Bucket,
+        &["metadataConfiguration"],
+    ),
+    entry(
+        "CreateBucketMetadataTableConfiguration",
+        Post,
+        Bucket,
+        &["metadataTable"],
+    ),
+    entry("CreateSession", Get, Bucket, &["session"]),
+    entry("DeleteObjectAnnotation", Delete, Object, ANNOTATION),
+    entry("GetObjectAnnotation", Get, Object, ANNOTATION),
+    entry("ListObjectAnnotations", Get, Object, &["annotation"]),
+    entry("PutObjectAnnotation", Put, Object, ANNOTATION),
+    entry(
+        "DeleteBucketAnalyticsConfiguration",
+        Delete,
+        Bucket,
+        &["analytics"],
+    ),
+    entry(
+        "DeleteBucketIntelligentTieringConfiguration",
+        Delete,
+        Bucket,
+        &["intelligent-tiering"],
+    ),
+    entry(
+        "DeleteBucketInventoryConfiguration",
+        Delete,
+        Bucket,
+        &["inventory"],
+    ),
+    entry(
+        "DeleteBucketMetadataConfiguration",
+        Delete,
+        Bucket,
+        &["metadataConfiguration"],
+    ),
+    entry(
+        "DeleteBucketMetadataTableConfiguration",
+        Delete,
+        Bucket,
+        &["metadataTable"],
+    ),
+    entry(
+        "DeleteBucketMetricsConfiguration",
+        Delete,
+        Bucket,
+        &["metrics"],
+    ),
+    entry("DeleteBucketPolicy", Delete, Bucket, &["policy"]),
+    entry("DeleteBucketReplication", Delete, Bucket, &["replication"]),
+    entry("DeleteBucketWebsite", Delete, Bucket, &["website"]),
+    entry("GetBucketAbac", Get, Bucket, &["abac"]),
+    entry(
+        "GetBucketDefaultStorageClass",
+        Get,
+        Bucket,
+        &["default-storage-class"],
+    ),
+    entry("GetPart", Get, Object, &["part", "partNumber", "uploadId"]),
+    entry(
+        "PutBucketDefaultStorageClass",
+        Put,
+        Bucket,
+        &["default-storage-class"],
+    ),
+    entry(
+        "GetBucketAnalyticsConfiguration",
+        Get,
+        Bucket,
+        &["analytics", "id"],
+    ),
+    entry(
+        "GetBucketIntelligentTieringConfiguration",
+        Get,
+        Bucket,
+        &["id", "intelligent-tiering"],
+    ),
+    entry(
+        "GetBucketInventoryConfiguration",
+        Get,
+        Bucket,
+        &["id", "inventory"],
+    ),
+    entry(
+        "GetBucketMetadataConfiguration",
+        Get,
+        Bucket,
+        &["metadataConfiguration"],
+    ),
+    entry(
+        "GetBucketMetadataTableConfiguration",
+        Get,
+        Bucket,
+        &["metadataTable"],
+    ),
+    entry(
+        "GetBucketMetricsConfiguration",
+        Get,
+        Bucket,
+        &["id", "metrics"],
+    ),
+    entry("GetObjectTorrent", Get, Object, &["torrent"]),
+    entry(
+        "ListBucketAnalyticsConfigurations",
+        Get,
+        Bucket,
+        &["analytics"],
+    ),
+    entry(
+        "ListBucketIntelligentTieringConfigurations",
+        Get,
+        Bucket,
+        &["intelligent-tiering"],
+    ),
+    entry(
+        "ListBucketInventoryConfigurations",
+        Get,
+        Bucket,
+        &["inventory"],
+    ),
+    entry("ListBucketMetricsConfigurations", Get, Bucket, &["metrics"]),
+    entry("PutBucketAbac", Put, Bucket, &["abac"]),
+    entry(
+        "PutBucketAccelerateConfiguration",
+        Put,
+        Bucket,
+        &["accelerate"],
+    ),
+    entry(
+        "PutBucketAnalyticsConfiguration",
+        Put,
+        Bucket,
+        &["analytics"],
+    ),
+    entry(
+        "PutBucketIntelligentTieringConfiguration",
+        Put,
+        Bucket,
+        &["intelligent-tiering"],
+    ),
+    entry(
+        "PutBucketInventoryConfiguration",
+        Put,
+        Bucket,
+        &["inventory"],
+    ),
+    entry("PutBucketLogging", Put, Bucket, &["logging"]),
+    entry("PutBucketMetricsConfiguration", Put, Bucket, &["metrics"]),
+    entry("PutBucketPolicy", Put, Bucket, &["policy"]),
+    entry("PutBucketReplication", Put, Bucket, &["replication"]),
+    entry("PutBucketRequestPayment", Put, Bucket, &["requestPayment"]),
+    entry("PutBucketWebsite", Put, Bucket, &["website"]),
+    entry("RenameObject", Put, Object, &["renameObject"]),
+    entry("RestoreObject", Post, Object, &["restore"]),
+    entry(
+        "SelectObjectContent",
+        Post,
+        Object,
+        &["select", "select-type"],
+    ),
+    entry(
+        "UpdateBucketMetadataAnnotationTableConfiguration",
+        Put,
+        Bucket,
+        &["metadataAnnotationTable"],
+    ),
+    entry(
+        "UpdateBucketMetadataInventoryTableConfiguration",
+        Put,
+        Bucket,
+        &["metadataInventoryTable"],
+    ),
+    entry(
+        "UpdateBucketMetadataJournalTableConfiguration",
+        Put,
+        Bucket,
+        &["metadataJournalTable"],
+    ),
+    entry("UpdateObjectEncryption", Put, Object, &["encryption"]),
+    // Holdfast's own. AbortGroup is no DELETE, which a server that ignores the word would take for DeleteBucket.
+    entry("CreateGroup", Post, Bucket, &["x-holdfast-group"]),
+    entry("GetGroup", Get, Bucket, &["x-holdfast-group"]),
+    entry("CommitGroup", Post, Bucket, &["x-holdfast-group-commit"]),
+    entry("AbortGroup", Post, Bucket, &["x-holdfast-group-abort"]),
+    entry("GetObjects", Post, Bucket, &["x-holdfast-get-objects"]),
+    // No PUT or DELETE either: those would be taken for CreateBucket and DeleteBucket.
+    entry("CreateSnapshot", Post, Bucket, &["x-holdfast-snapshot"]),
+    entry("ListSnapshots", Get, Bucket, &["x-holdfast-snapshots"]),
+    entry(
+        "DeleteSnapshot",
+        Post,
+        Bucket,
+        &["x-holdfast-snapshot-delete"],
+    ),
+    entry("ListChanges", Get, Bucket, &["x-holdfast-changes"]),
+];
+
+/// `annotationName` names one of an object's annotations.
+const ANNOTATION: &[&str] = &["annotation", "annotationName"];
+
+/// Operations that AWS serves at endpoints of their own (S3 Express control, Object Lambda): no
+/// request to an S3 endpoint asks for them.
+pub const ELSEWHERE: &[&str] = &["ListDirectoryBuckets", "WriteGetObjectResponse"];
+
+/// The words that choose an operation. One that is here and in no built entry is 501 wherever it
+/// stands; a word that is not here is a parameter, and ignored where it means nothing, as at AWS.
+pub const WORDS: &[&str] = &[
+    "abac",
+    "accelerate",
+    "acl",
+    "analytics",
+    "annotation",
+    "annotations",
+    "append",
+    "attributes",
+    "cors",
+    "default-storage-class",
+    "delete",
+    "encryption",
+    "intelligent-tiering",
+    "inventory",
+    "legal-hold",
+    "lifecycle",
+    "list-type",
+    "location",
+    "logging",
+    "metadataAnnotationTable",
+    "metadataConfiguration",
+    "metadataInventoryTable",
+    "metadataJournalTable",
+    "metadataTable",
+    "metrics",
+    "notification",
+    "object-lock",
+    "ownershipControls",
+    "part",
+    "partNumber",
+    "policy",
+    "policyStatus",
+    "publicAccessBlock",
+    "renameObject",
+    "replication",
+    "requestPayment",
+    "restore",
+    "retention",
+    "select",
+    "select-type",
+    "session",
+    "tagging",
+    "torrent",
+    "uploadId",
+    "uploads",
+    "versioning",
+    "versions",
+    "website",
+    "x-holdfast-changes",
+    "x-holdfast-get-objects",
+    "x-holdfast-group",
+    "x-holdfast-group-abort",
+    "x-holdfast-group-commit",
+    "x-holdfast-snapshot",
+    "x-holdfast-snapshot-delete",
+    "x-holdfast-snapshots",
+];

@@ -1,0 +1,43 @@
+//! What a request says about its signer, before anything is verified.
+
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+
+use super::canonical::decode_query;
+use super::header::{self, Claim};
+use super::query;
+use crate::sigv2;
+
+/// Whether the request carries any part of a signature. A request without one is anonymous; a
+/// request with a broken one is refused, never treated as anonymous.
+#[must_use]
+pub fn is_signed(head: &Parts) -> bool {
+    head.headers.contains_key(AUTHORIZATION)
+        || query::claims(&decode_query(head.uri.query().unwrap_or_default()))
+}
+
+/// The access key that the request names, in either version of the signature.
+#[must_use]
+pub fn claimed_access_key(head: &Parts) -> Option<String> {
+    if let Some(access_key) = header::access_key(&head.headers) {
+        return Some(access_key.to_owned());
+    }
+    match claim(head) {
+        Some(claim) => Some(claim.access_key),
+        None => sigv2::claimed_access_key(head),
+    }
+}
+
+/// The service in the request's credential scope, such as `s3` or `iam`.
+#[must_use]
+pub fn claimed_service(head: &Parts) -> Option<String> {
+    claim(head).map(|claim| claim.scope.service)
+}
+
+fn claim(head: &Parts) -> Option<Claim> {
+    if head.headers.contains_key(AUTHORIZATION) {
+        return header::parse(&head.headers).ok();
+    }
+    let parameters = decode_query(head.uri.query()?);
+    Some(query::parse(&parameters).ok()?.claim)
+}

@@ -1,0 +1,241 @@
+//! Why a request was not authenticated, in AWS's terms.
+
+use holdfast_model::timestamp::Timestamp;
+
+use super::credential::CredentialStoreError;
+use crate::error::{ErrorCode, S3Error};
+
+/// Why a request was not authenticated. Its words go to the client; they hold no secret.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum AuthError {
+    /// The request is not signed.
+    #[error("Access Denied")]
+    Anonymous,
+    /// Both the header and the query (or two headers) claim to authenticate.
+    #[error(
+        "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature \
+         query string parameter or the Authorization header should be specified"
+    )]
+    SeveralMechanisms,
+    /// Signature Version 2, which is not enabled.
+    #[error(
+        "The authorization mechanism you have provided is not supported. Please use \
+         AWS4-HMAC-SHA256. To accept Signature Version 2 for S3, start the server with \
+         --signature-v2."
+    )]
+    SignatureV2,
+    /// A request with Signature Version 2 that can't be read, or could be read in two ways.
+    #[error("{0}")]
+    Version2Malformed(String),
+    /// The signature is valid only without a query parameter that selects the operation.
+    #[error(
+        "The Signature Version 2 signature does not cover the query parameter `{0}`. Please use \
+         AWS4-HMAC-SHA256 for this request."
+    )]
+    ParameterNotSigned(String),
+    /// A URL with Signature Version 2 came too late.
+    #[error("Request has expired")]
+    Version2Expired {
+        /// Its `Expires`, in milliseconds since 1970.
+        expires_ms: u64,
+        /// Our time, in milliseconds since 1970.
+        server_time_ms: u64,
+    },
+    /// Signed chunks in a request that has no Signature Version 4 to chain them to.
+    #[error("A body with signed chunks requires a request that is signed with AWS4-HMAC-SHA256.")]
+    ChunksNeedVersion4,
+    /// Signature Version 4A or another algorithm of AWS that is not built.
+    #[error("The signature algorithm `{0}` is not implemented. Please use AWS4-HMAC-SHA256.")]
+    AlgorithmNotImplemented(String),
+    /// An `Authorization` header of another kind.
+    #[error("Unsupported Authorization Type")]
+    UnsupportedType,
+    /// The `Authorization` header can't be read, or its scope is not ours.
+    #[error("The authorization header is malformed; {reason}")]
+    HeaderMalformed {
+        /// What is wrong with it.
+        reason: String,
+        /// The region it should name, where that is what is wrong.
+        expected_region: Option<String>,
+    },
+    /// The query parameters of a presigned request can't be read, or their scope is not ours.
+    #[error("{reason}")]
+    QueryMalformed {
+        /// What is wrong with them.
+        reason: String,
+        /// The region they should name, where that is what is wrong.
+        expected_region: Option<String>,
+    },
+    /// A field by which a form is signed is missing or can't be read, or its scope is not ours.
+    #[error("{reason}")]
+    FormMalformed {
+        /// What is wrong with it.
+        reason: String,
+        /// The field's name.
+        field: &'static str,
+        /// What it says.
+        value: String,
+        /// The region it should name, where that is what is wrong.
+        expected_region: Option<String>,
+    },
+    /// Neither `x-amz-date` nor `Date` says when the request was signed.
+    #[error("AWS authentication requires a valid Date or x-amz-date header")]
+    DateMissing,
+    /// It was signed too long ago, or in the future.
+    #[error("The difference between the request time and the current time is too large.")]
+    TimeTooSkewed {
+        /// When it says it was signed, as it says it.
+        request_time: String,
+        /// Our time, in milliseconds since 1970.
+        server_time_ms: u64,
+        /// How far apart they may be.
+        max_skew_ms: u64,
+    },
+    /// A presigned request came too late.
+    #[error("Request has expired")]
+    Expired {
+        /// How long it was good for.
+        expires_secs: u64,
+        /// When it stopped being good, in seconds since 1970.
+        expired_at_secs: u64,
+        /// Our time, in milliseconds since 1970.
+        server_time_ms: u64,
+    },
+    /// A presigned request came before it was signed.
+    #[error("Request is not valid yet")]
+    NotYetValid,
+    /// Headers that must be signed are there and are not.
+    #[error("There were headers present in the request which were not signed")]
+    HeadersNotSigned {
+        /// Their names, joined with `, `.
+        headers: String,
+    },
+    /// No such key, or it is disabled.
+    #[error("The AWS Access Key Id you provided does not exist in our records.")]
+    UnknownAccessKey {
+        /// The key.
+        access_key: String,
+    },
+    /// It was signed with another secret, or changed after it was signed.
+    #[error(
+        "The request signature we calculated does not match the signature you provided. Check \
+         your key and signing method."
+    )]
+    SignatureMismatch {
+        /// The key it claims.
+        access_key: String,
+    },
+    /// The token does not belong to the access key, or the session was revoked.
+    #[error(
+        "The provided token is malformed or otherwise invalid. Its session may have been revoked; \
+         a permanent key takes no token."
+    )]
+    InvalidToken,
+    /// The session has expired.
+    #[error("The provided token has expired.")]
+    ExpiredToken,
+    /// `x-amz-content-sha256` is not there.
+    #[error("Missing required header for this request: x-amz-content-sha256")]
+    ContentSha256Missing,
+    /// `x-amz-content-sha256` is none of the values that it may have.
+    #[error(
+        "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD, \
+         STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER, STREAMING-UNSIGNED-PAYLOAD-TRAILER or a \
+         valid sha256 value."
+    )]
+    ContentSha256Invalid,
+    /// The secrets can't be read now.
+    #[error(transparent)]
+    Store(#[from] CredentialStoreError),
+}
+
+impl From<AuthError> for S3Error {
+    fn from(error: AuthError) -> Self {
+        let answer = Self::message(code(&error), error.to_string());
+        match error {
+            AuthError::HeaderMalformed {
+                expected_region: Some(region),
+                ..
+            }
+            | AuthError::QueryMalformed {
+                expected_region: Some(region),
+                ..
+            } => answer.with("Region", region),
+            AuthError::FormMalformed {
+                field,
+                value,
+                expected_region,
+                ..
+            } => {
+                let answer = answer
+                    .with("ArgumentName", field)
+                    .with("ArgumentValue", value);
+                match expected_region {
+                    Some(region) => answer.with("Region", region),
+                    None => answer,
+                }
+            }
+            AuthError::TimeTooSkewed {
+                request_time,
+                server_time_ms,
+                max_skew_ms,
+            } => answer
+                .with("RequestTime", request_time)
+                .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601())
+                .with("MaxAllowedSkewMilliseconds", max_skew_ms.to_string()),
+            AuthError::Expired {
+                expires_secs,
+                expired_at_secs,
+                server_time_ms,
+            } => answer
+                .with("X-Amz-Expires", expires_secs.to_string())
+                .with(
+                    "Expires",
+                    Timestamp::from_ms(expired_at_secs * 1000).iso8601(),
+                )
+                .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601()),
+            AuthError::Version2Expired {
+                expires_ms,
+                server_time_ms,
+            } => answer
+                .with("Expires", Timestamp::from_ms(expires_ms).iso8601())
+                .with("ServerTime", Timestamp::from_ms(server_time_ms).iso8601()),
+            AuthError::HeadersNotSigned { headers } => answer.with("HeadersNotSigned", headers),
+            AuthError::UnknownAccessKey { access_key }
+            | AuthError::SignatureMismatch { access_key } => {
+                answer.with("AWSAccessKeyId", access_key)
+            }
+            AuthError::Store(cause) => Self::new(ErrorCode::ServiceUnavailable).because(cause),
+            _ => answer,
+        }
+    }
+}
+
+fn code(error: &AuthError) -> ErrorCode {
+    match error {
+        AuthError::Anonymous
+        | AuthError::DateMissing
+        | AuthError::Expired { .. }
+        | AuthError::Version2Expired { .. }
+        | AuthError::ParameterNotSigned(_)
+        | AuthError::NotYetValid
+        | AuthError::HeadersNotSigned { .. } => ErrorCode::AccessDenied,
+        AuthError::SeveralMechanisms
+        | AuthError::UnsupportedType
+        | AuthError::Version2Malformed(_)
+        | AuthError::FormMalformed { .. }
+        | AuthError::ContentSha256Invalid => ErrorCode::InvalidArgument,
+        AuthError::SignatureV2
+        | AuthError::ChunksNeedVersion4
+        | AuthError::ContentSha256Missing => ErrorCode::InvalidRequest,
+        AuthError::AlgorithmNotImplemented(_) => ErrorCode::NotImplemented,
+        AuthError::HeaderMalformed { .. } => ErrorCode::AuthorizationHeaderMalformed,
+        AuthError::QueryMalformed { .. } => ErrorCode::AuthorizationQueryParametersError,
+        AuthError::TimeTooSkewed { .. } => ErrorCode::RequestTimeTooSkewed,
+        AuthError::UnknownAccessKey { .. } => ErrorCode::InvalidAccessKeyId,
+        AuthError::SignatureMismatch { .. } => ErrorCode::SignatureDoesNotMatch,
+        AuthError::InvalidToken => ErrorCode::InvalidToken,
+        AuthError::ExpiredToken => ErrorCode::ExpiredToken,
+        AuthError::Store(_) => ErrorCode::ServiceUnavailable,
+    }
+}

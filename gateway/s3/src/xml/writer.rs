@@ -1,0 +1,204 @@
+//! Writes the XML of answers, in the order in which it is told.
+
+use std::fmt::Write as _;
+
+use holdfast_model::timestamp::Timestamp;
+
+use crate::encode::is_forbidden_in_xml;
+
+/// The namespace of all of S3's documents but errors.
+pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// An XML document in the making.
+#[derive(Debug)]
+pub struct XmlWriter {
+    text: String,
+}
+
+impl XmlWriter {
+    /// A document, with its declaration.
+    #[must_use]
+    pub fn new() -> Self {
+        Self {
+            text: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(),
+        }
+    }
+
+    /// A document whose root is in S3's namespace, filled by `fill`.
+    #[must_use]
+    pub fn document(root: &str, fill: impl FnOnce(&mut Self)) -> String {
+        let mut xml = Self::new();
+        xml.put(&["<", root, " xmlns=\"", NAMESPACE, "\">"]);
+        fill(&mut xml);
+        xml.put(&["</", root, ">"]);
+        xml.text
+    }
+
+    /// A document that is one element in S3's namespace, with text in it.
+    pub fn leaf_in_namespace(&mut self, name: &str, text: &str) {
+        self.put(&["<", name, " xmlns=\"", NAMESPACE, "\""]);
+        if text.is_empty() {
+            self.put(&["/>"]);
+            return;
+        }
+        self.put(&[">"]);
+        self.escape(text);
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element with elements in it.
+    #[inline]
+    pub fn element(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
+        self.put(&["<", name, ">"]);
+        fill(self);
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element whose `xsi:type` says what is in it.
+    pub fn typed_element(&mut self, name: &str, kind: &str, fill: impl FnOnce(&mut Self)) {
+        let instance = "http://www.w3.org/2001/XMLSchema-instance";
+        self.put(&[
+            "<",
+            name,
+            " xmlns:xsi=\"",
+            instance,
+            "\" xsi:type=\"",
+            kind,
+            "\">",
+        ]);
+        fill(self);
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element with text in it.
+    #[inline]
+    pub fn leaf(&mut self, name: &str, text: &str) {
+        if text.is_empty() {
+            self.put(&["<", name, "/>"]);
+            return;
+        }
+        self.put(&["<", name, ">"]);
+        self.escape(text);
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element with text in double quotes in it.
+    #[inline]
+    pub fn quoted_leaf(&mut self, name: &str, text: &str) {
+        self.put(&["<", name, ">&quot;"]);
+        self.escape(text);
+        self.put(&["&quot;</", name, ">"]);
+    }
+
+    /// An element with text in it, if there is some.
+    pub fn leaf_if(&mut self, name: &str, text: Option<&str>) {
+        if let Some(text) = text {
+            self.leaf(name, text);
+        }
+    }
+
+    /// An element with a number in it.
+    #[inline]
+    pub fn number(&mut self, name: &str, number: u64) {
+        self.put(&["<", name, ">"]);
+        let _infallible = write!(self.text, "{number}");
+        self.put(&["</", name, ">"]);
+    }
+
+    /// An element with a time in it, in whole seconds.
+    #[inline]
+    pub fn time(&mut self, name: &str, time: Timestamp) {
+        let text = Timestamp::from_ms(time.as_seconds() * 1000).iso8601_bytes();
+        self.word(name, str::from_utf8(&text).unwrap_or_default());
+    }
+
+    /// An element with a text in it that has no markup and is not empty.
+    #[inline(always)]
+    pub(super) fn word(&mut self, name: &str, text: &str) {
+        self.put(&["<", name, ">", text, "</", name, ">"]);
+    }
+
+    /// Reserves memory for so many more bytes.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.text.reserve(bytes);
+    }
+
+    /// An element with `true` or `false` in it.
+    pub fn boolean(&mut self, name: &str, value: bool) {
+        self.leaf(name, if value { "true" } else { "false" });
+    }
+
+    /// The document.
+    #[must_use]
+    pub fn finish(self) -> String {
+        self.text
+    }
+
+    // Inlined, pieces of known length need no call to `memcpy`.
+    #[inline(always)]
+    fn put(&mut self, pieces: &[&str]) {
+        for piece in pieces {
+            self.text.push_str(piece);
+        }
+    }
+
+    /// A carriage return is written as a reference, since a reader would make a newline of it. What
+    /// XML can't carry at all is written as U+FFFD: no reader takes the document otherwise, and the
+    /// client would believe that what was done had failed. (Listings encode such names.)
+    fn escape(&mut self, text: &str) {
+        if is_plain(text) {
+            return self.text.push_str(text);
+        }
+        for character in text.chars() {
+            match character {
+                '&' => self.text.push_str("&amp;"),
+                '<' => self.text.push_str("&lt;"),
+                '>' => self.text.push_str("&gt;"),
+                '"' => self.text.push_str("&quot;"),
+                '\r' => self.text.push_str("&#13;"),
+                odd if is_forbidden_in_xml(odd) => self.text.push(char::REPLACEMENT_CHARACTER),
+                plain => self.text.push(plain),
+            }
+        }
+    }
+}
+
+/// Whether it is printable ASCII without markup. No early exit, so that the loop is vectorised.
+fn is_plain(text: &str) -> bool {
+    text.bytes().fold(true, |is_plain, byte| {
+        is_plain
+            & (b' '..=b'~').contains(&byte)
+            & (byte != b'&')
+            & (byte != b'<')
+            & (byte != b'>')
+            & (byte != b'"')
+    })
+}
+
+impl Default for XmlWriter {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_escaped_so_that_it_reads_back() {
+        let mut xml = XmlWriter::new();
+        xml.element("A", |xml| {
+            xml.leaf("B", "a<b>&\"c\"'\r\n\u{1}é🦀");
+            xml.leaf("C", "");
+            xml.number("D", 7);
+            xml.boolean("E", true);
+            xml.leaf_if("F", None);
+        });
+        assert_eq!(
+            xml.finish(),
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<A><B>a&lt;b&gt;&amp;&quot;c&quot;'&#13;\n\
+             \u{FFFD}é🦀</B><C/><D>7</D><E>true</E></A>"
+        );
+    }
+}

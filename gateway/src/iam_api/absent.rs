@@ -1,0 +1,67 @@
+//! Calls for features that Holdfast does not have.
+//!
+//! Terraform lists a user's other credentials and a role's instance profiles before it destroys them, so those lists are empty
+//! instead of refused.
+
+use holdfast_iam::IamError;
+use holdfast_iam::{Session, names};
+use holdfast_metadata::identity::IamRole;
+
+use super::fault::Fault;
+use super::form::Form;
+use super::xml::{self, Output};
+
+/// Responds to an action that is not among the calls of the service.
+pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
+    let right = format!("iam:{action}");
+    let list = match action {
+        "ListSSHPublicKeys" => "SSHPublicKeys",
+        "ListMFADevices" => "MFADevices",
+        "ListSigningCertificates" => "Certificates",
+        "ListServiceSpecificCredentials" => "ServiceSpecificCredentials",
+        "ListVirtualMFADevices" => {
+            session.authorize(&right, &names::arn(session.account(), "mfa", "/", ""))?;
+            return Ok(xml::empty_list("VirtualMFADevices"));
+        }
+        "ListInstanceProfilesForRole" => {
+            session
+                .find::<IamRole>(&right, form.required("RoleName")?)
+                .await?;
+            return Ok(xml::empty_list("InstanceProfiles"));
+        }
+        "ListAccountAliases" => {
+            session.authorize(&right, "*")?;
+            return Ok(xml::empty_list("AccountAliases"));
+        }
+        "GetLoginProfile" | "UpdateLoginProfile" | "DeleteLoginProfile" => {
+            let user = session.key_owner(&right, form.get("UserName")).await?;
+            let name = user.as_ref().map_or("root", |user| user.name.as_str());
+            return Err(IamError::NoSuchEntity(format!(
+                "Login Profile for User {name} cannot be found."
+            ))
+            .into());
+        }
+        _ => return Err(refusal(action)),
+    };
+    session.key_owner(&right, form.get("UserName")).await?;
+    Ok(xml::empty_list(list))
+}
+
+fn refusal(action: &str) -> Fault {
+    let reason = if action.contains("PermissionsBoundary") {
+        NO_BOUNDARIES
+    } else {
+        "docs/access.md lists the supported calls."
+    };
+    unsupported(action, reason)
+}
+
+/// Status 400, because SDKs retry a 501.
+pub(super) fn unsupported(action: &str, reason: &str) -> Fault {
+    Fault::client(
+        "InvalidAction",
+        format!("{action} is not available. {reason}"),
+    )
+}
+
+pub(super) const NO_BOUNDARIES: &str = "Permissions boundaries are not supported. Attach a policy with Deny statements, or give the key a policy.";

@@ -1,0 +1,47 @@
+//! Passes the facts of an HTTP request to the IAM service, and the service's notes to the audit log.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use holdfast_iam::{AuditNotes, Connection};
+use holdfast_identity::Decision;
+use holdfast_net::server::Scheme;
+use http::header::{REFERER, USER_AGENT};
+use http::request::Parts;
+
+use crate::audit::Trail;
+
+/// Takes the address and scheme that the server determined, through trusted proxies only.
+#[must_use]
+pub fn connection_of(head: &Parts) -> Connection {
+    let text =
+        |name| Some(String::from_utf8_lossy(head.headers.get(name)?.as_bytes()).into_owned());
+    Connection {
+        source: head
+            .extensions
+            .get::<SocketAddr>()
+            .map(|it| it.ip().to_canonical()),
+        is_secure: head.extensions.get() == Some(&Scheme::Https),
+        user_agent: text(USER_AGENT),
+        referer: text(REFERER),
+        trail: Arc::new(Trail::of(head)),
+    }
+}
+
+impl AuditNotes for Trail {
+    fn detail(&self, text: String) {
+        Self::detail(self, text);
+    }
+
+    fn decision(&self, decision: &Decision<'_>) {
+        Self::decision(self, decision);
+    }
+
+    fn refusal(&self, action: &str, resource: &str, reason: String) {
+        Self::refusal(self, action, resource, reason);
+    }
+
+    fn web_identity(&self, provider: &str, subject: &str) {
+        Self::web_identity(self, provider, subject);
+    }
+}

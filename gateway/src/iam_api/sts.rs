@@ -1,0 +1,128 @@
+//! The calls of STS, and their results.
+
+use holdfast_iam::{AssumeRole, Connection, Iam, Session, TemporaryCredentials};
+use holdfast_iam::{IamError, Result};
+use holdfast_metadata::identity::SessionRights;
+use holdfast_s3::xml::XmlWriter;
+
+use super::absent;
+use super::fault::Fault;
+use super::form::Form;
+use super::xml::{self, Output};
+
+/// The one call that needs no signature.
+pub(super) const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+
+/// Policies could rely on these, so they are refused instead of ignored.
+const UNSUPPORTED: [&str; 5] = [
+    "SourceIdentity",
+    "SerialNumber",
+    "TokenCode",
+    "ProvidedContexts",
+    "ProviderId",
+];
+
+/// Makes a signed call.
+pub(super) async fn call(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
+    refuse_unsupported(action, form)?;
+    let issued = match action {
+        "GetCallerIdentity" => return Ok(caller_identity(session)),
+        "AssumeRole" => {
+            session
+                .assume_role(&assume_role(form)?, form.get("ExternalId"))
+                .await?
+        }
+        "GetSessionToken" => {
+            session
+                .get_session_token(form.number("DurationSeconds")?)
+                .await?
+        }
+        _ => {
+            return Err(absent::unsupported(
+                action,
+                "docs/roles.md lists the supported calls.",
+            ));
+        }
+    };
+    Ok(xml::output(move |xml| credentials(xml, &issued)))
+}
+
+pub(super) async fn web_identity(
+    iam: &Iam,
+    form: &Form,
+    connection: &Connection,
+) -> Result<Output> {
+    refuse_unsupported(WEB_IDENTITY, form)?;
+    let (asked, token) = (assume_role(form)?, form.required("WebIdentityToken")?);
+    let (issued, provider, claims) = iam
+        .assume_role_with_web_identity(
+            &asked,
+            (token, form.get("WebIdentityAccessToken")),
+            connection,
+        )
+        .await?;
+    Ok(xml::output(move |xml| {
+        credentials(xml, &issued);
+        xml.leaf("SubjectFromWebIdentityToken", &claims.subject);
+        xml.leaf("Provider", &provider.settings.issuer);
+        xml.leaf("Audience", &claims.audience);
+    }))
+}
+
+/// As at AWS, it needs no right.
+fn caller_identity(session: &Session) -> Output {
+    let (account, arn) = (session.account().to_string(), session.caller().arn());
+    let id = session.caller().user_id();
+    xml::output(move |xml| {
+        xml.leaf("Arn", &arn);
+        xml.leaf("UserId", &id);
+        xml.leaf("Account", &account);
+    })
+}
+
+fn refuse_unsupported(action: &str, form: &Form) -> Result<()> {
+    if action != "AssumeRole" && (form.has("Tags") || form.has("TransitiveTagKeys")) {
+        return Err(IamError::Validation(
+            "Only AssumeRole takes session tags as parameters. A web identity has them in its token.".to_owned(),
+        ));
+    }
+    match UNSUPPORTED.iter().find(|name| form.has(name)) {
+        Some(name) => Err(IamError::Validation(format!(
+            "The parameter {name} is not supported: there are no source identities or MFA devices. Leave it out."
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn assume_role(form: &Form) -> Result<AssumeRole<'_>> {
+    Ok(AssumeRole {
+        role_arn: form.required("RoleArn")?,
+        session_name: form.required("RoleSessionName")?,
+        duration_seconds: form.number("DurationSeconds")?,
+        policy: form.get("Policy"),
+        policy_arns: form.policy_arns()?,
+        tags: form.tags()?,
+        transitive_tag_keys: form.list("TransitiveTagKeys")?,
+    })
+}
+
+fn credentials(xml: &mut XmlWriter, issued: &TemporaryCredentials) {
+    let session = &issued.session;
+    xml.element("Credentials", |xml| {
+        xml.leaf("AccessKeyId", &session.access_key);
+        xml.leaf("SecretAccessKey", &issued.secret_key);
+        xml.leaf("SessionToken", &issued.token);
+        xml::date(xml, "Expiration", session.expires_ms);
+    });
+    if let SessionRights::Role {
+        role_id,
+        session_name,
+        ..
+    } = &session.rights
+    {
+        xml.element("AssumedRoleUser", |xml| {
+            xml.leaf("Arn", &session.arn);
+            xml.leaf("AssumedRoleId", &format!("{role_id}:{session_name}"));
+        });
+    }
+}

@@ -1,0 +1,113 @@
+//! Runs the policy checker with the facts of this store: its region, its providers and its principals.
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::{
+    AccessPolicy, AccountId, Identity, PolicyKind, PolicyWarning, StoreFacts, UnknownConditions,
+    arn, evaluate_identity,
+};
+use holdfast_metadata::identity::{IamRole, IamUser, OidcProvider};
+use holdfast_metadata::storage_class::AWS_CLASSES;
+use holdfast_metadata::{Metadata, MetadataError};
+
+use crate::Entity as _;
+use crate::limits::PROVIDERS_PER_ACCOUNT;
+
+/// Checks the policies of one account.
+#[derive(Debug, Clone, Copy)]
+pub struct PolicyChecker<'a> {
+    /// Has the providers and principals.
+    pub metadata: &'a Metadata,
+    /// The region that clients sign for.
+    pub region: Option<&'a str>,
+    /// The account that owns the policies.
+    pub account: AccountId,
+    /// The caller who gets the warnings. They reveal only principals that it may list.
+    pub reader: Option<&'a Identity>,
+}
+
+impl PolicyChecker<'_> {
+    /// The facts that the check of `policy` needs.
+    ///
+    /// # Errors
+    /// Failures of the metadata.
+    #[boxed]
+    pub async fn facts(&self, policy: &AccessPolicy) -> Result<StoreFacts, MetadataError> {
+        let mut facts = StoreFacts {
+            region: self.region.map(str::to_owned),
+            ..StoreFacts::default()
+        };
+        if policy.may_name_provider() {
+            let all = self.metadata.iam_list::<OidcProvider>(
+                self.account,
+                "",
+                None,
+                PROVIDERS_PER_ACCOUNT,
+            );
+            facts.providers = Some(all.await?.into_iter().map(|it| it.name).collect());
+        }
+        if policy
+            .condition_keys()
+            .any(|it| it == "s3:x-amz-storage-class")
+        {
+            let own = self
+                .metadata
+                .policies()
+                .await?
+                .into_iter()
+                .map(|it| it.name);
+            let of_aws = AWS_CLASSES.into_iter().chain(["STANDARD"]);
+            facts.storage_classes = Some(of_aws.map(str::to_owned).chain(own).collect());
+        }
+        for named in policy.named_principals() {
+            if let Some(account) = arn::account_of(&named).filter(|_| self.may_reveal(&named)) {
+                let found = self.principal(account, &named).await?;
+                facts.principals.insert(named, found);
+            }
+        }
+        Ok(facts)
+    }
+
+    /// The warnings about a document that has been saved. If the metadata fails, only the text is checked.
+    #[boxed]
+    pub async fn saved(&self, document: &str, kind: PolicyKind) -> Vec<String> {
+        let policy = AccessPolicy::parse_stored(document, kind);
+        let facts = self.facts(&policy).await.unwrap_or_default();
+        policy
+            .warnings(&facts)
+            .iter()
+            .map(PolicyWarning::to_string)
+            .collect()
+    }
+
+    fn may_reveal(&self, arn: &str) -> bool {
+        let action = if arn.contains(":role/") {
+            "iam:ListRoles"
+        } else {
+            "iam:ListUsers"
+        };
+        self.reader.is_some_and(|reader| {
+            reader.is_cluster_root()
+                || evaluate_identity(reader, action, arn, &UnknownConditions).is_allowed()
+        })
+    }
+
+    /// The ARN of the account, user or role that has the name in `named`.
+    async fn principal(
+        &self,
+        account: AccountId,
+        named: &str,
+    ) -> Result<Option<String>, MetadataError> {
+        let metadata = self.metadata;
+        Ok(match named.rsplit_once('/') {
+            None => metadata.account(account).await?.map(|it| arn::root(it.id)),
+            Some((_, name)) if named.contains(":role/") => metadata
+                .iam_by_name::<IamRole>(account, name)
+                .await?
+                .map(|it| it.arn()),
+            Some((_, name)) => metadata
+                .iam_by_name::<IamUser>(account, name)
+                .await?
+                .map(|it| it.arn()),
+        })
+    }
+}

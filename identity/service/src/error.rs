@@ -1,0 +1,129 @@
+//! Why an IAM call failed. The variants are the error codes of AWS IAM.
+
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::error::needs_upgrade;
+use http::StatusCode;
+
+use super::pair::KeyRuleBroken;
+use crate::oidc::OidcError;
+
+/// Why an IAM call failed. The message goes to the client and never contains a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum IamError {
+    /// The caller lacks the call's action, or a right that the call would grant.
+    #[error("{0}")]
+    AccessDenied(String),
+    /// The account, user, group, policy, version or key does not exist.
+    #[error("{0}")]
+    NoSuchEntity(String),
+    /// The name is taken.
+    #[error("{0}")]
+    EntityAlreadyExists(String),
+    /// Something that depends on the entity must be removed first.
+    #[error("{0}")]
+    DeleteConflict(String),
+    /// A limit on a count or a size would be exceeded.
+    #[error("{0}")]
+    LimitExceeded(String),
+    /// A policy can't be parsed. The message has the place and the cause.
+    #[error("{0}")]
+    MalformedPolicyDocument(String),
+    /// A parameter is missing, or has the wrong length or characters.
+    #[error("{0}")]
+    Validation(String),
+    /// A parameter is well formed but can't be used.
+    #[error("{0}")]
+    InvalidInput(String),
+    /// The server's root key and the first account can't be changed here.
+    #[error("{0}")]
+    UnmodifiableEntity(String),
+    /// Other changes won every attempt. The call may be repeated.
+    #[error("Other IAM changes were made at the same time. Repeat the request.")]
+    ConcurrentModification,
+    /// A token of an OpenID Connect provider was not accepted.
+    #[error(transparent)]
+    WebIdentity(#[from] OidcError),
+    /// The metadata store failed or refused.
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+}
+
+impl IamError {
+    /// The error code of AWS IAM.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        self.code_and_status().0
+    }
+
+    /// The HTTP status that AWS sends with the code.
+    #[must_use]
+    pub const fn status(&self) -> StatusCode {
+        self.code_and_status().1
+    }
+
+    const fn code_and_status(&self) -> (&'static str, StatusCode) {
+        match self {
+            Self::AccessDenied(_) => ("AccessDenied", StatusCode::FORBIDDEN),
+            Self::NoSuchEntity(_) => ("NoSuchEntity", StatusCode::NOT_FOUND),
+            Self::EntityAlreadyExists(_) => ("EntityAlreadyExists", StatusCode::CONFLICT),
+            Self::DeleteConflict(_) => ("DeleteConflict", StatusCode::CONFLICT),
+            Self::LimitExceeded(_) => ("LimitExceeded", StatusCode::CONFLICT),
+            Self::MalformedPolicyDocument(_) => {
+                ("MalformedPolicyDocument", StatusCode::BAD_REQUEST)
+            }
+            Self::Validation(_) => ("ValidationError", StatusCode::BAD_REQUEST),
+            Self::InvalidInput(_) | Self::Metadata(MetadataError::OlderProcess { .. }) => {
+                ("InvalidInput", StatusCode::BAD_REQUEST)
+            }
+            Self::UnmodifiableEntity(_) => ("UnmodifiableEntity", StatusCode::BAD_REQUEST),
+            Self::ConcurrentModification => ("ConcurrentModification", StatusCode::CONFLICT),
+            Self::WebIdentity(error) => {
+                let code = match error {
+                    OidcError::Invalid(_) => "InvalidIdentityToken",
+                    OidcError::Expired => "ExpiredTokenException",
+                    OidcError::Unreachable(_) => "IDPCommunicationError",
+                };
+                (code, StatusCode::BAD_REQUEST)
+            }
+            Self::Metadata(_) => ("ServiceUnavailable", StatusCode::SERVICE_UNAVAILABLE),
+        }
+    }
+
+    /// The message for the client, if the error's own text is only for the log because it can name hosts.
+    #[must_use]
+    pub fn public_message(&self) -> Option<String> {
+        match self {
+            Self::Metadata(MetadataError::OlderProcess { needs, .. }) => Some(needs_upgrade(needs)),
+            Self::WebIdentity(OidcError::Unreachable(_)) => Some(
+                "The identity provider can't be reached, or its response can't be used. The server's log has the cause."
+                    .to_owned(),
+            ),
+            _ => None,
+        }
+    }
+
+    pub(super) fn not_found(kind: &str, name: &str) -> Self {
+        Self::NoSuchEntity(format!("The {kind} with name {name} cannot be found."))
+    }
+
+    pub(super) fn exists(kind: &str, name: &str) -> Self {
+        Self::EntityAlreadyExists(format!("The {kind} with name {name} already exists."))
+    }
+
+    pub(super) fn revoked() -> Self {
+        Self::AccessDenied("The key that signed this request has been revoked.".to_owned())
+    }
+
+    pub(super) fn must_first(step: &str) -> Self {
+        Self::DeleteConflict(format!("Cannot delete entity, must {step} first."))
+    }
+}
+
+impl From<KeyRuleBroken> for IamError {
+    fn from(rule: KeyRuleBroken) -> Self {
+        Self::Validation(rule.to_string())
+    }
+}
+
+/// The result of a call.
+pub type Result<T, E = IamError> = std::result::Result<T, E>;

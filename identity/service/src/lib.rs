@@ -1,0 +1,207 @@
+//! Accounts, users, groups, roles, policies, access keys and sessions: one service behind the AWS IAM API and the
+//! admin API.
+//!
+//! A [`Session`] makes the calls of one caller. Each call validates its input, is authorized by its
+//! action and resource, and may not grant a right that the caller lacks. A change is computed from
+//! one state of the IAM records and commits only if they are still in that state, so limits,
+//! conflicts and rights also hold when gateways make changes at the same time.
+
+mod accounts;
+mod attachments;
+mod bucket_grants;
+mod checker;
+mod error;
+mod groups;
+mod holders;
+mod inline;
+mod keys;
+pub mod limits;
+pub mod names;
+pub mod oidc;
+mod page;
+mod pair;
+mod policies;
+mod providers;
+mod rights;
+mod roles;
+mod session_tags;
+mod sessions;
+#[cfg(test)]
+mod tests;
+mod users;
+mod versions;
+mod web_identity;
+
+use std::sync::Arc;
+
+use holdfast_identity::{AccountId, Identity};
+use holdfast_metadata::identity::IamChange;
+use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_types::{Clock, Region};
+
+pub use self::attachments::PolicyHolder;
+pub use self::checker::PolicyChecker;
+pub use self::error::{IamError, Result};
+pub use self::holders::Holder;
+pub use self::keys::{KeyBounds, KeyInfo, KeyStatus, NewKey};
+pub use self::names::Entity;
+pub use self::page::{Page, PageRequest};
+pub use self::pair::{KeyPair, KeyRuleBroken, ROOT_KEY_DESCRIPTION, check_description};
+pub use self::policies::{NewPolicy, PolicyInfo, PolicyScope};
+pub use self::providers::provider_name;
+pub use self::rights::{AuditNotes, Connection};
+pub use self::roles::{MAX_SESSION_SECONDS, NewRole, RoleUpdate, account_trust};
+pub use self::sessions::{AssumeRole, ListedSession, SessionSelector, TemporaryCredentials};
+pub use self::versions::{Activation, VersionInfo};
+use crate::oidc::Issuers;
+
+/// Each failed attempt means that another change committed. Terraform makes ten at a time.
+const MAX_ATTEMPTS: usize = 32;
+
+/// The IAM service. Cheap to clone.
+#[derive(Clone)]
+pub struct Iam {
+    metadata: Metadata,
+    clock: Arc<dyn Clock>,
+    root_key: Option<Arc<str>>,
+    region: Option<Region>,
+    issuers: Arc<Issuers>,
+}
+
+impl Iam {
+    /// The service over this metadata.
+    #[must_use]
+    pub fn new(metadata: Metadata, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            metadata,
+            clock,
+            root_key: None,
+            region: None,
+            issuers: Arc::default(),
+        }
+    }
+
+    /// Protects this process's root key even if its row lacks [`ROOT_KEY_DESCRIPTION`].
+    #[must_use]
+    pub fn with_root_key(mut self, access_key: impl AsRef<str>) -> Self {
+        self.root_key = Some(access_key.as_ref().into());
+        self
+    }
+
+    /// Sets the region that clients know the store by.
+    #[must_use]
+    pub fn with_region(mut self, region: Region) -> Self {
+        self.region = Some(region);
+        self
+    }
+
+    /// Verifies tokens with these providers' keys.
+    #[must_use]
+    pub fn with_issuers(mut self, issuers: Arc<Issuers>) -> Self {
+        self.issuers = issuers;
+        self
+    }
+
+    /// The clock by which keys and sessions expire.
+    #[must_use]
+    pub const fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// The calls of `caller` in its own account.
+    #[must_use]
+    pub fn session(&self, caller: Arc<Identity>, connection: Connection) -> Session {
+        Session {
+            iam: self.clone(),
+            account: caller.account.id,
+            caller,
+            connection,
+            request_tags: Vec::new(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Iam {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Iam").finish_non_exhaustive()
+    }
+}
+
+/// The calls of one caller in one account. It lasts for one request, because it holds the rights
+/// that the caller had when the request was authenticated. Methods fail with the errors of the AWS
+/// calls that they are named after.
+#[derive(Debug, Clone)]
+pub struct Session {
+    iam: Iam,
+    caller: Arc<Identity>,
+    connection: Connection,
+    /// Differs from the caller's account only after [`Session::in_account`].
+    account: AccountId,
+    /// The tags that the call sets, and without a value those that it removes.
+    request_tags: Vec<(String, Option<String>)>,
+}
+
+impl Session {
+    /// The identity that makes the calls.
+    #[must_use]
+    pub fn caller(&self) -> &Identity {
+        &self.caller
+    }
+
+    /// The account that the calls apply to.
+    #[must_use]
+    pub const fn account(&self) -> AccountId {
+        self.account
+    }
+
+    /// The checker for the account's policies.
+    #[must_use]
+    pub fn policy_checker(&self) -> PolicyChecker<'_> {
+        PolicyChecker {
+            metadata: self.metadata(),
+            region: self.iam.region.as_ref().map(Region::as_str),
+            account: self.account,
+            reader: Some(&self.caller),
+        }
+    }
+
+    /// The metadata. Reads through it are not authorized.
+    #[must_use]
+    pub const fn metadata(&self) -> &Metadata {
+        &self.iam.metadata
+    }
+
+    /// The time by the service's clock.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        self.iam.clock.now_ms()
+    }
+
+    /// Commits the changes that `plan` computes, and plans again if another change came first.
+    /// `action` and `target` are for the log.
+    async fn change<T, F>(&self, action: &str, target: &str, plan: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<(T, Vec<IamChange>)>>,
+    {
+        for _ in 0..MAX_ATTEMPTS {
+            let version = self.metadata().iam_version().await?;
+            let (result, changes) = plan().await?;
+            if changes.is_empty() {
+                return Ok(result);
+            }
+            match self.metadata().change_iam(version, changes).await {
+                Ok(()) => {
+                    let caller = &*self.caller.access_key_id;
+                    self.connection
+                        .trail
+                        .detail(format!("{action} {target} in account {}", self.account));
+                    tracing::info!(action, entity = target, account = %self.account, caller, "changed IAM records");
+                    return Ok(result);
+                }
+                Err(MetadataError::IamConflict) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(IamError::ConcurrentModification)
+    }
+}

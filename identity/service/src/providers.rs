@@ -1,0 +1,278 @@
+//! OpenID Connect providers.
+//!
+//! A provider's settings decide whose tokens are trusted, so changing them needs every right in the account.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::{AccessPolicy, PolicyKind};
+use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider, OidcSettings};
+use holdfast_net::Trust;
+
+use super::error::{IamError, Result};
+use super::names::{self, Entity};
+use super::pair::random_id;
+use super::{Page, PageRequest, Session, limits};
+use crate::oidc::check_url;
+
+const MAX_TEXT_LEN: usize = 255;
+const MAX_CA_LEN: usize = 32 << 10;
+
+/// The name of the provider with this issuer, name or ARN.
+#[must_use]
+pub fn provider_name(text: &str) -> &str {
+    let name = match text.split_once(":oidc-provider/") {
+        Some((_, name)) if text.starts_with("arn:") => name,
+        _ => text.split_once("://").map_or(text, |(_, name)| name),
+    };
+    name.trim_end_matches('/')
+}
+
+impl Session {
+    /// Creates a provider. `edit` sets what the settings don't have.
+    pub async fn create_provider(
+        &self,
+        settings: &OidcSettings,
+        edit: impl Fn(&mut OidcProvider) -> Result<()>,
+    ) -> Result<OidcProvider> {
+        const ACTION: &str = "iam:CreateOpenIDConnectProvider";
+        let mut provider = OidcProvider {
+            id: random_id("AOPA", 17),
+            account: self.account,
+            name: provider_name(&settings.issuer).to_owned(),
+            created_ms: self.now_ms(),
+            tags: BTreeMap::new(),
+            thumbprints: Vec::new(),
+            settings: settings.clone(),
+        };
+        self.authorize(ACTION, &provider.arn())?;
+        edit(&mut provider)?;
+        self.change(ACTION, &provider.name, || async {
+            let provider = self.checked_provider(provider.clone()).await?;
+            self.check_name_is_free::<OidcProvider>(&provider.name)
+                .await?;
+            let count = self
+                .metadata()
+                .iam_count::<OidcProvider>(self.account)
+                .await?;
+            limits::check(
+                "OpenIdConnectProvidersPerAccount",
+                count + 1,
+                limits::PROVIDERS_PER_ACCOUNT,
+            )?;
+            Ok((
+                provider.clone(),
+                vec![IamChange::PutProvider(Box::new(provider))],
+            ))
+        })
+        .await
+    }
+
+    /// One provider, by its issuer, name or ARN.
+    #[boxed]
+    pub async fn get_provider(&self, name: &str) -> Result<OidcProvider> {
+        self.find_provider("iam:GetOpenIDConnectProvider", name)
+            .await
+    }
+
+    /// The providers, by name.
+    #[boxed]
+    pub async fn list_providers(&self, page: &PageRequest) -> Result<Page<OidcProvider>> {
+        self.list("iam:ListOpenIDConnectProviders", page).await
+    }
+
+    /// Changes a provider as `action`. Sessions stay, and console users get the new policies of their groups at once.
+    pub async fn update_provider(
+        &self,
+        action: &str,
+        name: &str,
+        edit: impl Fn(&mut OidcProvider) -> Result<()>,
+    ) -> Result<OidcProvider> {
+        self.change(action, name, || async {
+            let mut provider = self.find_provider(action, name).await?;
+            edit(&mut provider)?;
+            let provider = self.checked_provider(provider).await?;
+            Ok((
+                provider.clone(),
+                vec![IamChange::PutProvider(Box::new(provider))],
+            ))
+        })
+        .await
+    }
+
+    /// Deletes a provider, and ends the sessions that its tokens were exchanged for.
+    #[boxed]
+    pub async fn delete_provider(&self, name: &str) -> Result<()> {
+        const ACTION: &str = "iam:DeleteOpenIDConnectProvider";
+        let id = self
+            .change(ACTION, name, || async {
+                let provider = self.find_provider(ACTION, name).await?;
+                Ok((
+                    provider.id.clone(),
+                    vec![IamChange::DeleteProvider(provider.id)],
+                ))
+            })
+            .await?;
+        self.iam.issuers.forget_failure(&id);
+        Ok(())
+    }
+
+    /// Contacts a provider that was just saved, and returns a warning if it can't be used. That is no error, because
+    /// deployments register providers that they start later.
+    #[boxed]
+    pub async fn test_provider(&self, provider: &OidcProvider) -> Option<String> {
+        let error = self.iam.issuers.test(provider).await.err()?;
+        tracing::warn!(%error, "saved an OpenID Connect provider that can't be used");
+        // The cause can name internal addresses, and quote the provider's response.
+        let cause = match self.caller.account.id.is_first() {
+            true => error.to_string().replace(char::is_control, " "),
+            false => format!("provider {}: the server's log has the cause", provider.name),
+        };
+        Some(format!(
+            "can't use {cause}. The settings are saved; check the issuer, its CA and the network"
+        ))
+    }
+
+    /// Checks that a trust policy names subjects by claims that their providers' settings allow for that.
+    pub(super) async fn check_subject_claims(&self, trust: &str) -> Result<()> {
+        let providers = self
+            .metadata()
+            .iam_list::<OidcProvider>(self.account, "/", None, limits::PROVIDERS_PER_ACCOUNT)
+            .await?;
+        let is_configured = |name: &str, claim: &str| {
+            let named = providers
+                .iter()
+                .filter(|it| it.name.eq_ignore_ascii_case(name));
+            let mut claims = named.flat_map(|it| {
+                it.settings
+                    .subject_claims
+                    .iter()
+                    .chain(&it.settings.groups_claim)
+            });
+            claims.any(|it| it.eq_ignore_ascii_case(claim))
+        };
+        AccessPolicy::parse_stored(trust, PolicyKind::Trust)
+            .check_subject_claims(is_configured)
+            .map_err(|error| IamError::MalformedPolicyDocument(error.to_string()))
+    }
+
+    /// A provider by its issuer, name or ARN, if the caller is allowed `action` on it.
+    #[boxed]
+    pub async fn find_provider(&self, action: &str, text: &str) -> Result<OidcProvider> {
+        let name = provider_name(text);
+        let found: Option<OidcProvider> = self.metadata().iam_by_name(self.account, name).await?;
+        let unknown = || names::arn(self.account, OidcProvider::KIND, "/", name);
+        let arn = found.as_ref().map_or_else(unknown, Entity::arn);
+        self.authorize_tagged(action, &arn, found.as_ref().and_then(Entity::tags), None)?;
+        let found = found.filter(|_| !text.starts_with("arn:") || text.eq_ignore_ascii_case(&arn));
+        found.ok_or_else(|| IamError::not_found("OpenID Connect provider", &format!("{name:.255}")))
+    }
+
+    /// Validates a provider, and replaces the names of its groups' policies by ARNs.
+    async fn checked_provider(&self, mut provider: OidcProvider) -> Result<OidcProvider> {
+        if !self.has_every_right() {
+            return Err(IamError::AccessDenied(
+                "A provider decides who can get credentials. Use a root key, or a user with AdministratorAccess and no Deny."
+                    .to_owned(),
+            ));
+        }
+        check_addresses(&provider)?;
+        check_names(&provider)?;
+        let groups = &mut provider.settings.groups;
+        limits::check(
+            "GroupsPerProvider",
+            groups.len(),
+            limits::GROUPS_PER_PROVIDER,
+        )?;
+        let named: BTreeSet<String> = groups.values().flatten().cloned().collect();
+        limits::check(
+            "PoliciesPerProvider",
+            named.len(),
+            limits::POLICIES_PER_PROVIDER,
+        )?;
+        for name in named {
+            let arn = self.resolve_policy(&name).await?;
+            self.default_document(&arn).await?;
+            for policy in groups.values_mut().flatten().filter(|it| **it == name) {
+                policy.clone_from(&arn);
+            }
+        }
+        Ok(provider)
+    }
+}
+
+fn check_addresses(provider: &OidcProvider) -> Result<()> {
+    let invalid = |message| Err(IamError::InvalidInput(message));
+    let settings = &provider.settings;
+    let is_plain = |it: u8| it.is_ascii_graphic() && !b"*?#\"\\".contains(&it);
+    if settings.issuer.len() > MAX_TEXT_LEN || !settings.issuer.bytes().all(is_plain) {
+        return invalid(format!(
+            "An issuer is a URL of at most {MAX_TEXT_LEN} characters, without a query or wildcards."
+        ));
+    }
+    if settings.issuer.contains("/.well-known/") {
+        return invalid("Give the issuer without /.well-known/openid-configuration.".to_owned());
+    }
+    for url in [&settings.issuer].into_iter().chain(&settings.keys_url) {
+        check_url(url).map_err(|error| IamError::InvalidInput(error.to_string()))?;
+    }
+    if settings.ca.as_ref().is_some_and(|it| {
+        it.len() > MAX_CA_LEN || it.contains("PRIVATE KEY") || Trust::of_pem(it).is_err()
+    }) {
+        return invalid(
+            "The CA must be up to 32 KiB of certificates in PEM form, without a private key."
+                .to_owned(),
+        );
+    }
+    let mut files = settings
+        .token_file
+        .iter()
+        .chain(&settings.client_secret_file);
+    if !provider.account.is_first()
+        && (settings.console_client.is_some() || files.clone().next().is_some())
+    {
+        return invalid("Only providers of the first account can sign in to the console or use the gateways' secret files.".to_owned());
+    }
+    let is_name = |name: &str| {
+        !name.starts_with('.')
+            && name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+    };
+    if let Some(file) = files.find(|it| it.is_empty() || it.len() > MAX_TEXT_LEN || !is_name(it)) {
+        return invalid(format!(
+            "`{file:.255}` must be the name of a file in the folder gateway.oidc_secrets, without a path."
+        ));
+    }
+    if settings.console_client.is_some() == settings.groups.is_empty() {
+        return invalid(
+            "Sign-in to the console needs both a client and at least one group with policies."
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+fn check_names(provider: &OidcProvider) -> Result<()> {
+    let settings = &provider.settings;
+    let lists = [
+        &settings.audiences,
+        &settings.scopes,
+        &settings.subject_claims,
+        &provider.thumbprints,
+    ];
+    for list in lists {
+        limits::check("ItemsPerProvider", list.len(), limits::ITEMS_PER_PROVIDER)?;
+    }
+    let mut texts = (lists.into_iter().flatten())
+        .chain(settings.groups.keys())
+        .chain(&settings.console_client)
+        .chain(&settings.groups_claim);
+    match texts.find(|it| it.is_empty() || it.len() > MAX_TEXT_LEN || it.contains(char::is_control))
+    {
+        Some(text) => Err(IamError::Validation(format!(
+            "`{text:.40}` is not valid: an audience, scope, client, claim or group has 1 to {MAX_TEXT_LEN} printable characters."
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,343 @@
+//! Authorizes calls, and refuses changes that would grant a right that the caller lacks.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use holdfast_identity::{
+    AccessPolicy, ConditionValues, Decision, Identity, NotCovered, PolicyErrorKind, PolicyKind,
+    User, UserKind, arn, builtin, covers, covers_change, covers_identity, covers_removal,
+    evaluate_identity,
+};
+use holdfast_metadata::identity::{IamRole, IamUser};
+use holdfast_metadata::model::AccessKey;
+use holdfast_model::timestamp::Timestamp;
+
+use super::bucket_grants::Subject;
+use super::error::{IamError, Result};
+use super::sessions::HOUR_SECONDS;
+use super::{AssumeRole, Entity, Iam, Session};
+
+/// Receives the facts about one call for the audit log.
+pub trait AuditNotes: std::fmt::Debug + Send + Sync {
+    /// A description of its change or result. Must not hold a secret.
+    fn detail(&self, text: String);
+    /// The result of a policy evaluation.
+    fn decision(&self, decision: &Decision<'_>);
+    /// A refusal by a rule other than a policy.
+    fn refusal(&self, action: &str, resource: &str, reason: String);
+    /// The provider and the subject of its verified token.
+    fn web_identity(&self, provider: &str, subject: &str);
+}
+
+/// How a call arrived, for the condition keys of policies.
+#[derive(Debug, Clone)]
+pub struct Connection {
+    /// `aws:SourceIp`.
+    pub source: Option<IpAddr>,
+    /// `aws:SecureTransport`.
+    pub is_secure: bool,
+    /// `aws:UserAgent`.
+    pub user_agent: Option<String>,
+    /// `aws:Referer`.
+    pub referer: Option<String>,
+    /// Takes the decisions for the audit log.
+    pub trail: Arc<dyn AuditNotes>,
+}
+
+impl Connection {
+    /// The condition keys of a call, with those of `own` that have a value.
+    pub(super) fn conditions(&self, iam: &Iam, own: &[(&str, Option<&str>)]) -> ConditionValues {
+        let now = Timestamp::from_ms(iam.clock.now_ms());
+        let values = [
+            ("aws:SourceIp", self.source.map(|it| it.to_string())),
+            ("aws:SecureTransport", Some(self.is_secure.to_string())),
+            ("aws:UserAgent", self.user_agent.clone()),
+            ("aws:Referer", self.referer.clone()),
+            (
+                "aws:RequestedRegion",
+                iam.region.as_ref().map(ToString::to_string),
+            ),
+            ("aws:CurrentTime", Some(now.iso8601())),
+            ("aws:EpochTime", Some(now.as_seconds().to_string())),
+        ];
+        let own = own
+            .iter()
+            .map(|(key, value)| (*key, value.map(str::to_owned)));
+        (values.into_iter().chain(own))
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect()
+    }
+
+    /// The condition keys of a call that assumes `role`.
+    pub(super) fn role_conditions(
+        &self,
+        iam: &Iam,
+        role: &IamRole,
+        asked: &AssumeRole<'_>,
+        own: &[(&str, Option<&str>)],
+    ) -> ConditionValues {
+        let seconds = asked
+            .duration_seconds
+            .unwrap_or(HOUR_SECONDS.min(role.max_session_seconds));
+        let of_call = self
+            .conditions(iam, own)
+            .with("sts:DurationSeconds", seconds.to_string());
+        with_resource_tags(of_call, Some(&role.tags))
+    }
+
+    /// Records a decision, and returns whether it allows the call.
+    pub(super) fn passes(&self, decision: &Decision<'_>) -> bool {
+        self.trail.decision(decision);
+        if !decision.is_allowed() {
+            tracing::Span::current().record("reason", tracing::field::display(decision));
+        }
+        decision.is_allowed()
+    }
+}
+
+fn with_resource_tags(
+    conditions: ConditionValues,
+    tags: Option<&BTreeMap<String, String>>,
+) -> ConditionValues {
+    tags.into_iter()
+        .flatten()
+        .fold(conditions, |all, (name, value)| {
+            all.with(&format!("aws:ResourceTag/{name}"), value)
+                .with(&format!("iam:ResourceTag/{name}"), value)
+        })
+}
+
+impl Session {
+    /// Refuses the call unless the caller is allowed `action` on `resource`.
+    pub fn authorize(&self, action: &str, resource: &str) -> Result<()> {
+        self.authorize_tagged(action, resource, None, None)
+    }
+
+    pub(super) fn authorize_on(&self, action: &str, entity: &impl Entity) -> Result<()> {
+        self.authorize_tagged(action, &entity.arn(), entity.tags(), None)
+    }
+
+    /// A caller in another account was found to have every right when it entered the account.
+    pub(super) fn authorize_tagged(
+        &self,
+        action: &str,
+        resource: &str,
+        tags: Option<&BTreeMap<String, String>>,
+        policy_arn: Option<&str>,
+    ) -> Result<()> {
+        if self.is_in_other_account() {
+            return Ok(());
+        }
+        let conditions = self
+            .connection
+            .conditions(&self.iam, &[("iam:PolicyARN", policy_arn)]);
+        let mut conditions = with_resource_tags(conditions, tags);
+        for (name, value) in &self.request_tags {
+            conditions = conditions.with("aws:TagKeys", name);
+            if let Some(value) = value {
+                conditions = conditions.with(&format!("aws:RequestTag/{name}"), value);
+            }
+        }
+        let decision = evaluate_identity(&self.caller, action, resource, &conditions);
+        if self.connection.passes(&decision) {
+            return Ok(());
+        }
+        Err(IamError::AccessDenied(decision.client_message()))
+    }
+
+    pub(super) fn authorize_admin_action(&self, action: &str) -> Result<()> {
+        self.authorize(action, "*")
+    }
+
+    /// For calls that give all rights over another account.
+    pub(super) fn authorize_administrator(&self, action: &str) -> Result<()> {
+        self.authorize_admin_action(action)?;
+        if self.has_every_right() {
+            return Ok(());
+        }
+        Err(IamError::AccessDenied(format!(
+            "{action} gives control of another account. Use a root key of the first account, or a user with \
+             AdministratorAccess and no Deny."
+        )))
+    }
+
+    pub(super) fn is_in_other_account(&self) -> bool {
+        self.account != self.caller.account.id
+    }
+
+    pub(super) fn has_every_right(&self) -> bool {
+        let everything = builtin::find("AdministratorAccess");
+        everything.is_some_and(|it| covers(&self.caller, &it.document).is_ok())
+    }
+
+    /// The caller must have the rights that the policy allows.
+    pub(super) fn check_may_add(&self, document: &str) -> Result<()> {
+        Ok(covers(&self.caller, &stored(document))?)
+    }
+
+    /// The caller must have the rights that the policy denies.
+    pub(super) fn check_may_remove(&self, document: &str) -> Result<()> {
+        Ok(covers_removal(&self.caller, &stored(document))?)
+    }
+
+    pub(super) fn check_may_replace(&self, old: &str, new: &str) -> Result<()> {
+        Ok(covers_change(
+            &self.caller,
+            Some(&stored(old)),
+            Some(&stored(new)),
+        )?)
+    }
+
+    /// The caller must have every right that `key` would have.
+    pub(super) async fn check_may_hold(
+        &self,
+        key: &AccessKey,
+        owner: Option<&IamUser>,
+    ) -> Result<()> {
+        if self.is_in_other_account() || self.caller.is_unlimited_root() {
+            return Ok(());
+        }
+        let Some(user) = owner else {
+            let mut root = Identity::root(self.caller.account.clone(), "");
+            root.key_limit = key.limit();
+            return Ok(covers_identity(&self.caller, &root)?);
+        };
+        let target = self.metadata().user_identity(&user.id).await?;
+        let mut target = target.ok_or_else(|| IamError::not_found("user", &user.name))?;
+        target.key_limit = key.limit();
+        self.check_may_act_as(&target).await
+    }
+
+    /// The caller must have every right of a user or role, including those that resources give to it by name.
+    pub(super) async fn check_may_act_as(&self, target: &Identity) -> Result<()> {
+        if self.is_in_other_account() {
+            return Ok(());
+        }
+        covers_identity(&self.caller, target)?;
+        if self.caller.user_id() == target.user_id() || self.has_every_right() {
+            return Ok(());
+        }
+        let caller = &self.caller;
+        let mut subject = Subject {
+            gained: vec![target.principal_arn(), target.user_id()],
+            shed: vec![caller.arn(), caller.principal_arn(), caller.user_id()],
+            keys: [
+                "aws:username",
+                "aws:userid",
+                "aws:principalarn",
+                "aws:principaltag/",
+            ]
+            .map(str::to_owned)
+            .into(),
+        };
+        if let Some(role) = target.user.as_ref().filter(|it| it.kind != UserKind::Iam) {
+            subject
+                .keys
+                .push(arn::assumed_role(self.account, &role.name, "").to_lowercase());
+        }
+        if caller.session.is_some() || target.is_assumed() {
+            subject.keys.extend(
+                [
+                    "aws:principaltype",
+                    "aws:tokenissuetime",
+                    "aws:multifactorauthpresent",
+                    "aws:federatedprovider",
+                ]
+                .map(str::to_owned),
+            );
+        }
+        if let Some(claims) = caller.claims() {
+            // The target has no claims, so it would escape a bucket's Deny on them.
+            let issuer = claims.provider.to_lowercase();
+            let keys = vec![
+                "jwt:".to_owned(),
+                format!("{issuer}:"),
+                format!("{issuer}/:"),
+            ];
+            self.check_bucket_policies(&Subject {
+                gained: Vec::new(),
+                shed: Vec::new(),
+                keys,
+            })
+            .await?;
+        }
+        self.check_resource_policies(&subject).await
+    }
+
+    /// A new name, path or tag changes the meaning of the policies that refer to it. The caller
+    /// must have the rights that those policies allow or deny for any value.
+    pub(super) async fn check_may_relabel(&self, old: User, new: User) -> Result<()> {
+        let arn = |user: &User| {
+            let user = Some(user.clone());
+            let mut identity = Identity {
+                user,
+                ..Identity::root(self.caller.account.clone(), "")
+            };
+            identity.account.id = self.account;
+            identity.principal_arn()
+        };
+        let (old_arn, new_arn) = (arn(&old), arn(&new));
+        let mut keys = changed_keys(&old, &new);
+        keys.extend((old_arn != new_arn).then(|| "aws:principalarn".to_owned()));
+        if keys.is_empty() || self.has_every_right() {
+            return Ok(());
+        }
+        let mut documents = self.documents_with_groups(&old.id).await?;
+        let access_keys = self.metadata().keys_of(self.account, Some(&old.id)).await?;
+        documents.extend(access_keys.into_iter().filter_map(|key| key.policy));
+        for document in documents {
+            let policy = stored(&document);
+            if policy
+                .condition_keys()
+                .any(|key| keys.contains(&key.to_lowercase()))
+            {
+                covers(&self.caller, &policy)?;
+                covers_removal(&self.caller, &policy)?;
+            }
+        }
+        let moved = |arn: &String| Vec::from_iter((old_arn != new_arn).then(|| arn.clone()));
+        self.check_resource_policies(&Subject {
+            gained: moved(&new_arn),
+            shed: moved(&old_arn),
+            keys,
+        })
+        .await
+    }
+}
+
+impl From<NotCovered> for IamError {
+    fn from(lacking: NotCovered) -> Self {
+        Self::AccessDenied(format!("Access denied: {lacking}."))
+    }
+}
+
+/// Checks a document that a client sent.
+pub(super) fn check_syntax(document: &str) -> Result<()> {
+    check_syntax_as(document, PolicyKind::Identity)
+}
+
+pub(super) fn check_syntax_as(document: &str, kind: PolicyKind) -> Result<()> {
+    AccessPolicy::parse(document, kind)
+        .map(drop)
+        .map_err(|error| match error.kind {
+            PolicyErrorKind::Malformed => IamError::MalformedPolicyDocument(error.to_string()),
+            PolicyErrorKind::TooLarge => IamError::LimitExceeded(error.to_string()),
+        })
+}
+
+/// A document as requests evaluate it: an unreadable one denies everything.
+fn stored(document: &str) -> AccessPolicy {
+    AccessPolicy::parse_stored(document, PolicyKind::Identity)
+}
+
+/// The condition keys of names and tags, in lower case, whose values differ between two states of a user or role.
+fn changed_keys(old: &User, new: &User) -> Vec<String> {
+    let tags = old.tags.iter().chain(&new.tags);
+    let tags = tags.filter(|tag| !old.tags.contains(tag) || !new.tags.contains(tag));
+    let mut keys: Vec<_> = tags
+        .map(|(key, _)| format!("aws:principaltag/{}", key.to_lowercase()))
+        .collect();
+    keys.extend((old.name != new.name).then(|| "aws:username".to_owned()));
+    keys
+}

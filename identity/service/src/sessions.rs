@@ -1,0 +1,467 @@
+//! Temporary credentials for callers that have a key, and the listing and revocation of all sessions.
+//!
+//! A session never outlives the key or session that it was obtained with. The rights of its role are read for each
+//! request, but its session policies are fixed when it is created, so nothing can widen those.
+
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use holdfast_identity::session_token;
+use holdfast_identity::{
+    AccessPolicy, AccountId, Identity, PolicyKind, TrustedRole, arn, builtin, evaluate_assume_role,
+};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::identity::{
+    ConsoleCredential, IamRole, IamUser, MAX_SESSIONS_PER_SOURCE, ManagedPolicy,
+    SESSION_KEY_PREFIX, SessionAttributes, SessionFilter, SessionRecord, SessionRights,
+    SessionSource,
+};
+use holdfast_sealing::SessionSalt;
+
+use super::error::{IamError, Result};
+use super::names::{self, Entity, MAX_USER_NAME_LEN};
+use super::pair::random_id;
+use super::session_tags::{self, SessionConditions, TAG_SESSION};
+use super::{Connection, Iam, Page, PageRequest, Session, limits, rights};
+
+pub(super) const HOUR_SECONDS: u32 = 3600;
+/// The default and the limit of GetSessionToken, as at AWS.
+const OWN_SESSION_SECONDS: (u32, u32) = (12 * HOUR_SECONDS, 36 * HOUR_SECONDS);
+
+/// The parameters that AssumeRole and AssumeRoleWithWebIdentity share.
+#[derive(Debug, Clone, Default)]
+pub struct AssumeRole<'a> {
+    /// The role.
+    pub role_arn: &'a str,
+    /// Appears in the session's ARN.
+    pub session_name: &'a str,
+    /// An hour by default.
+    pub duration_seconds: Option<u32>,
+    /// A session policy.
+    pub policy: Option<&'a str>,
+    /// Managed policies of the role's account that are session policies too.
+    pub policy_arns: Vec<String>,
+    /// Session tags, for AssumeRole only.
+    pub tags: Vec<(String, String)>,
+    /// The names of those that chained sessions inherit.
+    pub transitive_tag_keys: Vec<String>,
+}
+
+/// A new session with its secrets.
+#[derive(Clone)]
+pub struct TemporaryCredentials {
+    /// The session.
+    pub session: SessionRecord,
+    /// Its secret access key.
+    pub secret_key: String,
+    /// Its session token.
+    pub token: String,
+}
+
+impl std::fmt::Debug for TemporaryCredentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TemporaryCredentials")
+            .field("session", &self.session)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Selects the account's sessions that match all given fields.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SessionSelector<'a> {
+    /// The access key of a session, or the permanent key that sessions were obtained with.
+    pub access_key: Option<&'a str>,
+    /// The name of their role.
+    pub role: Option<&'a str>,
+    /// The claim `sub` that they were obtained with.
+    pub subject: Option<&'a str>,
+}
+
+/// An item of [`Session::list_sessions`].
+#[derive(Debug, Clone)]
+pub enum ListedSession {
+    /// Temporary credentials.
+    Temporary(Box<SessionRecord>),
+    /// A sign-in or link of the console, and the ARN that it acts as.
+    Console(ConsoleCredential, String),
+}
+
+/// A session before it has credentials.
+pub(super) struct NewSession {
+    pub(super) account: AccountId,
+    pub(super) arn: String,
+    pub(super) rights: SessionRights,
+    pub(super) seconds: u32,
+    pub(super) attributes: SessionAttributes,
+}
+
+/// The key, token or session that a new session is obtained with.
+pub(super) struct Parent {
+    pub(super) source: SessionSource,
+    pub(super) session: Option<String>,
+    pub(super) expires_ms: Option<u64>,
+}
+
+impl Iam {
+    /// The role with exactly this ARN, and its parsed trust policy.
+    pub(super) async fn role_by_arn(&self, text: &str) -> Result<Option<(IamRole, AccessPolicy)>> {
+        let role = self
+            .metadata
+            .iam_by_name::<IamRole>(account_of_role(text)?, names::name_in(text));
+        let role = role.await?.filter(|it| it.arn().eq_ignore_ascii_case(text));
+        Ok(role.map(|it| {
+            let trust = AccessPolicy::parse_stored(&it.trust, PolicyKind::Trust);
+            (it, trust)
+        }))
+    }
+
+    /// Validates the request of a caller who may assume `role`.
+    pub(super) async fn role_session(
+        &self,
+        role: &IamRole,
+        asked: &AssumeRole<'_>,
+        attributes: SessionAttributes,
+    ) -> Result<NewSession> {
+        names::check_name("session", asked.session_name, MAX_USER_NAME_LEN)?;
+        limits::check(
+            "PolicyArnsPerSession",
+            asked.policy_arns.len(),
+            limits::ATTACHED_POLICIES,
+        )?;
+        let mut policies = Vec::new();
+        if let Some(policy) = asked.policy {
+            limits::check(
+                "SessionPolicySize",
+                limits::policy_chars(policy),
+                limits::KEY_LIMIT_CHARS,
+            )?;
+            rights::check_syntax(policy)?;
+            policies.push(compact(policy));
+        }
+        for arn in &asked.policy_arns {
+            policies.push(compact(&self.session_policy(role.account, arn).await?));
+        }
+        Ok(NewSession {
+            attributes,
+            account: role.account,
+            arn: arn::assumed_role(role.account, &role.name, asked.session_name),
+            rights: SessionRights::Role {
+                role_id: role.id.clone(),
+                session_name: asked.session_name.to_owned(),
+                policies,
+            },
+            seconds: duration(
+                asked.duration_seconds,
+                HOUR_SECONDS,
+                role.max_session_seconds,
+            )?,
+        })
+    }
+
+    async fn session_policy(&self, account: AccountId, arn: &str) -> Result<String> {
+        if let Some(found) = builtin::find(arn).filter(|it| it.arn == arn) {
+            return Ok(found.text.to_owned());
+        }
+        let missing = || {
+            IamError::MalformedPolicyDocument(format!(
+                "The role's account has no policy {arn:.700}."
+            ))
+        };
+        let policy = self
+            .metadata
+            .iam_by_name::<ManagedPolicy>(account, names::name_in(arn))
+            .await?;
+        let policy = policy.filter(|it| it.arn == arn).ok_or_else(missing)?;
+        let mut versions = self.metadata.policy_versions(&policy.id).await?.into_iter();
+        let default = versions.find(|it| it.number == policy.default_version);
+        default.map(|it| it.document).ok_or_else(missing)
+    }
+
+    /// Stores a session whose token is made from `random`, or else from new random bytes.
+    pub(super) async fn issue(
+        &self,
+        (new, parent): (NewSession, Parent),
+        random: Option<&str>,
+        connection: &Connection,
+    ) -> Result<TemporaryCredentials> {
+        let created_ms = self.clock.now_ms();
+        let wanted_ms = (created_ms + u64::from(new.seconds) * 1000).next_multiple_of(1000);
+        // Tokens and responses have whole seconds.
+        let expires_ms = wanted_ms.min(parent.expires_ms.unwrap_or(u64::MAX)) / 1000 * 1000;
+        let token = session_token(
+            expires_ms,
+            random.unwrap_or(&hex::encode(rand::random::<[u8; 32]>())),
+        );
+        let salt = SessionSalt::new(&token);
+        let secret_key = salt
+            .secret(&token)
+            .expect("the salt was made for this token");
+        let session = SessionRecord {
+            access_key: random_id(SESSION_KEY_PREFIX, 16),
+            account: new.account,
+            arn: new.arn,
+            rights: new.rights,
+            source: parent.source,
+            parent_session: parent.session,
+            attributes: new.attributes,
+            created_ms,
+            expires_ms,
+        };
+        let is_stored = match self.metadata.create_session(session.clone(), salt).await {
+            Err(MetadataError::NotFound(_)) => return Err(IamError::revoked()),
+            other => other?,
+        };
+        if !is_stored {
+            return Err(IamError::LimitExceeded(format!(
+                "This key or subject has {MAX_SESSIONS_PER_SOURCE} sessions. Reuse credentials until they expire."
+            )));
+        }
+        connection
+            .trail
+            .detail(format!("{} {}", session.access_key, session.arn));
+        Ok(TemporaryCredentials {
+            session,
+            secret_key,
+            token,
+        })
+    }
+}
+
+impl Session {
+    /// A session of a role. A role that does not exist is refused like one that does not trust the caller.
+    #[boxed]
+    pub async fn assume_role<'a>(
+        &'a self,
+        asked: &AssumeRole<'a>,
+        external_id: Option<&str>,
+    ) -> Result<TemporaryCredentials> {
+        const ACTION: &str = "sts:AssumeRole";
+        let inherited = self
+            .own_session()
+            .await?
+            .map(|it| it.attributes)
+            .unwrap_or_default();
+        let attributes = session_tags::inherit(inherited, &asked.tags, &asked.transitive_tag_keys)?;
+        let refusal = |action: &str, advice: &str| {
+            let (caller, role) = (self.caller.arn(), asked.role_arn);
+            IamError::AccessDenied(format!(
+                "User: {caller} is not authorized to perform: {action} on resource: {role:.700}{advice}"
+            ))
+        };
+        let Some((role, trust)) = self.iam.role_by_arn(asked.role_arn).await? else {
+            self.connection.trail.refusal(
+                ACTION,
+                asked.role_arn,
+                "the role does not exist".to_owned(),
+            );
+            return Err(refusal(ACTION, ""));
+        };
+        let own = [
+            ("sts:ExternalId", external_id),
+            ("sts:RoleSessionName", Some(asked.session_name)),
+        ];
+        let (conditions, arn) = (
+            self.connection
+                .role_conditions(&self.iam, &role, asked, &own),
+            role.arn(),
+        );
+        let trusted = TrustedRole {
+            account: role.account,
+            arn: &arn,
+            trust: &trust,
+        };
+        let is_allowed = |action: &str| {
+            let conditions = SessionConditions {
+                account: role.account,
+                attributes: &attributes,
+                request: &conditions,
+            };
+            self.connection.passes(&evaluate_assume_role(
+                &self.caller,
+                action,
+                trusted,
+                &conditions,
+            ))
+        };
+        if !is_allowed(ACTION) {
+            return Err(refusal(ACTION, ""));
+        }
+        if !attributes.tags.is_empty() && !is_allowed(TAG_SESSION) {
+            let advice = ". Name that action in the role's trust policy and allow it to the caller, or pass no session tags.";
+            return Err(refusal(TAG_SESSION, advice));
+        }
+        let new = self.iam.role_session(&role, asked, attributes).await?;
+        self.iam
+            .issue((new, self.as_parent().await?), None, &self.connection)
+            .await
+    }
+
+    /// A session with the rights of the caller's permanent key. As at AWS, it needs no right.
+    #[boxed]
+    pub async fn get_session_token(&self, seconds: Option<u32>) -> Result<TemporaryCredentials> {
+        if self.caller.session.is_some() {
+            return Err(IamError::AccessDenied(
+                "Cannot call GetSessionToken with session credentials".to_owned(),
+            ));
+        }
+        let seconds = duration(seconds, OWN_SESSION_SECONDS.0, OWN_SESSION_SECONDS.1)?;
+        let new = NewSession {
+            account: self.caller.account.id,
+            arn: self.caller.arn(),
+            rights: SessionRights::Key,
+            attributes: SessionAttributes::default(),
+            seconds: if self.caller.is_root() {
+                seconds.min(HOUR_SECONDS)
+            } else {
+                seconds
+            },
+        };
+        self.iam
+            .issue((new, self.as_parent().await?), None, &self.connection)
+            .await
+    }
+
+    /// The sessions that have not expired, by access key, and then the console's sign-ins and links.
+    #[boxed]
+    pub async fn list_sessions<'a>(
+        &'a self,
+        selector: SessionSelector<'a>,
+        page: &PageRequest,
+    ) -> Result<Page<ListedSession>> {
+        let filter = self.session_filter("iam:ListSessions", selector).await?;
+        let (after, limit) = (
+            printable(page.after())?.unwrap_or_default(),
+            page.fetch_limit()?,
+        );
+        let sessions = self.metadata().sessions(&filter, &after, limit).await?;
+        let of_console = self
+            .metadata()
+            .console_credentials(&filter, &after, limit - sessions.len())
+            .await?;
+        let mut all: Vec<_> = sessions
+            .into_iter()
+            .map(|it| ListedSession::Temporary(Box::new(it)))
+            .collect();
+        for credential in of_console {
+            let arn = match &credential.user_id {
+                Some(id) => self
+                    .metadata()
+                    .iam_by_id::<IamUser>(id)
+                    .await?
+                    .map(|it| it.arn())
+                    .unwrap_or_default(),
+                None => arn::root(self.account),
+            };
+            all.push(ListedSession::Console(credential, arn));
+        }
+        page.cut(all, |it| match it {
+            ListedSession::Temporary(session) => session.access_key.clone(),
+            ListedSession::Console(credential, _) => credential.name.clone(),
+        })
+    }
+
+    /// Ends sessions and those that were obtained with them, and returns their number.
+    #[boxed]
+    pub async fn revoke_sessions<'a>(&'a self, selector: SessionSelector<'a>) -> Result<u64> {
+        let filter = self.session_filter("iam:RevokeSessions", selector).await?;
+        let count = self.metadata().revoke_sessions(filter).await?;
+        let named = [selector.access_key, selector.role, selector.subject]
+            .into_iter()
+            .flatten();
+        let named = named.collect::<Vec<_>>().join(", ");
+        self.connection.trail.detail(format!(
+            "revoked {count} sessions in account {}: {named}",
+            self.account
+        ));
+        Ok(count)
+    }
+
+    /// The caller's own session, if it has temporary credentials.
+    pub(super) async fn own_session(&self) -> Result<Option<SessionRecord>> {
+        if self.caller.session.is_none() {
+            return Ok(None);
+        }
+        let session = self.metadata().session(&self.caller.access_key_id).await?;
+        session.ok_or_else(IamError::revoked).map(Some)
+    }
+
+    /// The rights of a role, for an explanation.
+    #[boxed]
+    pub async fn role_identity(&self, name: &str) -> Result<Arc<Identity>> {
+        let identity = self
+            .metadata()
+            .role_identity(&self.get_role(name).await?.id)
+            .await?;
+        identity
+            .map(Arc::new)
+            .ok_or_else(|| IamError::not_found("role", name))
+    }
+
+    async fn as_parent(&self) -> Result<Parent> {
+        Ok(match self.own_session().await? {
+            Some(own) => Parent {
+                source: own.source,
+                session: Some(own.access_key),
+                expires_ms: Some(own.expires_ms),
+            },
+            None => Parent {
+                source: SessionSource::Key(self.caller.access_key_id.clone()),
+                session: None,
+                expires_ms: self.key_bounds().await?.expires_ms,
+            },
+        })
+    }
+
+    async fn session_filter(
+        &self,
+        action: &str,
+        selector: SessionSelector<'_>,
+    ) -> Result<SessionFilter> {
+        let role_id = match selector.role {
+            Some(name) => Some(self.find::<IamRole>(action, name).await?.id),
+            None => self.authorize(action, "*").map(|()| None)?,
+        };
+        Ok(SessionFilter {
+            account: self.account,
+            access_key: printable(selector.access_key)?,
+            role_id,
+            subject: printable(selector.subject)?,
+        })
+    }
+}
+
+pub(super) fn account_of_role(text: &str) -> Result<AccountId> {
+    let account = arn::account_of(text).filter(|_| text.len() <= 2048 && text.contains(":role/"));
+    account.ok_or_else(|| {
+        IamError::Validation(
+            "RoleArn must have the form arn:aws:iam::ACCOUNT:role/NAME.".to_owned(),
+        )
+    })
+}
+
+/// Unlike AWS it accepts less than 15 minutes.
+fn duration(asked: Option<u32>, default: u32, max: u32) -> Result<u32> {
+    let seconds = asked.unwrap_or(default);
+    if (1..=max).contains(&seconds) {
+        return Ok(seconds);
+    }
+    Err(IamError::Validation(format!(
+        "DurationSeconds must be from 1 to {max}. For a role, that limit is its MaxSessionDuration."
+    )))
+}
+
+/// A valid document without its white space, of which it may have 128 KiB.
+fn compact(document: &str) -> String {
+    let parsed = serde_json::from_str::<serde_json::Value>(document.trim_start_matches('\u{feff}'));
+    parsed.map_or_else(|_| document.to_owned(), |it| it.to_string())
+}
+
+/// PostgreSQL refuses text with a NUL.
+fn printable(text: Option<&str>) -> Result<Option<String>> {
+    if text.is_some_and(|it| it.contains(char::is_control)) {
+        return Err(IamError::Validation(
+            "An access key or a subject has no control characters.".to_owned(),
+        ));
+    }
+    Ok(text.map(str::to_owned))
+}

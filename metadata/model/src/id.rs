@@ -1,0 +1,27 @@
+//! The ids of buckets and versions.
+
+use serde::{Deserialize, Serialize};
+
+/// A bucket's number: names can be reused, numbers are not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct BucketId(pub i64);
+
+/// A version's id as S3 shows it: `null`, 32 lower-case hexadecimal digits, or an imported id.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct VersionId(pub String);
+
+impl VersionId {
+    /// The id of null versions.
+    #[must_use]
+    pub fn null() -> Self {
+        Self("null".to_owned())
+    }
+
+    /// Whether this is the null version's id.
+    #[must_use]
+    pub fn is_null(&self) -> bool {
+        self.0 == "null"
+    }
+}

@@ -1,0 +1,17 @@
+//! The metadata's plain values, for crates that must not depend on its database code: the S3 protocol and the admin
+//! contract. `holdfast-metadata` re-exports those that its own interface uses.
+//!
+//! Nothing here does I/O. Values that storage nodes need belong in `holdfast-types`.
+
+pub mod change;
+pub mod feed;
+pub mod history_error;
+pub mod id;
+pub mod notification;
+pub mod point;
+pub mod read_mode;
+pub mod route;
+pub mod session;
+pub mod snapshot;
+pub mod storage_class;
+pub mod timestamp;
