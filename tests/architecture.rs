@@ -18,11 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 18] = [
+const MAY_IMPORT: [(&str, &[&str]); 19] = [
     ("holdfast-test-support", &[]),
     ("holdfast-types", &[]),
     ("holdfast-codec", &[]),
     ("holdfast-digest", &["holdfast-types"]),
+    // Every crate may import this one.
+    ("holdfast-runtime", &[]),
     ("holdfast-sealing", &[]),
     ("holdfast-net", &[]),
     ("holdfast-s3-client", &["holdfast-net"]),
@@ -196,7 +198,7 @@ fn each_room_imports_only_what_it_may() {
     for (name, may_import) in MAY_IMPORT {
         for imported in imports(&packages[name]) {
             assert!(
-                may_import.contains(&imported.as_str()),
+                imported == "holdfast-runtime" || may_import.contains(&imported.as_str()),
                 "{name} imports {imported}, which docs/internals/architecture.md forbids"
             );
         }
@@ -230,5 +232,55 @@ fn only_crates_of_pure_arithmetic_may_have_unsafe_code() {
             forbidden || ["holdfast-codec", "holdfast-digest"].contains(&name.as_str()),
             "{name} may have unsafe code"
         );
+    }
+}
+
+/// The product files that may have SQL which writes versions or slices.
+const MAY_WRITE_VERSIONS: [&str; 5] = [
+    "metadata/src/versions/rows.rs",
+    "metadata/src/versions/slices.rs",
+    // Migrations.
+    "metadata/src/schema",
+    // A restore and a journal replay reproduce the rows of all tables.
+    "metadata/src/image/load.rs",
+    "metadata/src/journal/redo.rs",
+];
+
+/// Whether the source has SQL that writes one of those tables, or a table whose name is a format argument.
+fn writes_versions(source: &str) -> bool {
+    let words = source.split(|c: char| !c.is_alphanumeric() && !"_{".contains(c));
+    let words: Vec<_> = words.filter(|it| !["", "FROM"].contains(it)).collect();
+    words.windows(3).any(|words| {
+        words[0] != "FOR"
+            && ["INTO", "UPDATE", "DELETE", "TRUNCATE"].contains(&words[1])
+            && (["versions", "slices", "object_parts"].contains(&words[2])
+                || words[2].starts_with('{'))
+    })
+}
+
+#[test]
+fn only_the_versions_module_writes_versions_and_slices() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = vec![root.join("metadata/src")];
+    while let Some(path) = paths.pop() {
+        if MAY_WRITE_VERSIONS.iter().any(|it| path == root.join(it)) {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|it| it.unwrap().path()));
+        } else {
+            assert!(
+                !writes_versions(&std::fs::read_to_string(&path).unwrap()),
+                "{} writes versions or slices: use metadata/src/versions",
+                path.display()
+            );
+        }
+    }
+    for sql in [
+        "INSERT INTO \\\n slices (owner)",
+        "UPDATE versions SET size = 0",
+        "DELETE FROM \\\"{table}\\\"",
+    ] {
+        assert!(writes_versions(&format!("let sql = \"{sql}\";")), "{sql}");
     }
 }

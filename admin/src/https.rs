@@ -15,10 +15,10 @@ use holdfast_metadata::cluster::HttpsReport;
 use holdfast_net::Wire;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::{Replacement, Tls, TlsError, TlsFiles, TlsPair};
+use holdfast_runtime::durable;
 use zeroize::Zeroizing;
 
 use crate::findings::Severity;
-use crate::master_keys::write_private;
 use crate::units::duration;
 
 /// The HTTPS state of a process; by default, plain HTTP. Clones share it.
@@ -116,7 +116,7 @@ impl Https {
             if let Some(tls) = &https.tls
                 && Some(version(&new)) > https.version()
             {
-                write_private(&https.file, &Zeroizing::new(encode(&new)))?;
+                durable::replace(&https.file, Zeroizing::new(encode(&new)).as_bytes(), 0o600)?;
                 tracing::info!(fingerprint = %new.pair.fingerprint, "replaced the HTTPS certificate");
                 tls.replace(new);
             }

@@ -18,7 +18,6 @@ use crate::error::AdminError;
 use crate::route::{Call, DeletedView, Reply, deleted};
 use crate::{Admin, api};
 
-pub(crate) use self::file::write_private;
 use self::keeper::KeeperError;
 pub use self::keeper::{MasterKeys, keys_to_read};
 

@@ -14,14 +14,13 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use holdfast_runtime::Backoff;
 use holdfast_types::{DriveId, Region};
 use tokio::time::Instant;
 
 /// How long a drive is suspect at first. Long enough to spare thousands of requests, short enough
 /// that a drive that came back is used again soon.
-pub(crate) const SUSPECT_MIN: Duration = Duration::from_secs(5);
-/// How long at most, after many failures.
-pub(crate) const SUSPECT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const SUSPECT: Backoff = Backoff::from_millis(5000, 60_000);
 /// How many late answers in a row make a drive suspect: one or two are chance.
 pub(crate) const LATE_LIMIT: u32 = 3;
 /// Answers that are late together are one event: a pause of the drive, seen by many requests.
@@ -139,7 +138,7 @@ impl Health {
             late: 0,
             last_late: None,
             suspect_until: None,
-            next: SUSPECT_MIN,
+            next: SUSPECT.first,
         };
         change(drives.entry((drive, what)).or_insert(unknown));
     }
@@ -154,7 +153,7 @@ impl Standing {
             return; // One event, seen by many requests.
         }
         self.suspect_until = Some(now + self.next);
-        self.next = (self.next * 2).min(SUSPECT_MAX);
+        self.next = SUSPECT.after(self.next);
         self.late = LATE_LIMIT - 1; // When the time is over, one more is enough.
     }
 }
@@ -199,7 +198,7 @@ mod tests {
         for round in 0..8_u32 {
             health.failed(drive, Use::Read);
             health.failed(drive, Use::Read);
-            let time = (SUSPECT_MIN * 2_u32.pow(round)).min(SUSPECT_MAX);
+            let time = (SUSPECT.first * 2_u32.pow(round)).min(SUSPECT.longest);
             tokio::time::advance(time - Duration::from_millis(1)).await;
             assert!(health.suspect(drive, Use::Read), "{round}");
             tokio::time::advance(Duration::from_millis(1)).await;
@@ -211,7 +210,7 @@ mod tests {
         );
         health.good(drive, Use::Read);
         health.failed(drive, Use::Read);
-        tokio::time::advance(SUSPECT_MIN).await;
+        tokio::time::advance(SUSPECT.first).await;
         assert!(!health.suspect(drive, Use::Read), "a good answer forgives");
     }
 
@@ -227,7 +226,7 @@ mod tests {
         }
         health.late(drive, Use::Read);
         assert!(health.suspect(drive, Use::Read));
-        tokio::time::advance(SUSPECT_MIN).await;
+        tokio::time::advance(SUSPECT.first).await;
         health.late(drive, Use::Read);
         assert!(
             health.suspect(drive, Use::Read),

@@ -17,7 +17,6 @@ mod base;
 mod capture;
 mod check;
 mod end;
-mod grudges;
 mod holder_checks;
 mod keeper;
 mod lineage;

@@ -19,18 +19,19 @@ mod status;
 mod target;
 mod window;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::FutureExt as _;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::notification::Webhook;
 use holdfast_metadata::queues::Queue;
 use holdfast_net::{Net, SystemNet};
+use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_types::{Clock, Region};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::JoinError;
 
 use self::delivery::{Delivery, Surroundings};
 use self::log::MetadataLog;
@@ -56,15 +57,10 @@ pub struct Notifier {
     clock: Arc<dyn Clock>,
     net: Arc<dyn Net>,
     board: Board,
-    running: BTreeMap<u64, Running>,
+    /// By the webhook's number, with its name.
+    deliveries: TaskSet<u64, String, JoinError>,
     paused: watch::Sender<bool>,
     patience: Duration,
-}
-
-/// Ends its delivery when it is dropped.
-struct Running {
-    name: String,
-    task: JoinSet<()>,
 }
 
 impl Notifier {
@@ -94,7 +90,7 @@ impl Notifier {
             clock,
             net,
             board,
-            running: BTreeMap::new(),
+            deliveries: TaskSet::new(Backoff::from_millis(0, 0)),
             paused: watch::Sender::new(false),
             patience,
         };
@@ -129,10 +125,9 @@ impl Notifier {
             },
             begin,
         );
-        let mut task = JoinSet::new();
-        task.spawn(delivery.run());
         tracing::info!(webhook = name, "started delivering events to a webhook");
-        self.running.insert(number, Running { name, task });
+        self.deliveries
+            .start(number, name, || delivery.run().map(Ok).boxed());
         Ok(())
     }
 }
@@ -149,31 +144,26 @@ impl Worker for Notifier {
 
     /// Ends all deliveries and forgets their status: the new holder continues from the durable places in the log.
     fn lease_lost(&mut self) {
-        self.running.clear();
+        self.deliveries.cancel_all();
         self.board.retain(|_| false);
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
         let webhooks = self.metadata.webhooks().await?;
-        let is_there = |number: &u64| webhooks.iter().any(|one| one.number == *number);
-        self.running.retain(|number, running| {
-            if running.task.try_join_next().is_some() {
-                tracing::error!(
-                    webhook = running.name,
-                    "a webhook's delivery task failed: restarting it"
-                );
-                return false;
-            }
-            let stays = is_there(number);
+        self.deliveries.collect(|webhook, _, _| {
+            tracing::error!(webhook, "a webhook's delivery task failed: restarting it");
+        });
+        self.deliveries.retain(|number, name| {
+            let stays = webhooks.iter().any(|one| one.number == *number);
             if !stays {
-                tracing::info!(webhook = running.name, "a webhook was removed");
+                tracing::info!(webhook = name, "a webhook was removed");
             }
             stays
         });
         self.board
             .retain(|name| webhooks.iter().any(|one| one.name == name));
         for webhook in webhooks {
-            if !self.running.contains_key(&webhook.number) {
+            if !self.deliveries.is_running(&webhook.number) {
                 self.start(webhook).await?;
             }
         }
@@ -181,7 +171,7 @@ impl Worker for Notifier {
     }
 
     fn idle_until(&mut self) -> Option<Queue> {
-        self.running.is_empty().then_some(Queue::Webhooks)
+        (self.deliveries.running() == 0).then_some(Queue::Webhooks)
     }
 
     async fn wait(&mut self) {

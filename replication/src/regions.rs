@@ -6,7 +6,6 @@
 //!
 //! Each source region has [lanes](lane) of its own, so one that is slow, throttled or dead delays no other.
 
-mod backoff;
 mod batch;
 mod demand;
 mod lane;

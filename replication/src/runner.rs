@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::lease::Leases;
 use crate::moves::MOVING;
-use crate::worker::{Progress, WorkError, Worker, pause_after};
+use crate::worker::{Progress, RETRY, WorkError, Worker};
 
 mod forecast;
 mod queues;
@@ -188,7 +188,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                 Turn::Unknown(error) => {
                     failures += 1;
                     fail(&error.into(), name, failures, seat);
-                    rest(stop, Some(nudge), pause_after(failures)).await;
+                    rest(stop, Some(nudge), RETRY.pause(failures)).await;
                     continue;
                 }
             }
@@ -242,7 +242,7 @@ async fn run(mut worker: Box<dyn Worker>, mut tenure: Option<Tenure>, seat: &Sea
                     status.advance = advance;
                 });
                 fail(&error, name, failures, seat);
-                rest(stop, Some(nudge), pause_after(failures)).await;
+                rest(stop, Some(nudge), RETRY.pause(failures)).await;
             }
         }
     }
@@ -257,7 +257,7 @@ fn said(panic: &(dyn Any + Send)) -> String {
 
 /// Tells of failure number `failures`.
 fn fail(error: &WorkError, name: &'static str, failures: u32, seat: &Seat<'_>) {
-    report(name, error, failures, pause_after(failures));
+    report(name, error, failures, RETRY.pause(failures));
     seat.table.change(seat.row, |status| {
         status.state = WorkerState::Failing;
         status.eta = None;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_runtime::Backoff;
 
 /// Whether there is more to do at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,19 +134,10 @@ pub trait Worker: Send + 'static {
     }
 }
 
-/// The pause after failure number `failures` (from 1): from one second, doubling, to a minute.
-#[must_use]
-pub(crate) fn pause_after(failures: u32) -> Duration {
-    let doublings = failures.saturating_sub(1).min(6);
-    FIRST_PAUSE
-        .saturating_mul(1 << doublings)
-        .min(LONGEST_PAUSE)
-}
-
 /// See [`Worker::longest_rest`].
 const LONGEST_REST: Duration = Duration::from_millis(250);
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// For failed steps and webhook deliveries.
+pub(crate) const RETRY: Backoff = Backoff::from_millis(1000, 60_000);
 
 #[cfg(test)]
 mod tests {
@@ -153,8 +145,8 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_a_minute() {
-        let pauses: Vec<u64> = (1..=9).map(|n| pause_after(n).as_secs()).collect();
+        let pauses: Vec<u64> = (1..=9).map(|n| RETRY.pause(n).as_secs()).collect();
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
-        assert_eq!(pause_after(u32::MAX).as_secs(), 60);
+        assert_eq!(RETRY.pause(u32::MAX).as_secs(), 60);
     }
 }

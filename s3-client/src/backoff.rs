@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use holdfast_runtime::Backoff;
 use http::Method;
 use tokio::time::{Instant, sleep_until};
 
-const FIRST_DELAY: Duration = Duration::from_millis(200);
-const LONGEST_DELAY: Duration = Duration::from_secs(20);
+const RETRY: Backoff = Backoff::from_millis(200, 20_000);
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(900);
 /// Shorter throttling is routine.
 const REPORTED_FROM: Duration = Duration::from_secs(20);
@@ -18,7 +18,7 @@ const REPORTED_FROM: Duration = Duration::from_secs(20);
 const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct Backoff(Mutex<Option<Throttling>>);
+pub(crate) struct SharedPause(Mutex<Option<Throttling>>);
 
 struct Throttling {
     next_request: Instant,
@@ -43,7 +43,7 @@ impl Refusal {
     }
 }
 
-impl Backoff {
+impl SharedPause {
     fn state(&self) -> MutexGuard<'_, Option<Throttling>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -81,11 +81,11 @@ impl Backoff {
         });
         // Requests that were in flight together count once.
         if sent_at >= state.paused_at {
-            state.delay = (state.delay * 2).clamp(FIRST_DELAY, LONGEST_DELAY);
+            state.delay = RETRY.after(state.delay);
             state.paused_at = now;
         }
         let pause =
-            retry_after.map_or(state.delay, |it| it.clamp(FIRST_DELAY, LONGEST_RETRY_AFTER));
+            retry_after.map_or(state.delay, |it| it.clamp(RETRY.first, LONGEST_RETRY_AFTER));
         state.next_request = state.next_request.max(now + pause);
         let earlier = state.refusals.get(method).filter(|it| it.is_recent());
         let refusal = Refusal {
@@ -106,8 +106,8 @@ impl Backoff {
             .refusals
             .retain(|refused, it| refused != method && it.is_recent());
         if state.refusals.is_empty()
-            && state.delay < FIRST_DELAY / 8
-            && state.next_request < Instant::now() + FIRST_DELAY
+            && state.delay < RETRY.first / 8
+            && state.next_request < Instant::now() + RETRY.first
         {
             *guard = None;
         }

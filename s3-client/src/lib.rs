@@ -46,7 +46,7 @@ impl<T: Transport> Transport for Arc<T> {
 pub struct Client {
     transport: Arc<dyn Transport>,
     headers: Vec<(String, String)>,
-    backoff: Arc<backoff::Backoff>,
+    backoff: Arc<backoff::SharedPause>,
     is_background: bool,
 }
 

@@ -8,7 +8,6 @@ mod nodes;
 
 use std::collections::BTreeMap;
 use std::io::{Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +18,7 @@ use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_metadata::backup::{Slip, SlipPiece, Slips};
 use holdfast_metadata::row_journal::Survey;
+use holdfast_runtime::durable::NewFile;
 use holdfast_sealing::{DataKey, Keyring, Open, sealed_len};
 use holdfast_storage_node::{ShelfFiles, ShelfFolder};
 use holdfast_types::{
@@ -89,7 +89,7 @@ pub(super) async fn backup_from_drives(
     to: &Path,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let mut new = NewFile::create(to)?;
+    let mut new = create_output(to)?;
     let is_sealed = slip.pieces.iter().any(|piece| piece.seal.is_some());
     let keys = match is_sealed {
         true => Some(keys_to_read(&drives.master_keys())?),
@@ -118,49 +118,16 @@ pub(super) async fn backup_from_drives(
             .with_context(|| format!("piece {} of {}", number + 1, slip.pieces.len()))?;
     }
     new.finish()
+        .with_context(|| format!("can't create {}", to.display()))
 }
 
-/// A file that gets its name when it is whole and durable, and is removed otherwise.
-struct NewFile<'a> {
-    file: std::fs::File,
-    partial: PathBuf,
-    to: &'a Path,
-}
-
-impl<'a> NewFile<'a> {
-    fn create(to: &'a Path) -> anyhow::Result<Self> {
-        if to.exists() {
-            bail!("{} already exists", to.display());
-        }
-        let partial = to.with_added_extension("partial");
-        let file = std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&partial)
-            .with_context(|| format!("can't write {}", partial.display()))?;
-        Ok(Self { file, partial, to })
+fn create_output(to: &Path) -> anyhow::Result<NewFile> {
+    if to.exists() {
+        bail!("{} already exists", to.display());
     }
-
-    fn finish(self) -> anyhow::Result<()> {
-        let named = self
-            .file
-            .sync_all()
-            .and_then(|()| std::fs::rename(&self.partial, self.to));
-        named.with_context(|| format!("can't create {}", self.to.display()))?;
-        let folder = match self.to.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
-            _ => Path::new("."),
-        };
-        Ok(std::fs::File::open(folder)?.sync_all()?)
-    }
-}
-
-impl Drop for NewFile<'_> {
-    fn drop(&mut self) {
-        let _gone_if_finished = std::fs::remove_file(&self.partial);
-    }
+    let partial = to.with_added_extension("partial");
+    NewFile::create(to, partial.clone(), 0o600)
+        .with_context(|| format!("can't write {}", partial.display()))
 }
 
 /// Drives without metadata.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use holdfast_runtime::TokenBucket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -20,15 +21,17 @@ pub(super) struct Throttled<S> {
 }
 
 struct Direction {
-    bytes_per_second: NonZeroU64,
+    tokens: TokenBucket,
     /// When the next step is due.
     next: Pin<Box<Sleep>>,
 }
 
 impl<S> Throttled<S> {
     pub(super) fn new(stream: S, bytes_per_second: NonZeroU64) -> Self {
+        // A stream that was held up catches up by one step at most.
+        let burst = Duration::from_secs(1) / STEPS_PER_SECOND;
         let direction = || Direction {
-            bytes_per_second,
+            tokens: TokenBucket::empty(bytes_per_second.get(), burst, Instant::now()),
             next: Box::pin(sleep(Duration::ZERO)),
         };
         Self {
@@ -45,15 +48,13 @@ impl Direction {
         if self.next.deadline() > Instant::now() {
             ready!(self.next.as_mut().poll(cx));
         }
-        let step = self.bytes_per_second.get() / u64::from(STEPS_PER_SECOND);
+        let step = self.tokens.per_second() / u64::from(STEPS_PER_SECOND);
         Poll::Ready(step.clamp(1, MAX_STEP_BYTES) as usize)
     }
 
-    /// A stream that was held up catches up by one step at most.
     fn moved(&mut self, bytes: usize) {
-        let took = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64);
-        let earliest = Instant::now() - Duration::from_secs(1) / STEPS_PER_SECOND;
-        let next = self.next.deadline().max(earliest) + took;
+        let now = Instant::now();
+        let next = now + self.tokens.reserve(bytes as u64, now);
         self.next.as_mut().reset(next);
     }
 }

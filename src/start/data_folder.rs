@@ -14,10 +14,11 @@
 use std::fs::{self, File};
 use std::io;
 use std::io::{Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use holdfast_runtime::durable;
 use holdfast_storage_node::folders::DRIVES;
 use holdfast_storage_node::read_identity;
 use rustix::fs::{FlockOperation, flock};
@@ -124,21 +125,7 @@ pub(crate) fn root_key_file(root: &Path) -> PathBuf {
 
 /// Makes a folder that only we may enter (it holds keys and other people's data), durably.
 fn make_folder(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    let parent = match folder.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    if !parent.is_dir() {
-        make_folder(parent)?;
-    }
-    match fs::DirBuilder::new().mode(0o700).create(folder) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && folder.is_dir() => {}
-        made => made?,
-    }
-    File::open(parent)?.sync_all()
+    durable::create_folders(folder, 0o700)
 }
 
 fn lock(root: &Path) -> anyhow::Result<File> {

@@ -5,10 +5,11 @@
 //! metadata postgresql                        (absent where it is embedded)
 //! ```
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use holdfast_runtime::durable;
 use holdfast_types::ClusterId;
 
 /// The file, whether it is there or not.
@@ -58,14 +59,10 @@ impl Marker {
         if self.read()? == says {
             return Ok(());
         }
-        let staged = self.0.with_extension("new");
-        let mut file = File::create(&staged)?;
-        writeln!(file, "cluster {cluster}")?;
+        let mut text = format!("cluster {cluster}\n");
         if in_postgres {
-            writeln!(file, "{IN_POSTGRES}")?;
+            text = format!("{text}{IN_POSTGRES}\n");
         }
-        file.sync_all()?;
-        fs::rename(&staged, &self.0)?;
-        File::open(self.0.parent().unwrap_or(Path::new(".")))?.sync_all()
+        durable::replace(&self.0, text.as_bytes(), 0o666)
     }
 }

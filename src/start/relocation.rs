@@ -15,6 +15,7 @@ use holdfast_metadata::journal::{self as drives_journal, Permission, newest_epoc
 use holdfast_metadata::transfer::{self, Copied, Left, Rows, Transfer};
 use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
 use holdfast_remote::NodeAddress;
+use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
 use holdfast_storage_node::{DriveConfig, LocalStore, ShelfFolder, StoreConfig};
 use holdfast_types::{Clock as _, Drive, Region, SystemClock};
@@ -246,12 +247,8 @@ pub(super) async fn admit(metadata: &Metadata, data: &DataFolder) -> anyhow::Res
 
 /// Sets the embedded database aside, without the room that was kept for its deletes.
 fn leave(database: &Path) -> std::io::Result<Option<PathBuf>> {
-    let mut reserve = database.as_os_str().to_owned();
-    reserve.push(".reserve");
-    match std::fs::remove_file(reserve) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => drives_journal::set_aside(database),
-    }
+    durable::remove_if_exists(&database.with_added_extension("reserve"))?;
+    drives_journal::set_aside(database)
 }
 
 async fn open(database: &Database) -> anyhow::Result<Metadata> {

@@ -9,13 +9,14 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use holdfast_admin::{KeyPair, ROOT_KEY_DESCRIPTION};
 use holdfast_metadata::model::AccessKey;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_runtime::durable::NewFile;
 use holdfast_types::ClusterId;
 
 /// The variables that set it.
@@ -229,21 +230,9 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Option<KeyPair>> {
 
 /// Written whole or not at all, and never readable by others, not even for a moment.
 fn write(file: &Path, pair: &KeyPair, cluster: ClusterId) -> io::Result<()> {
-    let folder = file.parent().unwrap_or(Path::new("."));
-    let staged = file.with_extension("env.new");
-    match fs::remove_file(&staged) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut output = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&staged)?;
-    output.write_all(text(pair, cluster).as_bytes())?;
-    output.sync_all()?;
-    fs::rename(&staged, file)?;
-    fs::File::open(folder)?.sync_all()
+    let mut new = NewFile::create(file, file.with_extension("env.new"), 0o600)?;
+    new.file.write_all(text(pair, cluster).as_bytes())?;
+    new.finish()
 }
 
 /// A file that a shell can source, for Holdfast's own command line and for S3 clients.

@@ -15,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_runtime::durable;
 use holdfast_types::{ClusterId, DriveId};
 
 use crate::checksum;
@@ -121,7 +122,7 @@ pub enum FormatError {
 /// # Errors
 /// `AlreadyFormatted`, `NotEmpty`, `Io`.
 pub fn format_drive(path: &Path, cluster: ClusterId, drive: DriveId) -> Result<(), FormatError> {
-    make_folders(path).map_err(|source| FormatError::Io {
+    durable::create_folders(path, 0o777).map_err(|source| FormatError::Io {
         path: path.to_owned(),
         source,
     })?;
@@ -233,24 +234,6 @@ fn refuse_unless_empty(volume: &dyn Volume, path: &Path) -> Result<(), FormatErr
         }
     }
     Ok(())
-}
-
-/// Makes the folder and those above it, each durable in its parent.
-fn make_folders(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    if let Some(parent) = parent {
-        make_folders(parent)?;
-    }
-    match std::fs::create_dir(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    std::fs::File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 pub(crate) fn attach(disk: &dyn Disk, place: &str) -> Result<Arc<dyn Volume>, IdentityError> {

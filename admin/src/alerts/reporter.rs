@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
+use holdfast_runtime::{Backoff, durable};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -268,7 +269,8 @@ impl Reporter {
                 (self.failure, self.retry_pause) = (None, Duration::ZERO);
             }
             Err(refusal) => {
-                let pause = (self.retry_pause * 2).max(self.period * 2);
+                let (first, longest) = (self.period * 2, MAX_RETRY_PAUSE);
+                let pause = Backoff { first, longest }.after(self.retry_pause);
                 self.retry_pause = pause
                     .max(refusal.retry_after.unwrap_or_default())
                     .min(MAX_RETRY_PAUSE);
@@ -280,13 +282,16 @@ impl Reporter {
     }
 
     async fn save(&self) -> std::io::Result<()> {
-        let new = self.file.with_extension("new");
+        // A write that has timed out continues, and must not overlap the next one.
+        static WRITING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let (file, json) = (self.file.clone(), serde_json::to_vec(&self.saved)?);
         let write = async {
-            let mut file = tokio::fs::File::create(&new).await?;
-            file.write_all(&serde_json::to_vec(&self.saved)?).await?;
-            file.flush().await?;
-            file.sync_all().await?;
-            tokio::fs::rename(&new, &self.file).await
+            let turn = WRITING.lock().await;
+            let replace = move || {
+                let _turn = turn;
+                durable::replace(&file, &json, 0o666)
+            };
+            tokio::task::spawn_blocking(replace).await?
         };
         // A disk that hangs must not stop the alerts.
         timeout(QUERY_LIMIT, write).await?

@@ -1,10 +1,12 @@
 //! A backup in a file of the server's machine.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use holdfast_metadata::backup::Backup;
+use holdfast_runtime::durable::NewFile;
 use tokio::io::AsyncWriteExt as _;
+use tokio::task::spawn_blocking;
 
 use super::keeper::Backups;
 use crate::upkeep::NotDone;
@@ -29,17 +31,10 @@ impl Backups {
     /// Writes the image beside its place, and gives it its name when it is whole and durable.
     pub(super) async fn write_file(&self, place: &Path, backup: &Backup) -> Result<u64, NotDone> {
         let failed = |error: io::Error| NotDone::Failed(format!("{}: {error}", place.display()));
-        let mut partial = place.as_os_str().to_owned();
-        partial.push(".partial");
-        let partial = PathBuf::from(partial);
-        let mut file = tokio::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&partial)
-            .await
-            .map_err(failed)?;
+        let (path, partial) = (place.to_owned(), place.with_added_extension("partial"));
+        let new = spawn_blocking(move || NewFile::create(&path, partial, 0o600)).await;
+        let new = new.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
+        let mut file = tokio::fs::File::from_std(new.file.try_clone().map_err(failed)?);
         let stream = self
             .metadata
             .image(Some(self.cluster), Some(backup.id))
@@ -54,14 +49,10 @@ impl Backups {
         ended
             .and_then(|ended| ended.map_err(|error| error.to_string()))
             .map_err(NotDone::Failed)?;
-        file.sync_all().await.map_err(failed)?;
-        tokio::fs::rename(&partial, place).await.map_err(failed)?;
-        let folder = place.parent().unwrap_or(Path::new("/")).to_owned();
-        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(folder)?.sync_all());
-        synced
-            .await
-            .map_err(|error| failed(io::Error::other(error)))?
-            .map_err(failed)?;
+        // Only the flush reports a failure of the last write.
+        file.flush().await.map_err(failed)?;
+        let named = spawn_blocking(move || new.finish()).await;
+        named.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
         Ok(bytes)
     }
 }

@@ -1,10 +1,11 @@
 //! The file of the master keys: newest key first, written whole or not at all, and only we can read it.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use holdfast_runtime::durable;
 use holdfast_sealing::MasterKey;
 use zeroize::Zeroizing;
 
@@ -55,35 +56,11 @@ pub(super) fn write(file: &Path, keys: &[MasterKey]) -> io::Result<()> {
         text.push_str(&key.line());
         text.push('\n');
     }
-    let folder = file.parent().unwrap_or(Path::new("."));
     if keys.is_empty() {
-        remove_if_there(file)?;
-        return fs::File::open(folder)?.sync_all();
+        durable::remove_if_exists(file)?;
+        return durable::sync_parent(file);
     }
-    write_private(file, &text)
-}
-
-/// Replaces `file` atomically and durably. Only its owner can read it.
-pub(crate) fn write_private(file: &Path, text: &str) -> io::Result<()> {
-    let folder = file.parent().unwrap_or(Path::new("."));
-    let staged = file.with_extension("new");
-    remove_if_there(&staged)?;
-    let mut new = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&staged)?;
-    new.write_all(text.as_bytes())?;
-    new.sync_all()?;
-    fs::rename(&staged, file)?;
-    fs::File::open(folder)?.sync_all()
-}
-
-fn remove_if_there(file: &Path) -> io::Result<()> {
-    match fs::remove_file(file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    durable::replace(file, text.as_bytes(), 0o600)
 }
 
 #[cfg(test)]

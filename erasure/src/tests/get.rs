@@ -11,7 +11,7 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 use tokio::time::Instant;
 
 use super::{Lab, bytes, location, read};
-use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT_MIN};
+use crate::health::{HEDGE_INITIAL, HEDGE_MAX, HEDGE_MIN, SUSPECT};
 use crate::run::READ_DEADLINE;
 use crate::{Damage, FragmentReport, GetError, MalformedPlacement, Receipt};
 
@@ -176,7 +176,7 @@ async fn a_slow_drive_costs_the_hedge_and_is_then_spared() {
         assert_eq!(lab.reports.take(), [], "slow is not damaged");
 
         lab.store.heal();
-        tokio::time::advance(SUSPECT_MIN).await;
+        tokio::time::advance(SUSPECT.first).await;
         lab.get(&receipt).await.unwrap();
         let asked: Vec<_> = lab
             .store

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_runtime::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -21,8 +22,7 @@ const MAX_QUEUED_BYTES: usize = 64 << 20;
 const WAIT: Duration = Duration::from_secs(10);
 /// A write that takes longer counts as failing until it ends.
 const SLOW_WRITE: Duration = Duration::from_secs(5);
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-const LAST_RETRY: Duration = Duration::from_secs(2);
+const RETRY: Backoff = Backoff::from_millis(50, 2000);
 
 /// Makes the line of an event about the log itself, from an operation and a detail.
 type Notice = Box<dyn Fn(&str, Option<String>) -> Bytes + Send + Sync>;
@@ -187,7 +187,7 @@ impl Queue {
     }
 
     async fn write(&self, target: &dyn AuditTarget, batch: &Bytes) {
-        let mut pause = FIRST_RETRY;
+        let mut pause = RETRY.first;
         loop {
             let mut attempt = pin!(target.write(batch.clone()));
             let outcome = match timeout(SLOW_WRITE, &mut attempt).await {
@@ -205,7 +205,7 @@ impl Queue {
                 Err(cause) => self.fail(cause),
             }
             sleep(pause).await;
-            pause = LAST_RETRY.min(pause * 2);
+            pause = RETRY.after(pause);
         }
     }
 

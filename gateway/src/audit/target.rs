@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::stream;
 use holdfast_model::timestamp::Timestamp;
 use holdfast_net::Poster;
+use holdfast_runtime::durable;
 use holdfast_s3::error::S3Error;
 use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_types::Clock;
@@ -114,8 +115,7 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     }
     file.sync_data()?;
     if len == 0 {
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
+        durable::sync_parent(path)?;
     }
     Ok(())
 }
@@ -127,7 +127,7 @@ pub(super) fn search(path: &Path, request_id: &str) -> io::Result<Option<AuditEv
         file.metadata()?.len().saturating_sub(SEARCHED_BYTES),
     ))?;
     for line in BufReader::with_capacity(1 << 20, file).split(b'\n') {
-        if let Some(event) = AuditEvent::of_request(&line?, request_id) {
+        if let Some(event) = super::event::event_of_request(&line?, request_id) {
             return Ok(Some(event));
         }
     }

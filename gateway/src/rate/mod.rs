@@ -10,7 +10,6 @@
 
 mod keeper;
 mod metered;
-mod tokens;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,11 +18,11 @@ use std::time::Duration;
 
 use holdfast_identity::Identity;
 use holdfast_metadata::model::{NamedRateLimit, RateLimit, RateLimited};
+use holdfast_runtime::TokenBucket;
 use tokio::time::Instant;
 
 pub use self::keeper::RateLimitKeeper;
 pub use self::metered::Metered;
-use self::tokens::Tokens;
 
 /// All limits that this process holds requests to. Cheap to clone; clones share everything.
 #[derive(Debug, Clone, Default)]
@@ -106,8 +105,8 @@ struct Limiter {
 
 #[derive(Debug, Default)]
 struct Left {
-    requests: Option<Tokens>,
-    bytes: Option<Tokens>,
+    requests: Option<TokenBucket>,
+    bytes: Option<TokenBucket>,
 }
 
 impl RateLimits {
@@ -314,15 +313,15 @@ impl Left {
             (&mut self.requests, limit.requests_per_second),
             (&mut self.bytes, limit.bytes_per_second),
         ] {
-            if tokens.as_ref().map(Tokens::per_second) != rate {
-                *tokens = rate.map(|rate| Tokens::full(rate, now));
+            if tokens.as_ref().map(TokenBucket::per_second) != rate {
+                *tokens = rate.map(|rate| TokenBucket::full(rate, now));
             }
         }
     }
 
     /// What must be waited for longest, if anything must.
     fn wait(&mut self, now: Instant) -> Option<(Rate, Duration)> {
-        let of = |rate, tokens: &mut Option<Tokens>| Some((rate, tokens.as_mut()?.wait(now)?));
+        let of = |rate, tokens: &mut Option<TokenBucket>| Some((rate, tokens.as_mut()?.wait(now)?));
         [
             of(Rate::Requests, &mut self.requests),
             of(Rate::Bytes, &mut self.bytes),

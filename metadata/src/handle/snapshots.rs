@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_runtime::Backoff;
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
 
@@ -72,7 +73,8 @@ impl Metadata {
             ..self.clone()
         };
         let mut awaited = query!(leader.reader(Lookup), cuts::writers(buckets))?;
-        let (mut pause, mut waited) = (Duration::from_millis(1), Duration::ZERO);
+        let backoff = Backoff::from_millis(1, 100);
+        let (mut pause, mut waited) = (backoff.first, Duration::ZERO);
         while !awaited.is_empty() {
             if waited > WRITERS_TIMEOUT {
                 return Err(MetadataError::Unavailable(
@@ -80,7 +82,7 @@ impl Metadata {
                 ));
             }
             tokio::time::sleep(pause).await;
-            (waited, pause) = (waited + pause, (pause * 2).min(Duration::from_millis(100)));
+            (waited, pause) = (waited + pause, backoff.after(pause));
             let running = query!(leader.reader(Lookup), cuts::writers(buckets))?;
             awaited.retain(|it| running.contains(it));
         }

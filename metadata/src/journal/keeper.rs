@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Clock, DriveId, Shelf};
 use sqlx::SqliteConnection;
@@ -24,7 +25,6 @@ use tokio::task::JoinHandle;
 
 use self::hand_over::SlowHolders;
 use super::base::{self, Done, Pace, Snapshots, on_disk};
-use super::grudges::Grudges;
 use super::holder_checks::HolderChecks;
 use super::names::Name;
 use super::notice::{Notice, post};
@@ -35,6 +35,10 @@ use super::survey::Survey;
 use super::{JournalConfig, Position, terms};
 use crate::image::{self, Schema};
 
+/// A drive that hangs delays all writes by a full timeout each time it is tried.
+const FAILED_DRIVE: Backoff = Backoff::from_millis(60_000, 3_600_000);
+/// The pause for a failed drive without which no group can be committed.
+const NEEDED_DRIVE_PAUSE: Duration = Duration::from_secs(3);
 /// How long a group waits for drives to be brought in: shorter than its callers wait.
 const RESCUE: Duration = Duration::from_secs(15);
 /// How long after a failed repair the next one begins.
@@ -83,7 +87,7 @@ pub(crate) struct Keeper {
     seats: BTreeMap<DriveId, Seat>,
     /// Drives that know of this term.
     noticed: BTreeSet<DriveId>,
-    failed: Grudges,
+    failed: Cooldowns<DriveId>,
     slow: SlowHolders,
     imaging: Option<Imaging>,
     checks: HolderChecks,
@@ -158,7 +162,7 @@ impl Keeper {
             term: term + 1,
             seats: BTreeMap::new(),
             noticed: BTreeSet::new(),
-            failed: Grudges::default(),
+            failed: Cooldowns::default(),
             slow: SlowHolders::default(),
             imaging: None,
             checks: HolderChecks::new(check_every, current.clone()),
@@ -298,7 +302,8 @@ impl Keeper {
 
     /// Too few drives have `record`: brings others in, which get it too, while its group waits.
     async fn rescue(&mut self, record: &Arc<Record>) {
-        self.failed.relent(Instant::now());
+        self.failed
+            .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
         // Drives that are being brought in already have it.
         let mut changed = self.finish_imaging(RESCUE).await;
         while self.imaging.is_none() && self.holders().len() < self.holders_needed() {
@@ -337,7 +342,8 @@ impl Keeper {
         if self.check_ready().is_ok() {
             return Ok(());
         }
-        self.failed.relent(Instant::now());
+        self.failed
+            .unblock_older(NEEDED_DRIVE_PAUSE, Instant::now());
         self.tend().await;
         if self.check_ready().is_err() && self.finish_imaging(RESCUE).await {
             self.new_term().await;
@@ -365,7 +371,8 @@ impl Keeper {
     fn fail(&mut self, drive: DriveId, error: &io::Error) -> bool {
         tracing::error!(%drive, %error, "a drive no longer holds the metadata journal");
         self.last_complaint = format!("drive {drive}: {error}");
-        self.failed.bear(drive, Instant::now());
+        self.failed
+            .record_failure(drive, FAILED_DRIVE, Instant::now());
         self.noticed.remove(&drive);
         self.seats.remove(&drive).is_some_and(|seat| seat.counts)
     }
@@ -385,7 +392,7 @@ impl Keeper {
             changed |= self.fail(drive, &io::Error::other("it does not accept writes"));
         }
         for shelf in self.shelves.iter().filter(|shelf| !shelf.is_writable()) {
-            self.failed.end(shelf.drive());
+            self.failed.forget(shelf.drive());
         }
         self.check_holders().await;
         changed |= self.repair().await;
@@ -434,7 +441,7 @@ impl Keeper {
         // A new term replaces the notice on such a drive, and removes its old images and segments.
         for (drive, _) in &on_others {
             self.board().damaged.remove(drive);
-            self.failed.end(*drive);
+            self.failed.forget(*drive);
         }
         let changed = !on_others.is_empty();
         if on_holders.is_empty() || self.imaging.is_some() {
@@ -501,7 +508,7 @@ impl Keeper {
         let told = self.shelves.iter().filter_map(|shelf| {
             let drive = shelf.drive();
             let ask = !self.noticed.contains(&drive)
-                && !self.failed.holds(drive, now)
+                && !self.failed.is_blocked(drive, now)
                 && shelf.is_writable();
             // What a drive has from earlier terms is needed until enough others have newer.
             let stale = whole && !self.seats.contains_key(&drive);
@@ -575,9 +582,9 @@ impl Keeper {
     /// The drives that could become holders.
     fn candidates(&self) -> impl Iterator<Item = DriveId> {
         let writable = self.shelves.iter().filter(|shelf| shelf.is_writable());
-        writable
-            .map(|shelf| shelf.drive())
-            .filter(|it| !self.seats.contains_key(it) && !self.failed.holds(*it, Instant::now()))
+        writable.map(|shelf| shelf.drive()).filter(|it| {
+            !self.seats.contains_key(it) && !self.failed.is_blocked(*it, Instant::now())
+        })
     }
 
     async fn bring_in(&mut self, mut drives: Vec<DriveId>, pace: Pace, term: u64) {
@@ -656,7 +663,7 @@ impl Keeper {
             };
             changed |= !seat.counts;
             seat.counts = true;
-            self.failed.end(*drive);
+            self.failed.forget(*drive);
             // Since the image was begun there were records in this segment only.
             let keep = [done.name.clone(), seat.name.clone()];
             if let Some(shelf) = self.shelf(*drive) {
@@ -711,7 +718,8 @@ impl Keeper {
         for drive in &without {
             // Not asked again at once: whoever waits for drives would ask for ever.
             self.seats.remove(drive);
-            self.failed.bear(*drive, Instant::now());
+            self.failed
+                .record_failure(*drive, FAILED_DRIVE, Instant::now());
         }
         !without.is_empty()
     }

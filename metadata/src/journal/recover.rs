@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use futures::future::BoxFuture;
+use holdfast_runtime::durable;
 use holdfast_types::{DriveId, Shelf};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
@@ -540,10 +541,7 @@ const FILES: [&str; 4] = ["-wal", "-shm", "-journal", ""];
 /// Removes a database and what SQLite keeps beside it.
 pub(crate) fn remove_database(database: &Path) -> io::Result<()> {
     for ending in FILES {
-        match std::fs::remove_file(beside(database, ending)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        durable::remove_if_exists(&beside(database, ending))?;
     }
     Ok(())
 }
@@ -553,7 +551,7 @@ pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<P
     File::open(fresh)?.sync_all()?;
     let aside = set_aside(database)?;
     std::fs::rename(fresh, database)?;
-    File::open(database.parent().unwrap_or(Path::new(".")))?.sync_all()?;
+    durable::sync_parent(database)?;
     Ok(aside)
 }
 
@@ -563,7 +561,6 @@ pub(crate) fn put_in_place(fresh: &Path, database: &Path) -> io::Result<Option<P
 /// # Errors
 /// What the disk says.
 pub fn set_aside(database: &Path) -> io::Result<Option<PathBuf>> {
-    let folder = database.parent().unwrap_or(Path::new("."));
     let aside = beside(database, &format!(".set-aside-{}", Uuid::now_v7().simple()));
     let mut set_aside = None;
     for ending in FILES {
@@ -573,6 +570,6 @@ pub fn set_aside(database: &Path) -> io::Result<Option<PathBuf>> {
             Err(error) => return Err(error),
         }
     }
-    File::open(folder)?.sync_all()?;
+    durable::sync_parent(database)?;
     Ok(set_aside)
 }

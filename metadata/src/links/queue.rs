@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use async_trait::async_trait;
+use holdfast_runtime::Backoff;
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
@@ -28,6 +29,7 @@ const ROWS_AT_ONCE: usize = 500;
 /// A key is set aside after so many failures in a row.
 const ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 3_600_000;
+const RETRY: Backoff = Backoff::from_millis(500, LONGEST_PAUSE_MS);
 /// Differences are rechecked this far apart, so that millions of them do not delay new writes.
 const RECHECK_SPACING_MS: u64 = 1000;
 /// A comparison raises a key's stamp by this much and a change by 1, so the end of a visit can tell which came meanwhile.
@@ -363,7 +365,7 @@ impl Apply for Visit {
             }
             Self::Failed(_, error) => {
                 let attempts = queued.attempts + 1;
-                let due_ms = now_ms + LONGEST_PAUSE_MS.min(250 << attempts.min(20));
+                let due_ms = now_ms + RETRY.pause(attempts).as_millis() as u64;
                 let error = (attempts >= ATTEMPTS).then_some(error.as_str());
                 let sql = "UPDATE link_queue SET attempts = $3, due_ms = $4, error = $5 WHERE route_id = $1 AND key = $2";
                 tx.execute(sql, values![route, key, attempts, due_ms, error])

@@ -4,7 +4,6 @@
 //! Objects here are read and written through the gateway, in the name of their bucket's owner.
 
 mod import;
-mod jobs;
 mod link;
 mod remote;
 pub mod workers;

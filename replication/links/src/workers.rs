@@ -12,11 +12,12 @@ use holdfast_metadata::model::BucketId;
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::{Advance, Progress, WorkError, Worker};
+use holdfast_runtime::{Backoff, TaskSet};
 use holdfast_types::Region;
 use uuid::Uuid;
 
-use super::jobs::Jobs;
 use crate::Engine;
+use crate::TransferError;
 
 /// The name of [`ImportWorker`].
 pub const IMPORT: &str = "import";
@@ -24,6 +25,7 @@ pub const IMPORT: &str = "import";
 pub const LINKS: &str = "links";
 /// Each holds a few pages of its source's listing in memory.
 const IMPORTS_AT_ONCE: usize = 8;
+const RETRY: Backoff = Backoff::from_millis(500, 15_000);
 const COMPARE_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The reason why transfers wait, if an operator has paused their worker.
@@ -83,7 +85,7 @@ async fn links_by_name(engine: &Engine) -> Result<HashMap<Option<String>, Link>,
 pub struct ImportWorker {
     metadata: Metadata,
     engine: Engine,
-    jobs: Jobs<BucketId, (u64, Option<Link>)>,
+    jobs: TaskSet<BucketId, (u64, Option<Link>), TransferError>,
     running: Vec<Import>,
 }
 
@@ -94,7 +96,7 @@ impl ImportWorker {
         Self {
             metadata,
             engine,
-            jobs: Jobs::new(),
+            jobs: TaskSet::new(RETRY),
             running: Vec::new(),
         }
     }
@@ -115,7 +117,7 @@ impl Worker for ImportWorker {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        self.jobs.collect();
+        self.jobs.collect(report_failure);
         self.running = self.metadata.imports(None).await?;
         // The record of a deleted bucket has no name, and is cleaned up.
         self.running.retain(|it| {
@@ -128,13 +130,12 @@ impl Worker for ImportWorker {
         }
         let links = links_by_name(&self.engine).await?;
         let settings = |import: &Import| (import.revision, links.get(&import.link).cloned());
-        self.jobs.keep_only(
-            &self
-                .running
-                .iter()
-                .map(|it| (it.bucket, settings(it)))
-                .collect(),
-        );
+        let wanted: HashMap<_, _> = self
+            .running
+            .iter()
+            .map(|it| (it.bucket, settings(it)))
+            .collect();
+        self.jobs.retain(|id, it| wanted.get(id) == Some(it));
         for import in &self.running {
             let is_long = matches!(
                 import.job.phase,
@@ -188,7 +189,7 @@ impl Worker for ImportWorker {
 pub struct LinkWorker {
     metadata: Metadata,
     engine: Engine,
-    jobs: Jobs<Uuid, (RoutePlan, Option<Link>)>,
+    jobs: TaskSet<Uuid, (RoutePlan, Option<Link>), TransferError>,
     routes: usize,
     first_region: Region,
 }
@@ -200,7 +201,7 @@ impl LinkWorker {
         Self {
             metadata,
             engine,
-            jobs: Jobs::new(),
+            jobs: TaskSet::new(RETRY),
             routes: 0,
             first_region,
         }
@@ -232,7 +233,7 @@ impl Worker for LinkWorker {
     }
 
     async fn work(&mut self) -> Result<Progress, WorkError> {
-        self.jobs.collect();
+        self.jobs.collect(report_failure);
         let has_changes = self.routes > 0 && self.metadata.feed_routes().await?;
         let routes = self.metadata.routes(None).await?;
         self.routes = routes.len();
@@ -247,8 +248,8 @@ impl Worker for LinkWorker {
                 links.get(&route.plan.destination.link).cloned(),
             )
         };
-        self.jobs
-            .keep_only(&routes.iter().map(|it| (it.id, settings(it))).collect());
+        let wanted: HashMap<_, _> = routes.iter().map(|it| (it.id, settings(it))).collect();
+        self.jobs.retain(|id, it| wanted.get(id) == Some(it));
         let now_ms = self.metadata.now_ms();
         for route in routes.into_iter().filter(|it| !it.plan.is_disabled()) {
             // Not a mirror: its source may be in use again.
@@ -302,5 +303,11 @@ impl Worker for LinkWorker {
             self.jobs.running(),
             count(self.routes, "destination")
         )
+    }
+}
+
+fn report_failure<S>(_settings: &S, error: TransferError, failures: u32) {
+    if failures == 1 {
+        tracing::warn!(%error, "an import or a link is waiting, and retries by itself");
     }
 }

@@ -31,6 +31,7 @@ use super::log::{Begin, Log};
 use super::status::Telling;
 use super::target::{Answer, Refusal, Target};
 use super::window::{Event, Slot, Window};
+use crate::worker::RETRY;
 
 /// See the module.
 pub(super) struct Delivery<L, T> {
@@ -108,7 +109,7 @@ impl Breaker {
         }
         self.failures = self.failures.saturating_add(1);
         self.opened_at = now;
-        self.open_until = asked.max(now + pause(self.failures));
+        self.open_until = asked.max(now + RETRY.pause(self.failures));
     }
 
     /// How many may be under way now.
@@ -186,7 +187,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
                             "webhook delivery is waiting for the metadata: {error}"
                         );
                     }
-                    tokio::time::sleep(pause(failures)).await;
+                    tokio::time::sleep(RETRY.pause(failures)).await;
                 }
             }
         }
@@ -388,7 +389,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         let takes_others = self.last_taken.is_some_and(|taken| taken > patience.since);
         let is_hopeless = now.duration_since(patience.since) >= self.patience;
         // Until it is put aside for good it may be tried again.
-        self.window.again(slot, now + pause(patience.tries));
+        self.window.again(slot, now + RETRY.pause(patience.tries));
         if is_hopeless && (is_poison || takes_others) {
             self.put_aside(slot, event, &refusal).await?;
         }
@@ -496,7 +497,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
         {
             self.message.tries = self.message.tries.saturating_add(1);
             let wait = wait.unwrap_or_default().min(LONGEST_WAIT);
-            self.message.look_at = Instant::now() + wait.max(pause(self.message.tries));
+            self.message.look_at = Instant::now() + wait.max(RETRY.pause(self.message.tries));
             return Ok(());
         }
         self.message.tries = 0;
@@ -541,11 +542,6 @@ impl<L: Log, T: Target> Delivery<L, T> {
         });
         Ok(())
     }
-}
-
-/// The pause after failure number `failures`: from one second, doubling, to a minute.
-fn pause(failures: u32) -> Duration {
-    crate::worker::pause_after(failures)
 }
 
 /// Events that are read ahead (and at most a page more): what a dead target costs in memory, a few

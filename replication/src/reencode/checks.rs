@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, stream};
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::reencode::{LayoutCheck, SettleLayoutChecks};
+use holdfast_runtime::Backoff;
 use holdfast_types::{BlobId, BlobLocation, Scheme};
 
 use super::one::{Move, Outcome};
@@ -129,12 +130,11 @@ impl Reencoder {
 
 /// The check's number, and a delay that doubles with each attempt.
 fn postponed(check: &LayoutCheck) -> (u64, u64) {
-    let delay_ms = FIRST_DELAY_MS << check.attempts.min(16);
-    (check.number, delay_ms.min(LONGEST_DELAY_MS))
+    let delay = RETRY.pause(check.attempts.saturating_add(1));
+    (check.number, delay.as_millis() as u64)
 }
 
 /// Checks that one step reads.
 const PAGE: usize = 64;
-const FIRST_DELAY_MS: u64 = 2_000;
 /// A class that needs more drives than there are may wait for weeks, with millions of blobs.
-const LONGEST_DELAY_MS: u64 = 3_600_000;
+const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_metadata::regions::bandwidth::BandwidthLimit;
+use holdfast_runtime::TokenBucket;
 use holdfast_types::Region;
 use tokio::time::{Instant, sleep};
 
@@ -22,8 +23,8 @@ pub(super) struct Throttles(Mutex<HashMap<Region, Throttle>>);
 #[derive(Default)]
 struct Throttle {
     limits: Vec<BandwidthLimit>,
-    /// Up to when the bandwidth is spent. The lock is fair, so copies take turns block by block.
-    spent_until: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// The lock is fair, so copies take turns block by block.
+    bucket: Arc<tokio::sync::Mutex<Option<TokenBucket>>>,
 }
 
 impl Throttles {
@@ -48,22 +49,21 @@ impl Throttles {
 
     /// Waits until the limit allows `bytes` more.
     pub(super) async fn pay(&self, from: &Region, mut bytes: u64, now_ms: impl Fn() -> u64) {
-        let Some(spent) = self.all().get(from).map(|it| Arc::clone(&it.spent_until)) else {
+        let Some(bucket) = self.all().get(from).map(|it| Arc::clone(&it.bucket)) else {
             return;
         };
-        let mut spent_until = spent.lock().await;
+        let mut bucket = bucket.lock().await;
         while bytes > 0
             && let Some(rate) = self.rate(from, now_ms())
         {
             let paid = bytes.min((rate as f64 * RECHECK.as_secs_f64()).ceil() as u64);
             bytes -= paid;
             let now = Instant::now();
-            let earliest = now.checked_sub(BURST).unwrap_or(now);
-            let until = spent_until.map_or(now, |it| it.max(earliest))
-                + Duration::from_secs_f64(paid as f64 / rate as f64);
-            *spent_until = Some(until);
-            if until > now {
-                sleep(until - now).await;
+            bucket.take_if(|it| it.per_second() != rate);
+            let tokens = bucket.get_or_insert(TokenBucket::empty(rate, BURST, now));
+            let pause = tokens.reserve(paid, now);
+            if !pause.is_zero() {
+                sleep(pause).await;
             }
         }
     }

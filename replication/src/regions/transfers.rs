@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use holdfast_erasure::Blobs;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::BlobId;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use super::Done;
-use super::backoff::Backoff;
 use super::batch::Batches;
 use super::one::{Copied, Copying};
 use super::queue::Queue;
@@ -22,6 +22,8 @@ use crate::worker::{Progress, WorkError};
 
 /// How long a step lasts while there is work, and so how often new debts, policies and limits are read.
 const STEP: Duration = Duration::from_millis(500);
+/// For copies that fail after their bytes have crossed the link. A blob that always fails must not keep the link full.
+const RETRY: Backoff = Backoff::from_millis(2000, 3_600_000);
 
 type Ended = (BlobId, Result<Copied, MetadataError>);
 
@@ -33,7 +35,7 @@ pub(super) struct Transfers {
     queue: Queue,
     tasks: JoinSet<Ended>,
     under_way: HashSet<BlobId>,
-    backoff: Backoff,
+    backoff: Cooldowns<BlobId>,
     /// As of the last step.
     drives_in_reach: usize,
     policies: Arc<Policies>,
@@ -73,7 +75,8 @@ impl Transfers {
         let deadline = Instant::now() + STEP;
         let mut progress = Progress::Idle;
         loop {
-            let is_due = |blob| !self.under_way.contains(&blob) && !self.backoff.is_blocked(blob);
+            let is_due =
+                |blob| !self.under_way.contains(&blob) && !self.backoff.is_blocked(blob, now());
             let has_read = self.queue.read(metadata, blobs, is_due).await?;
             self.start(metadata, blobs);
             if !self.tasks.is_empty() {
@@ -100,7 +103,7 @@ impl Transfers {
     }
 
     async fn refresh(&mut self, metadata: &Metadata) -> Result<(), MetadataError> {
-        self.backoff.expire();
+        self.backoff.expire(RETRY, now());
         let settings = async { tokio::try_join!(metadata.policies(), metadata.bandwidth_limits()) };
         // One query while there is nothing to copy, and one round trip while there is.
         let (lists, (policies, limits)) = if self.tasks.is_empty() {
@@ -124,7 +127,7 @@ impl Transfers {
                 .source()
                 .and_then(|from| self.throttles.rate(from, metadata.now_ms()));
             while let Some((turn, owed)) = backlog.take(|turn| lane.has_room(turn, rate)) {
-                if self.backoff.is_blocked(owed.blob) || !self.under_way.insert(owed.blob) {
+                if self.backoff.is_blocked(owed.blob, now()) || !self.under_way.insert(owed.blob) {
                     continue;
                 }
                 let copying = Copying {
@@ -155,7 +158,7 @@ impl Transfers {
         })?;
         self.under_way.remove(&blob);
         if let Ok(Copied::Discarded(_)) = copied {
-            self.backoff.record_failure(blob);
+            self.backoff.record_failure(blob, RETRY, now());
         }
         let copied = match copied {
             // It may be from an earlier term. If not, the next renewal finds out.
@@ -176,4 +179,9 @@ impl Transfers {
         }
         Ok(())
     }
+}
+
+/// Follows the simulated time of tests.
+fn now() -> std::time::Instant {
+    Instant::now().into_std()
 }

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_runtime::time_left;
+
 use crate::worker::Advance;
 
 /// Watches one worker advance. A piece of work that begins anew begins a new forecast.
@@ -28,13 +30,8 @@ impl Forecast {
             Some(began) if !is_new => began,
             _ => *self.began.insert((now, advance.done)),
         };
-        let done = advance.done - from;
-        if done == 0 {
-            return None;
-        }
-        #[allow(clippy::cast_precision_loss, reason = "a forecast is no exact number")]
-        let left = (advance.total - advance.done) as f64 / done as f64;
-        Duration::try_from_secs_f64(now.duration_since(began).as_secs_f64() * left).ok()
+        let left = advance.total - advance.done;
+        time_left(now.duration_since(began), advance.done - from, left)
     }
 }
 

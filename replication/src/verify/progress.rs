@@ -3,34 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-/// What it is at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
-    /// It has not begun.
-    Waiting,
-    /// The rows of versions; deep: their bytes too.
-    Versions,
-    /// The change log, totals and what belongs to nothing.
-    Rows,
-    /// Blobs and fragments.
-    Fragments,
-    /// It has ended.
-    Ended,
-}
-
-impl Phase {
-    /// What it is, in words.
-    #[must_use]
-    pub const fn words(self) -> &'static str {
-        match self {
-            Self::Waiting => "begins",
-            Self::Versions => "versions",
-            Self::Rows => "change log and totals",
-            Self::Fragments => "blobs and their fragments",
-            Self::Ended => "done",
-        }
-    }
-}
+pub use holdfast_model::verification::Phase;
+use holdfast_runtime::time_left;
 
 /// How far it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +30,9 @@ impl Progress {
     /// can be said.
     #[must_use]
     pub fn left_seconds(&self) -> Option<u64> {
-        let elapsed = self.since.elapsed().as_secs_f64();
-        let left = self.total.saturating_sub(self.done);
-        (self.done > 0 && elapsed >= 1.0)
-            .then(|| (elapsed * left as f64 / self.done as f64).ceil() as u64)
+        let elapsed = self.since.elapsed();
+        let left = time_left(elapsed, self.done, self.total.saturating_sub(self.done))?;
+        (elapsed.as_secs() >= 1).then(|| left.as_secs_f64().ceil() as u64)
     }
 }
 

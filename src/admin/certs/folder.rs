@@ -19,12 +19,13 @@
 mod delegation;
 
 use std::fs;
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use holdfast_net::peers::{Authority, ClusterSecret, Peer, PeerCertificate, PeerRole, revocable};
+use holdfast_runtime::durable;
 use uuid::Uuid;
 
 use self::delegation::add_renewer;
@@ -335,10 +336,7 @@ impl CertsFolder {
             );
         }
         for name in [AUTHORITY_NEXT, AUTHORITY_OLD, SECRET_NEXT, SECRET_OLD] {
-            match fs::remove_file(self.at(name)) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
-                _ => {}
-            }
+            durable::remove_if_exists(&self.at(name))?;
         }
         self.share_with_all()
     }
@@ -428,23 +426,8 @@ pub(crate) fn write_changed(file: &Path, text: &str, mode: u32) -> anyhow::Resul
 
 /// Writes a file whole or not at all. A private one is never readable by others, not even for a moment.
 fn write(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let staged = file.with_extension("new");
-    let written = || -> io::Result<()> {
-        match fs::remove_file(&staged) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut output = fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&staged)?;
-        output.write_all(text.as_bytes())?;
-        output.sync_all()?;
-        fs::rename(&staged, file)?;
-        fs::File::open(file.parent().unwrap_or(Path::new(".")))?.sync_all()
-    };
-    written().with_context(|| format!("can't write {}", file.display()))
+    durable::replace(file, text.as_bytes(), mode)
+        .with_context(|| format!("can't write {}", file.display()))
 }
 
 pub(crate) const PRIVATE: u32 = 0o600;

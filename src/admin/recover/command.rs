@@ -17,7 +17,7 @@ use time::format_description::well_known::{Iso8601, Rfc3339};
 use uuid::Uuid;
 
 use super::nodes::{Nodes, NodesArgs};
-use super::{Drives, NewFile, backup_from_drives};
+use super::{Drives, backup_from_drives, create_output};
 use crate::admin::metadata::{backups_table, read, tell};
 use crate::admin::out;
 use crate::progress::{Position, Progress};
@@ -130,7 +130,7 @@ async fn from_journal(
             rfc3339(oldest_ms)
         );
     }
-    let (new, counts) = (NewFile::create(to)?, Arc::<RebuildProgress>::default());
+    let (new, counts) = (create_output(to)?, Arc::<RebuildProgress>::default());
     let shown = Arc::clone(&counts);
     let progress = Progress::poll(as_json, move || {
         let (step, [done, total]) = match shown.rows[1].load(Relaxed) {
@@ -157,6 +157,7 @@ async fn from_journal(
         );
     }
     new.finish()
+        .with_context(|| format!("can't create {}", to.display()))
 }
 
 /// The end of the journal leaves no gap if all its holders are missing.

@@ -8,6 +8,7 @@ use holdfast_admin::snapshots::changes::{DiffEntryView, Difference};
 use holdfast_admin::snapshots::restores::{NewRestore, RestoreView};
 use holdfast_admin::units::{count, duration};
 use holdfast_metadata::snapshots::RestoreState;
+use holdfast_runtime::time_left;
 
 use super::changes::{Listing, Totals, key_line};
 use super::text::{printable, shell_quoted, time};
@@ -258,15 +259,14 @@ fn position(restore: &RestoreView, now_ms: u64) -> String {
         return "counting changes".to_owned();
     };
     let done = restore.changes_done.min(total);
-    if done == 0 {
+    let elapsed = std::time::Duration::from_millis(now_ms.saturating_sub(restore.started_ms));
+    let Some(left) = time_left(elapsed, done, total - done) else {
         return "0 %".to_owned();
-    }
-    let elapsed_ms = now_ms.saturating_sub(restore.started_ms);
-    let left_seconds = elapsed_ms.saturating_mul(total - done) / done / 1000;
+    };
     format!(
         "{} %, about {} left",
         done * 100 / total,
-        duration(left_seconds)
+        duration(left.as_secs())
     )
 }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use holdfast_runtime::Backoff;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::runtime::Handle;
@@ -94,7 +95,7 @@ impl Pool {
         trusted_idle: Duration,
     ) -> Result<Pooled, sqlx::Error> {
         self.state().unanswered_checks.get_or_insert(0);
-        let mut pause = Duration::from_millis(10);
+        let mut pause = RETRY.first;
         loop {
             let slot = Arc::clone(&self.slots).acquire_owned().await;
             let slot = slot.map_err(|_| sqlx::Error::PoolClosed)?;
@@ -110,7 +111,7 @@ impl Pool {
                 return Ok(pooled);
             } else {
                 sleep(pause).await;
-                pause = MAX_PAUSE.min(2 * pause);
+                pause = RETRY.after(pause);
             }
         }
     }
@@ -421,7 +422,7 @@ const BORROWED: &str = "only methods that consume a borrowed connection take it"
 
 /// For the handshake, and again for the preparation. Each takes about six round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const RETRY: Backoff = Backoff::from_millis(10, 1000);
 
 const MAX_IDLE: Duration = Duration::from_secs(10 * 60);
 /// A backend's caches only grow.

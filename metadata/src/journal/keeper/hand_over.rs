@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_types::DriveId;
 
-use super::{Keeper, Pace};
+use super::{FAILED_DRIVE, Keeper, Pace};
 
 /// Which holders append much later than the others.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ impl Keeper {
         self.slow.delays.remove(&slow);
         self.slow.left.insert(slow, now);
         // Like a failed holder, it keeps its files until the other drives know of the new term.
-        self.failed.bear(slow, now);
+        self.failed.record_failure(slow, FAILED_DRIVE, now);
         self.seats.remove(&slow).is_some()
     }
 }

@@ -6,6 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_runtime::time_left;
 
 /// An object costs about as much time as so many bytes.
 const BYTES_PER_VERSION: u64 = 100_000;
@@ -58,8 +61,8 @@ impl Forecast {
         let jump = steps.clone().max()?;
         let (progress, ms) = steps.fold((0, 0), |sum, step| (sum.0 + step.0, sum.1 + step.1));
         let (progress, ms, left) = (progress - jump.0, ms - jump.1, total.saturating_sub(done));
-        (progress > 0 && left > 0)
-            .then(|| (ms as f64 / 1000.0 * left as f64 / progress as f64).ceil() as u64)
+        let time = time_left(Duration::from_millis(ms), progress, left)?;
+        (left > 0).then(|| time.as_secs_f64().ceil() as u64)
     }
 }
 

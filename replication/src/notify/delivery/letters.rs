@@ -15,7 +15,8 @@ use holdfast_metadata::notification::{AskedLetter, LetterCount, LetterEnd};
 use tokio::time::Instant;
 
 use super::super::window::Patience;
-use super::{Answer, Delivery, Log, Post, Target, pause};
+use super::{Answer, Delivery, Log, Post, Target};
+use crate::worker::RETRY;
 
 /// What is known of a webhook's letters.
 pub(super) struct LetterBox {
@@ -154,7 +155,7 @@ impl<L: Log, T: Target> Delivery<L, T> {
                 let patience = self.letters.refused(cursor, now);
                 // Events are tried first, or a letter that is hopeless would keep them waiting.
                 let open_until = self.breaker.open_until.max(now);
-                self.letters.look_at = open_until + pause(patience.tries);
+                self.letters.look_at = open_until + RETRY.pause(patience.tries);
                 if now.duration_since(patience.since) < self.patience {
                     return Ok(());
                 }

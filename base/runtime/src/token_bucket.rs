@@ -1,4 +1,4 @@
-//! One token bucket: so much a second, a second's worth at once, and a debt that has an end.
+//! A token bucket, both for refusing requests and for slowing transfers down.
 //!
 //! The balance is exact: it is counted in billionths of a token, of which each nanosecond adds as
 //! many as there are tokens in a second. Time comes in with each call.
@@ -10,74 +10,83 @@ use tokio::time::Instant;
 /// Tokens that come by the second. A balance may be overdrawn: who takes is never stopped half-way,
 /// but the next one waits.
 #[derive(Debug)]
-pub(super) struct Tokens {
+pub struct TokenBucket {
     per_second: u64,
+    /// Unused tokens are saved up for this long.
+    burst: Duration,
     /// In billionths of a token: what is there, or (negative) what is owed.
     balance: i128,
     /// Up to when `balance` has what came in.
     as_of: Instant,
 }
 
-impl Tokens {
-    /// A full bucket.
-    pub(super) fn full(per_second: u64, now: Instant) -> Self {
+impl TokenBucket {
+    /// An empty bucket that saves unused tokens for up to `burst`.
+    pub const fn empty(per_second: u64, burst: Duration, now: Instant) -> Self {
         Self {
             per_second,
-            balance: seconds_worth(BURST_SECONDS, per_second),
+            burst,
+            balance: 0,
             as_of: now,
         }
     }
 
+    /// A full bucket that holds one second's tokens.
+    pub fn full(per_second: u64, now: Instant) -> Self {
+        let mut bucket = Self::empty(per_second, Duration::from_secs(1), now);
+        bucket.balance = bucket.income(bucket.burst);
+        bucket
+    }
+
     /// How many come in a second.
-    pub(super) const fn per_second(&self) -> u64 {
+    pub const fn per_second(&self) -> u64 {
         self.per_second
     }
 
     /// How long until there is a whole token; `None`: there is one now.
-    pub(super) fn wait(&mut self, now: Instant) -> Option<Duration> {
+    pub fn wait(&mut self, now: Instant) -> Option<Duration> {
         self.fill(now);
-        let wanting = ONE - self.balance;
-        if wanting <= 0 {
-            return None;
-        }
-        // Nobody sets a rate of 0; it would let nothing in, and be asked again after a second.
-        let rate = i128::from(self.per_second.max(1));
-        let nanos = (wanting + rate - 1) / rate;
-        Some(Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX)))
+        (self.balance < ONE).then(|| self.time_until(ONE))
     }
 
-    /// Takes tokens, whether they are there or not.
-    pub(super) fn take(&mut self, count: u64, now: Instant) {
+    /// Takes tokens, even missing ones. Debt beyond two minutes is forgiven.
+    pub fn take(&mut self, count: u64, now: Instant) {
         self.fill(now);
-        let lowest = -seconds_worth(MAX_DEBT_SECONDS, self.per_second);
-        self.balance = (self.balance - i128::from(count) * ONE).max(lowest);
+        self.balance = (self.balance - i128::from(count) * ONE).max(-self.income(MAX_DEBT));
+    }
+
+    /// Takes tokens without forgiving any debt, and returns the time until they are paid for.
+    pub fn reserve(&mut self, count: u64, now: Instant) -> Duration {
+        self.fill(now);
+        self.balance -= i128::from(count) * ONE;
+        self.time_until(0)
+    }
+
+    fn time_until(&self, balance: i128) -> Duration {
+        let rate = i128::from(self.per_second.max(1));
+        let nanos = ((balance - self.balance).max(0) + rate - 1) / rate;
+        Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX))
     }
 
     fn fill(&mut self, now: Instant) {
-        // Whoever looked at the clock before another and came here after it changes nothing.
-        let passed = now.saturating_duration_since(self.as_of);
+        // Callers may read the clock in one order and arrive in another.
+        let income = self.income(now.saturating_duration_since(self.as_of));
         self.as_of = self.as_of.max(now);
-        // Longer than it takes to pay the longest debt makes no difference, and would overflow.
-        let nanos = i128::try_from(passed.min(LONGEST_FILL).as_nanos()).unwrap_or(0);
-        let most = seconds_worth(BURST_SECONDS, self.per_second);
-        self.balance = (self.balance + nanos * i128::from(self.per_second)).min(most);
+        let most = self.income(self.burst);
+        self.balance = self.balance.saturating_add(income).min(most);
     }
-}
 
-/// What comes in so many seconds, in billionths of a token.
-fn seconds_worth(seconds: u64, per_second: u64) -> i128 {
-    i128::from(seconds) * i128::from(per_second) * ONE
+    /// In billionths of a token.
+    fn income(&self, time: Duration) -> i128 {
+        i128::from(self.per_second).saturating_mul(time.as_nanos().cast_signed())
+    }
 }
 
 /// A token, in what balances are counted in.
 const ONE: i128 = 1_000_000_000;
-/// What may be taken at once after a pause.
-const BURST_SECONDS: u64 = 1;
 /// The longest debt, as in Ceph's object gateway: one huge object must not shut its reader out for
 /// hours. What is owed beyond it is let off.
-const MAX_DEBT_SECONDS: u64 = 120;
-/// From the deepest debt to a full bucket.
-const LONGEST_FILL: Duration = Duration::from_secs(MAX_DEBT_SECONDS + BURST_SECONDS);
+const MAX_DEBT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
@@ -92,7 +101,7 @@ mod tests {
     #[test]
     fn exactly_a_seconds_worth_is_there_at_once() {
         let now = Instant::now();
-        let mut tokens = Tokens::full(10, now);
+        let mut tokens = TokenBucket::full(10, now);
         for taken in 0..10 {
             assert_eq!(tokens.wait(now), None, "{taken}");
             tokens.take(1, now);
@@ -115,7 +124,7 @@ mod tests {
     #[test]
     fn a_debt_is_paid_off_and_has_an_end() {
         let now = Instant::now();
-        let mut tokens = Tokens::full(1000, now);
+        let mut tokens = TokenBucket::full(1000, now);
         tokens.take(6000, now);
         // Five seconds' worth is owed, and one byte must be there.
         assert_eq!(tokens.wait(now).unwrap().as_millis(), 5001);
@@ -132,7 +141,7 @@ mod tests {
     #[test]
     fn a_clock_that_was_read_earlier_takes_nothing_back() {
         let now = Instant::now() + secs(100);
-        let mut tokens = Tokens::full(1, now);
+        let mut tokens = TokenBucket::full(1, now);
         tokens.take(1, now + secs(5));
         assert!(tokens.wait(now).is_some());
         assert_eq!(tokens.wait(now + secs(6)), None);
@@ -144,7 +153,7 @@ mod tests {
     fn the_largest_numbers_do_not_overflow() {
         let now = Instant::now();
         for rate in [1, i64::MAX.unsigned_abs(), u64::MAX] {
-            let mut tokens = Tokens::full(rate, now);
+            let mut tokens = TokenBucket::full(rate, now);
             for _ in 0..3 {
                 tokens.take(u64::MAX, now);
                 tokens.take(u64::MAX, now + secs(1 << 40));
@@ -152,6 +161,17 @@ mod tests {
             tokens.wait(now + secs(1 << 40));
             assert_eq!(tokens.wait(now + secs(1 << 41)), None);
         }
+    }
+
+    #[test]
+    fn reservations_queue_up_and_only_the_burst_is_saved() {
+        let now = Instant::now();
+        let mut tokens = TokenBucket::empty(10, secs(2), now);
+        assert_eq!(tokens.reserve(10, now), secs(1));
+        assert_eq!(tokens.reserve(5000, now), secs(501));
+        assert_eq!(tokens.reserve(10, now + secs(400)), secs(102));
+        assert_eq!(tokens.reserve(15, now + secs(900)), secs(0));
+        assert_eq!(tokens.reserve(15, now + secs(900)), secs(1));
     }
 
     proptest! {
@@ -163,7 +183,7 @@ mod tests {
             gaps_micros in proptest::collection::vec(0_u64..400_000, 1..400),
         ) {
             let mut now = Instant::now();
-            let mut tokens = Tokens::full(rate, now);
+            let mut tokens = TokenBucket::full(rate, now);
             let mut taken: Vec<Instant> = Vec::new();
             for gap in gaps_micros {
                 now += Duration::from_micros(gap);
@@ -196,7 +216,7 @@ mod tests {
         ) {
             let began = Instant::now();
             let mut now = began;
-            let mut tokens = Tokens::full(rate, now);
+            let mut tokens = TokenBucket::full(rate, now);
             let (mut sum, mut largest) = (0_u128, 0_u128);
             for (gap_ms, seconds_worth) in bodies {
                 now += Duration::from_millis(gap_ms);

@@ -1,0 +1,12 @@
+//! Shared parts of background work. Callers choose the constants, and this crate imports no other of the workspace.
+
+mod backoff;
+pub mod durable;
+mod task_set;
+mod time_left;
+mod token_bucket;
+
+pub use self::backoff::{Backoff, Cooldowns};
+pub use self::task_set::TaskSet;
+pub use self::time_left::time_left;
+pub use self::token_bucket::TokenBucket;
