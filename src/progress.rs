@@ -6,12 +6,13 @@
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 /// How far a command is.
 #[derive(Debug, Clone, Default)]
@@ -95,13 +96,12 @@ impl Progress {
     }
 
     pub(crate) fn set(&self, position: Position) {
-        *self.source.lock().unwrap_or_else(PoisonError::into_inner) =
-            Box::new(move || position.clone());
+        *self.source.lock() = Box::new(move || position.clone());
     }
 
     /// Returns when the bar is erased.
     pub(crate) fn stop(&self) {
-        let mut drawer = self.drawer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drawer = self.drawer.lock();
         if let Some((stop, thread)) = drawer.take() {
             drop(stop);
             // A failed display must not fail the command.
@@ -121,7 +121,7 @@ fn draw(source: &Mutex<Source>, stopped: &mpsc::Receiver<()>) {
     let bar = ProgressBar::no_length();
     let (mut step, mut redraws) = (None, 0_u64);
     while stopped.recv_timeout(REDRAW_EVERY) == Err(RecvTimeoutError::Timeout) {
-        let position = source.lock().unwrap_or_else(PoisonError::into_inner)();
+        let position = source.lock()();
         let is_new_step = step.as_ref() != Some(&position.step);
         bar.set_style(style(&position));
         bar.set_prefix(position.step.clone());
@@ -234,9 +234,9 @@ mod tests {
         file.rewind().unwrap();
         let progress = Progress::of_file(true, "reading", &file).unwrap();
         file.read_exact(&mut [0; 4]).unwrap();
-        let position = progress.source.lock().unwrap()();
+        let position = progress.source.lock()();
         assert_eq!((position.done, position.total), (4, 10));
         assert_eq!(io::read_to_string(file).unwrap(), "456789");
-        assert_eq!(progress.source.lock().unwrap()().step, "finishing");
+        assert_eq!(progress.source.lock()().step, "finishing");
     }
 }

@@ -1,10 +1,11 @@
 //! Estimates when the drives of this region will be full, from how their free space has changed.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_types::{Drive, FragmentStore};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(600);
@@ -66,7 +67,7 @@ impl SpaceHistory {
     }
 
     fn record(&self, sample: Sample) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.0.lock();
         if samples.len() == MAX_SAMPLES {
             samples.pop_front();
         }
@@ -78,7 +79,7 @@ impl SpaceHistory {
     }
 
     fn forecast_at(&self, now: Sample) -> Option<ForecastView> {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.0.lock();
         let first = samples.iter().find(|it| it.has_same_drives(now))?;
         let measured = now.at.duration_since(first.at);
         let used = first.free_bytes.saturating_sub(now.free_bytes);

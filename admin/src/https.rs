@@ -9,13 +9,14 @@ mod sharing;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_metadata::cluster::HttpsReport;
 use holdfast_net::Wire;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::{Replacement, Tls, TlsError, TlsFiles, TlsPair};
 use holdfast_runtime::durable;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use crate::findings::Severity;
@@ -96,11 +97,7 @@ impl Https {
             begins_ms: pair.begins_ms,
             ends_ms: pair.ends_ms,
             replacement: self.version(),
-            failure: self
-                .failure
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            failure: self.failure.lock().clone(),
         })
     }
 
@@ -112,7 +109,7 @@ impl Https {
     async fn adopt(&self, new: Replacement) -> Result<(), String> {
         let https = self.clone();
         let save = move || -> io::Result<()> {
-            let _saving = https.saving.lock().unwrap_or_else(PoisonError::into_inner);
+            let _saving = https.saving.lock();
             if let Some(tls) = &https.tls
                 && Some(version(&new)) > https.version()
             {

@@ -1,8 +1,10 @@
 //! The last result of a query that may be slow, for callers that must not wait long.
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The pause after a query, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 20;
@@ -37,7 +39,7 @@ impl<T: Clone + Send + 'static> Sampled<T> {
                 let began = Instant::now();
                 match query.await {
                     Ok(value) => {
-                        *last.lock().unwrap_or_else(PoisonError::into_inner) = value;
+                        *last.lock() = value;
                         *due = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
                     }
                     Err(error) => tracing::debug!("keeping the previous result: {error}"),
@@ -46,7 +48,7 @@ impl<T: Clone + Send + 'static> Sampled<T> {
             let _panic_is_logged = task.await;
         };
         let _in_time = tokio::time::timeout(limit, refresh).await;
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         last.clone()
     }
 }

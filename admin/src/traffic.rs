@@ -4,11 +4,12 @@
 //! multiples of their length, so those of several gateways can be added up.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_gateway::metrics::Metrics;
 use holdfast_types::Clock;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -155,7 +156,7 @@ impl TrafficHistory {
     }
 
     fn record(&self, sample: TrafficPeriod) {
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.samples.lock();
         if samples.len() as u64 >= MAX_MINUTES * 60_000 / SAMPLE_MS {
             samples.pop_front();
         }
@@ -168,7 +169,7 @@ impl TrafficHistory {
         // The other gateways must have taken their last sample too.
         let end_ms = now_ms.saturating_sub(1000) / period_ms * period_ms;
         let range = end_ms.saturating_sub(span_ms / period_ms * period_ms)..end_ms;
-        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock();
         let recent = samples.iter().filter(|it| range.contains(&it.start_ms));
         TrafficView {
             period_seconds: period_ms / 1000,
@@ -214,7 +215,7 @@ mod tests {
         let view = history.view(60, (7 * 3600 + 105) * 1000);
         assert_eq!((view.period_seconds, view.periods.len()), (30, 120));
         assert!(view.periods.iter().all(|it| it.requests == 3));
-        assert_eq!(history.samples.lock().unwrap().len(), 6 * 360);
+        assert_eq!(history.samples.lock().len(), 6 * 360);
     }
 
     #[test]

@@ -8,11 +8,11 @@
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
 
 use holdfast_metadata::placement_index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Drive, DriveId, Region};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -105,7 +105,7 @@ impl Admin {
     /// Starts or stops the search, as `counted` needs it.
     fn update_search(&self, counted: &Availability) {
         let (source, readable) = (&self.findings.availability, &counted.readable);
-        let mut search = source.search.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut search = source.search.lock();
         if !counted.needs_search {
             *search = None;
         } else if !search.as_ref().is_some_and(|it| it.is_current(readable)) {
@@ -121,8 +121,8 @@ impl Admin {
 
 impl AvailabilitySource {
     fn progress(&self, readable: &BTreeSet<DriveId>) -> Progress {
-        let search = self.search.lock().unwrap_or_else(PoisonError::into_inner);
-        search
+        self.search
+            .lock()
             .as_ref()
             .map(|it| it.progress(readable))
             .unwrap_or_default()
@@ -130,7 +130,7 @@ impl AvailabilitySource {
 
     /// Makes a new count due if its inputs have changed.
     fn note(&self, inputs: (BTreeSet<DriveId>, bool)) {
-        let mut known = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.inputs.lock();
         if *known != inputs && self.last.expire() {
             *known = inputs;
         }

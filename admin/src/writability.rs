@@ -5,13 +5,14 @@
 
 use std::cmp::min_by_key;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_erasure::what_if::Writes;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Drive, FailureDomain, Layout, Region, SizeRule};
+use parking_lot::Mutex;
 
 use crate::DEFAULT_POLICY;
 use crate::placement::{can_write, shortfall};
@@ -72,16 +73,14 @@ impl PolicyCache {
             let drives = drives.to_vec();
             let reading = tokio::spawn(async move {
                 match KnownPolicies::read(&metadata, &drives).await {
-                    Ok(read) => {
-                        *known.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(read)
-                    }
+                    Ok(read) => *known.lock() = Arc::new(read),
                     Err(error) => tracing::debug!("keeping the previous policies: {error}"),
                 }
                 drop(only_reader);
             });
             let _in_time = tokio::time::timeout(READ_TIMEOUT, reading).await;
         }
-        let known = Arc::clone(&self.known.lock().unwrap_or_else(PoisonError::into_inner));
+        let known = Arc::clone(&self.known.lock());
         known.writability(metadata.region(), layout, drives)
     }
 }

@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_net::server::ClientKey;
 use http::StatusCode;
+use parking_lot::Mutex;
 
 use crate::error::{ConsoleError, Reply};
 
@@ -55,7 +55,7 @@ impl SignInLimit {
             (address, None),
             (address, Some(self.hasher.hash_one(access_key))),
         ];
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if failures.len() >= MAX_COUNTERS {
             failures.clear();
         }
@@ -73,7 +73,7 @@ impl SignInLimit {
     }
 
     pub(crate) fn forgive(&self, attempt: &Attempt) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         for counter in attempt.0 {
             failures
                 .entry(counter)

@@ -15,10 +15,11 @@
 //! block that a client is being sent.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -181,7 +182,7 @@ impl Budget {
 
     fn take_up_to(&self, limit_units: u64, bytes: u64, sharer: Sharer) -> Option<Share> {
         let units = bytes.div_ceil(UNIT_BYTES);
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         if queue.waiting > 0 || queue.used + units > limit_units {
             return None;
         }
@@ -202,20 +203,22 @@ impl Budget {
     /// Whether a request has waited for seconds.
     pub(crate) fn is_exhausted(&self) -> bool {
         let is_overdue = |since: Instant| since.elapsed() >= OVERDUE;
-        self.is_waited_for() && self.shared.queue().waited_since.is_some_and(is_overdue)
+        self.is_waited_for()
+            && self
+                .shared
+                .queue
+                .lock()
+                .waited_since
+                .is_some_and(is_overdue)
     }
 
     /// Bytes that requests hold now.
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.shared.queue().used * UNIT_BYTES
+        self.shared.queue.lock().used * UNIT_BYTES
     }
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Queues a request; `None` if there is no room for it.
     fn enter(
         self: &Arc<Self>,
@@ -223,7 +226,7 @@ impl Shared {
         units: u64,
         stage: Stage,
     ) -> Option<(Place, oneshot::Receiver<()>)> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if stage == Stage::New && queue.waiting >= MAX_WAITING && !queue.make_room_for(sharer) {
             return None;
         }
@@ -335,7 +338,7 @@ struct Place {
 
 impl Place {
     fn claim(self) -> Share {
-        self.shared.queue().unclaimed.remove(&self.number);
+        self.shared.queue.lock().unclaimed.remove(&self.number);
         Share {
             shared: Arc::clone(&self.shared),
             sharer: self.sharer,
@@ -346,7 +349,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         if queue.unclaimed.remove(&self.number) {
             self.shared.give_back(&mut queue, self.sharer, self.units);
         } else if let Some(account) = queue.sharers.get_mut(&self.sharer)
@@ -364,7 +367,7 @@ impl Drop for Place {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         self.shared.give_back(&mut queue, self.sharer, self.units);
         queue.tidy(self.sharer);
         self.shared.serve(&mut queue);
@@ -494,7 +497,7 @@ mod tests {
         );
         assert_eq!(budget.used_bytes(), 0);
         assert!(
-            budget.shared.queue().sharers.is_empty(),
+            budget.shared.queue.lock().sharers.is_empty(),
             "nobody is remembered"
         );
     }
@@ -579,7 +582,7 @@ mod tests {
             let _done_or_cancelled = task.await.unwrap();
         }
         assert_eq!(budget.used_bytes(), 0);
-        let queue = budget.shared.queue();
+        let queue = budget.shared.queue.lock();
         assert!(
             queue.sharers.is_empty() && queue.unclaimed.is_empty(),
             "{queue:?}"

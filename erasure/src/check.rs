@@ -134,11 +134,7 @@ impl Blobs {
             .iter()
             .filter(|drive| pool.can_write(drive, room) && !is_here(drive) && is_allowed(drive));
         let (stay, free): (Vec<_>, Vec<_>) = (stay.collect(), free.collect());
-        let mut rng = self
-            .shared
-            .rng
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut rng = self.shared.rng.lock();
         let mut choose = |drives: &[&Drive], among: &[usize]| match group {
             Some(group) => group.choose(drives, among),
             None => weighted(drives, among, &mut *rng),

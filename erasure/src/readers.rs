@@ -1,8 +1,10 @@
 //! The reads in progress of a process, so that the sweeper does not delete bytes that one of them needs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The reads in progress of a process. Cheap to clone; clones share them.
 #[derive(Debug, Clone, Default)]
@@ -83,7 +85,7 @@ impl Readers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Begun> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,10 +7,10 @@
 //! drives share the trials, so a node with many drives delays no more writes than one drive does.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::DriveId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// See the module.
@@ -62,7 +62,7 @@ impl SlowDrives {
         commits.sort_unstable_by_key(|commit| commit.took);
         let median = commits[(commits.len() - 1) / 2].took;
         let limit = (median * LATE_FACTOR).max(median + LATE_MIN);
-        let mut state = self.state();
+        let mut state = self.0.lock();
         for commit in &*commits {
             match commit.took > limit {
                 true => state.count_late(commit, commit.took - median),
@@ -73,7 +73,7 @@ impl SlowDrives {
 
     /// The drives that a write should avoid: none if no `planned` drive is slow, or if this write is a trial.
     pub(crate) fn to_avoid(&self, mut planned: impl Iterator<Item = DriveId>) -> HashSet<DriveId> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let is_slow = |drive| state.drives.get(&drive).is_some_and(Record::is_slow);
         if !planned.any(is_slow) || state.take_trial() {
             return HashSet::new();
@@ -84,16 +84,12 @@ impl SlowDrives {
 
     /// See [`Blobs::slow_drives`](crate::Blobs::slow_drives).
     pub(crate) fn delays_ms(&self) -> BTreeMap<DriveId, u64> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.drives.retain(|_, record| !record.is_expired());
         let drives = state.drives.iter();
         drives
             .filter_map(|(drive, it)| Some((*drive, it.reported_delay?.as_millis() as u64)))
             .collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

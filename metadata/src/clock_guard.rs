@@ -11,10 +11,12 @@
 //! as soon as the system says that it is synchronised: a machine that was off for a week is no jump.
 //! A clock that was synchronised and jumps all the same waits for a person, restarts included.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+pub use holdfast_model::status::ClockDoubt;
 use holdfast_types::Clock;
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// How far a clock may be from where the steady one expects it: what a time server corrects in its
@@ -36,16 +38,6 @@ pub(crate) struct Moment {
     pub(crate) now_ms: u64,
     /// What was due by then may be deleted; not later than `now_ms`.
     pub(crate) trusted_ms: u64,
-}
-
-/// Why a clock is not trusted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ClockDoubt {
-    /// Nobody has said yet that it is right. Ends when the system reports a synchronised clock.
-    Unsynchronised,
-    /// It was synchronised and jumped. Ends when a person confirms it, or when it is back.
-    Jumped,
 }
 
 /// How the clock is.
@@ -269,7 +261,7 @@ impl ClockGuard {
     fn look(&self) -> Option<(MutexGuard<'_, State>, Pair)> {
         let state = self.state.as_ref()?;
         // Locked first: no reading is older than the one before it.
-        let state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = state.lock();
         Some((state, read(&*self.clock)?))
     }
 }

@@ -5,9 +5,10 @@
 //! See `docs/internals/adr/0016-cached-request-contexts.md`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use crate::error::MetadataError;
@@ -56,7 +57,7 @@ impl ContextCache {
 
     /// Notes the generation that a statement sent at `sent` has found, and passes its entries to `add`.
     fn observe(&self, generation: Generation, sent: Instant, add: impl FnOnce(&mut Entries)) {
-        let mut entries = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.write();
         match &mut *entries {
             Some(same) if same.generation == generation => {
                 same.confirmed = same.confirmed.max(sent);
@@ -79,7 +80,7 @@ impl ContextCache {
         bucket: Option<&str>,
         usage: CacheUse,
     ) -> Option<Context> {
-        let entries = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.read();
         let entries = entries.as_ref()?;
         if usage == CacheUse::Recent && entries.confirmed.elapsed() >= RECENT {
             return None;
@@ -143,7 +144,7 @@ impl Assumption {
     /// The cached context, if there is one that this request may take.
     pub(crate) fn take(&self, access_key: Option<&str>, bucket: Option<&str>) -> Option<Context> {
         let context = self.cache.get(access_key, bucket, self.usage)?;
-        let (mut state, assumed) = (self.state(), State::Assumed(context.generation));
+        let (mut state, assumed) = (self.state.lock(), State::Assumed(context.generation));
         (*state == State::Unused || *state == assumed).then(|| {
             *state = assumed;
             context
@@ -152,7 +153,7 @@ impl Assumption {
 
     /// Whether the request's next statement must read the generation.
     pub(crate) fn needs_check(&self) -> Result<bool, MetadataError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match *state {
             State::Assumed(_) => Ok(true),
             State::Stale => Err(MetadataError::StaleContext),
@@ -166,7 +167,7 @@ impl Assumption {
     /// Decides by the generation that a statement sent at `sent` has found. The first decision is final.
     pub(crate) fn check(&self, found: Generation, sent: Instant) -> Result<(), MetadataError> {
         self.cache.observe(found, sent, |_| ());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match *state {
             State::Assumed(assumed) if assumed == found => *state = State::Confirmed,
             State::Assumed(_) | State::Stale => {
@@ -179,15 +180,11 @@ impl Assumption {
     }
 
     pub(crate) fn status(&self) -> ContextStatus {
-        match *self.state() {
+        match *self.state.lock() {
             State::Unused | State::Confirmed => ContextStatus::Current,
             State::Assumed(_) => ContextStatus::Unconfirmed,
             State::Stale => ContextStatus::Stale,
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,9 @@
 //! an open transaction is never remembered, because a rollback could give it to another drive.
 
 use std::collections::HashMap;
-use std::sync::RwLock;
 
 use holdfast_types::{DriveId, Generation, Layout, Placement, Region};
+use parking_lot::RwLock;
 
 use crate::error::MetadataError;
 
@@ -49,10 +49,7 @@ pub(crate) struct UnknownNumber(pub(crate) u32);
 impl DriveNumbers {
     /// Remembers committed numbers.
     pub(crate) fn remember(&self, numbers: impl IntoIterator<Item = (u32, DriveId)>) {
-        let mut known = self
-            .known
-            .write()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let mut known = self.known.write();
         for (number, id) in numbers {
             known.by_id.insert(id, number);
             known.by_number.insert(number, id);
@@ -62,10 +59,7 @@ impl DriveNumbers {
     /// Forgets numbers that are not among all those that are committed now: a database that lost a
     /// commit gives them to other drives.
     pub(crate) fn keep_only(&self, committed: &HashMap<u32, DriveId>) {
-        let mut known = self
-            .known
-            .write()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let mut known = self.known.write();
         let before = known.by_number.len();
         known
             .by_number
@@ -80,10 +74,7 @@ impl DriveNumbers {
 
     /// The number of a drive, if it is known here.
     pub(crate) fn number(&self, id: DriveId) -> Option<u32> {
-        let known = self
-            .known
-            .read()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let known = self.known.read();
         known.by_id.get(&id).copied()
     }
 
@@ -99,10 +90,7 @@ impl DriveNumbers {
         if number == 0 {
             return Ok(None);
         }
-        let known = self
-            .known
-            .read()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let known = self.known.read();
         known
             .by_number
             .get(&number)

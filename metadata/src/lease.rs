@@ -7,8 +7,9 @@
 //! told by the database's clock; that a process may be wrong about it costs nothing but work. (The
 //! idea is Lamport's and Chubby's: a lock that can expire is safe only with a fencing token.)
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -160,8 +161,8 @@ impl Fence {
             .is_some_and(|held| Instant::now() < held.good_until)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Held>> {
-        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Option<Held>> {
+        self.0.held.lock()
     }
 }
 

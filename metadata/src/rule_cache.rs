@@ -6,7 +6,9 @@
 //! back. Which generation a bucket has is read each time, under its lock.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::lifecycle::{LifecycleDay, LifecycleRules};
 
@@ -39,14 +41,14 @@ impl RuleCache {
 
     /// The rules of a generation, if they are remembered.
     pub(crate) fn get(&self, generation: u64) -> Option<Arc<LifecycleRules>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known.by_generation.get(&generation).cloned()
     }
 
     /// Remembers the rules of a generation.
     pub(crate) fn remember(&self, generation: u64, rules: LifecycleRules) -> Arc<LifecycleRules> {
         let rules = Arc::new(rules);
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         if known.rules + rules.0.len() > MAX_RULES || known.by_generation.len() >= MAX_GENERATIONS {
             *known = Known::default();
         }
@@ -81,11 +83,11 @@ mod tests {
         for generation in 0..100 {
             cache.remember(generation, many.clone());
             assert_eq!(cache.get(generation).unwrap().0.len(), 1000);
-            assert!(cache.known.read().unwrap().rules <= MAX_RULES);
+            assert!(cache.known.read().rules <= MAX_RULES);
         }
         for generation in 100..10_000 {
             cache.remember(generation, LifecycleRules::default());
-            assert!(cache.known.read().unwrap().by_generation.len() <= MAX_GENERATIONS);
+            assert!(cache.known.read().by_generation.len() <= MAX_GENERATIONS);
         }
         assert!(cache.get(0).is_none());
     }

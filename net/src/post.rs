@@ -5,7 +5,7 @@
 //! next POST for a while; one that was kept and turns out to be closed is replaced once.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_recursion::async_recursion as boxed;
@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
+use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -187,14 +188,14 @@ impl Poster {
     }
 
     fn take(&self) -> Option<Kept> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|kept| kept.opened.elapsed() < LONGEST_KEPT && !kept.sender.is_closed());
         let ready = idle.iter().rposition(|kept| kept.sender.is_ready())?;
         Some(idle.swap_remove(ready))
     }
 
     fn keep(&self, kept: Kept) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() < MOST_KEPT && !kept.task.0.is_finished() {
             idle.push(kept);
         }

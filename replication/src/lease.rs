@@ -10,12 +10,13 @@
 //! ever renewed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::lease::{Fence, LeaseAnswer, TakeLease, WorkerLease};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -179,7 +180,7 @@ impl Leases {
 
     /// The lease of a name, not yet taken.
     pub(crate) fn of(&self, name: &str) -> Lease {
-        let mut all = self.all();
+        let mut all = self.0.all.lock();
         let lease = all.entry(name.to_owned()).or_insert_with(|| Lease {
             name: name.into(),
             state: Arc::default(),
@@ -287,7 +288,7 @@ impl Leases {
     /// Renews what is held, and tells those whose lease was taken from them.
     pub(crate) async fn renew(&self) -> Result<(), MetadataError> {
         let held: Vec<(Lease, Term)> = {
-            let all = self.all();
+            let all = self.0.all.lock();
             let held = all.values().map(|lease| (lease, lease.term().clone()));
             held.filter_map(|(lease, term)| Some((lease.clone(), term?)))
                 .collect()
@@ -329,7 +330,7 @@ impl Leases {
 
     /// Gives up all of them, so that nobody waits for their end.
     pub(crate) async fn end(&self) {
-        self.all().values().for_each(Lease::lose);
+        self.0.all.lock().values().for_each(Lease::lose);
         let end = self.0.metadata.end_leases(self.0.holder);
         match tokio::time::timeout(END_DEADLINE, end).await {
             Ok(Ok(())) => {}
@@ -340,10 +341,6 @@ impl Leases {
                 tracing::debug!("timed out releasing the workers' leases, so they will expire")
             }
         }
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, Lease>> {
-        self.0.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -367,8 +364,7 @@ impl Lease {
     }
 
     fn term(&self) -> MutexGuard<'_, Option<Term>> {
-        let term = self.state.term.lock();
-        term.unwrap_or_else(PoisonError::into_inner)
+        self.state.term.lock()
     }
 }
 

@@ -9,12 +9,13 @@ mod marker;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_metadata::marks::MarkRecords;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mark::{Mark, MarkStore};
 use holdfast_types::{DriveId, FragmentStore};
+use parking_lot::Mutex;
 
 pub use self::marker::{MarkError, Marker, RunningMarker};
 
@@ -52,7 +53,7 @@ impl Marks {
     }
 
     pub(crate) fn status(&self) -> MarkStatus {
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.status.lock();
         status.clone()
     }
 
@@ -97,7 +98,7 @@ impl Marks {
                 named.ok_or(MetadataError::NotFound("epoch"))?
             }
         };
-        *self.status.lock().unwrap_or_else(PoisonError::into_inner) = MarkStatus {
+        *self.status.lock() = MarkStatus {
             behind: records.behind().collect(),
             reconcile_pending_since_ms: records.reconcile_pending_since_ms,
         };

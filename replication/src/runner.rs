@@ -7,12 +7,13 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
 use futures::FutureExt as _;
 use holdfast_metadata::MetadataError;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -80,7 +81,7 @@ impl Workers {
         let tenure = Tenure::new(leases, &mut *worker);
         let (all, own) = (self.0.stop.clone(), self.0.stop.child_token());
         let (ended, pending) = (own.clone(), self.0.pending.clone());
-        let mut tasks = self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.0.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             let seat = Seat {
@@ -121,8 +122,7 @@ impl Workers {
     #[boxed]
     pub async fn stop(self, deadline: Duration) -> bool {
         self.0.stop.cancel();
-        let mut tasks =
-            std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.0.tasks.lock());
         let all = async { while tasks.join_next().await.is_some() {} };
         let finished = tokio::time::timeout(deadline, all).await.is_ok();
         tasks.abort_all();
@@ -406,7 +406,7 @@ mod tests {
         }
 
         fn set_pace(&mut self, percent: u8) {
-            self.seen.lock().unwrap().push((self.subject, percent));
+            self.seen.lock().push((self.subject, percent));
         }
 
         async fn work(&mut self) -> Result<Progress, WorkError> {
@@ -441,19 +441,13 @@ mod tests {
         workers.start(one("a"));
         let own = workers.start(one("b"));
         tokio::time::sleep(Duration::from_millis(10)).await;
-        assert_eq!(
-            std::mem::take(&mut *seen.lock().unwrap()),
-            [("a", 7), ("b", 7)]
-        );
+        assert_eq!(std::mem::take(&mut *seen.lock()), [("a", 7), ("b", 7)]);
 
         assert!(table.set_pace("some", 20));
         let paused = table.order("some", |orders| orders.paused = true);
         assert!(paused.is_some_and(|orders| orders.paused));
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(
-            seen.lock().unwrap().is_empty(),
-            "a paused worker does nothing"
-        );
+        assert!(seen.lock().is_empty(), "a paused worker does nothing");
         let states: Vec<_> = table.list().iter().map(|row| row.state).collect();
         assert_eq!(states, [WorkerState::Paused; 2]);
 
@@ -473,7 +467,7 @@ mod tests {
         let resumed = table.order("some", |orders| orders.paused = false);
         assert!(resumed.is_some());
         tokio::time::sleep(Duration::from_millis(10)).await;
-        assert_eq!(*seen.lock().unwrap(), [("a", 20), ("c", 20)]);
+        assert_eq!(*seen.lock(), [("a", 20), ("c", 20)]);
         assert_eq!(table.list()[1].pace_percent, 20);
         assert!(workers.stop(Duration::from_secs(5)).await);
     }
@@ -493,11 +487,11 @@ mod tests {
 
         fn set_paused(&mut self, paused: bool) {
             let word = if paused { "pause" } else { "go on" };
-            self.0.lock().unwrap().push(word);
+            self.0.lock().push(word);
         }
 
         async fn work(&mut self) -> Result<Progress, WorkError> {
-            self.0.lock().unwrap().push("work");
+            self.0.lock().push("work");
             Ok(Progress::Idle)
         }
 
@@ -522,14 +516,14 @@ mod tests {
         table.remember("told", paused);
         workers.start(Told(Arc::clone(&told)));
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(*told.lock().unwrap(), ["pause"]);
+        assert_eq!(*told.lock(), ["pause"]);
         for is_paused in [false, true, false] {
             let ordered = table.order("told", |orders| orders.paused = is_paused);
             assert!(ordered.is_some());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let expected = ["pause", "go on", "work", "pause", "go on", "work"];
-        assert_eq!(*told.lock().unwrap(), expected);
+        assert_eq!(*told.lock(), expected);
     }
 
     #[tokio::test(start_paused = true)]

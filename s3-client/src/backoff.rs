@@ -3,11 +3,11 @@
 //! After a pause, requests start one by one, so that a service that is still overloaded gets one and not all.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_runtime::Backoff;
 use http::Method;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 const RETRY: Backoff = Backoff::from_millis(200, 20_000);
@@ -44,10 +44,6 @@ impl Refusal {
 }
 
 impl SharedPause {
-    fn state(&self) -> MutexGuard<'_, Option<Throttling>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns when the next request may start.
     pub(crate) async fn wait(&self) {
         while let Some(until) = self.blocked_until() {
@@ -56,7 +52,7 @@ impl SharedPause {
     }
 
     fn blocked_until(&self) -> Option<Instant> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         let state = state.as_mut()?;
         if now < state.next_request {
             return Some(state.next_request);
@@ -72,7 +68,7 @@ impl SharedPause {
         retry_after: Option<Duration>,
         cause: &str,
     ) {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         let state = state.get_or_insert(Throttling {
             next_request: now,
             delay: Duration::ZERO,
@@ -97,7 +93,7 @@ impl SharedPause {
     }
 
     pub(crate) fn accepted(&self, method: &Method, sent_at: Instant) {
-        let mut guard = self.state();
+        let mut guard = self.0.lock();
         let Some(state) = guard.as_mut().filter(|it| sent_at >= it.paused_at) else {
             return;
         };
@@ -115,7 +111,7 @@ impl SharedPause {
 
     /// The service's response, if it holds up all requests of one method for long.
     pub(crate) fn lasting_cause(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.0.lock();
         let refusals = state.as_ref()?.refusals.values();
         let lasting = refusals.filter(|it| it.is_recent() && it.until >= it.since + REPORTED_FROM);
         lasting.min_by_key(|it| it.since).map(|it| it.cause.clone())

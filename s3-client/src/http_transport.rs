@@ -4,8 +4,8 @@ mod address;
 mod deadline;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -20,6 +20,7 @@ use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper_util::client::legacy;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use self::address::{is_label, regional_host, split_bucket};
@@ -141,7 +142,7 @@ impl HttpTransport {
 
     /// Signs all further requests with this key.
     pub fn renew(&self, credentials: Credentials) {
-        *lock(&self.credentials) = credentials;
+        *self.credentials.lock() = credentials;
     }
 
     /// A name with a dot would not match a wildcard certificate.
@@ -151,7 +152,7 @@ impl HttpTransport {
     }
 
     fn host_of(&self, bucket: &str) -> Result<Arc<Host>, Error> {
-        let known = lock(&self.by_bucket).get(bucket).cloned();
+        let known = self.by_bucket.lock().get(bucket).cloned();
         match known {
             Some(host) => Ok(host),
             None if self.is_in_host(bucket) => self.set_host(bucket, None),
@@ -183,7 +184,9 @@ impl HttpTransport {
             *server_name = name.try_into().map_err(Error::invalid)?;
         }
         let host = Host::new(connector, &origin, region.unwrap_or(configured));
-        lock(&self.by_bucket).insert(bucket.to_owned(), Arc::clone(&host));
+        self.by_bucket
+            .lock()
+            .insert(bucket.to_owned(), Arc::clone(&host));
         Ok(host)
     }
 
@@ -196,7 +199,7 @@ impl HttpTransport {
             region,
             now: now.try_into().map_err(Error::invalid)?,
         };
-        let Credentials { key, session_token } = lock(&self.credentials).clone();
+        let Credentials { key, session_token } = self.credentials.lock().clone();
         if let Some(token) = session_token {
             let token = HeaderValue::try_from(token).map_err(Error::invalid)?;
             request.headers_mut().insert("x-amz-security-token", token);
@@ -320,10 +323,6 @@ impl Transport for HttpTransport {
             _ => Ok(response),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now_seconds() -> i64 {

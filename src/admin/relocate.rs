@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::bail;
 use clap::Args;
@@ -11,6 +10,7 @@ use holdfast_metadata::PostgresUrl;
 use holdfast_metadata::transfer::Rows;
 use holdfast_net::peers::{Peer, PeerRole};
 use holdfast_remote::NodeAddress;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::out;
@@ -74,7 +74,7 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
         let told = |step: Step| {
             progress.stop();
             eprint!("{}", words(&step));
-            let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut done = done.lock();
             match step {
                 Step::Copied(copied) => {
                     done.rows = Some(copied.rows);
@@ -105,7 +105,7 @@ pub(super) async fn run(args: MoveArgs, data: &Path, as_json: bool) -> anyhow::R
     };
     progress.stop();
     let handed_over = handed_over?;
-    let mut done = done.into_inner().unwrap_or_default();
+    let mut done = done.into_inner();
     if as_json {
         done.node = handed_over.map(view);
         return out(&format!("{}\n", serde_json::to_string(&done)?));

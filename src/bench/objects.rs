@@ -1,7 +1,7 @@
 //! Which objects there are, and which one is next: in turn, at random, each once, or as a mix that
 //! never meets an object which is just being deleted.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 use super::args::{Mix, Workload};
 use super::content::split_mix;
@@ -111,7 +111,7 @@ impl Chooser {
             }
             Self::One(Workload::Get | Workload::Mixed) => Step::Get(turn),
             Self::Mixed(mix, pool) => {
-                let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut pool = pool.lock();
                 pool.choose(*mix, random)
             }
         }
@@ -127,7 +127,7 @@ impl Chooser {
             Step::Put(number) if went_well => number,
             _ => return,
         };
-        let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pool = pool.lock();
         pool.at_rest.push(number);
     }
 
@@ -136,7 +136,7 @@ impl Chooser {
         match self {
             Self::One(Workload::Put | Workload::Multipart) => operations,
             Self::One(_) => objects.count,
-            Self::Mixed(_, pool) => pool.lock().unwrap_or_else(PoisonError::into_inner).next,
+            Self::Mixed(_, pool) => pool.lock().next,
         }
     }
 }

@@ -8,10 +8,10 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use holdfast_types::{Clock, SystemClock};
+use parking_lot::Mutex;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// See the module.
@@ -40,7 +40,7 @@ impl Clock for MachineClock {
 
 impl MachineClock {
     fn timedatectl_says_so(&self) -> bool {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = self.asked.lock();
         if let Some((at, said)) = *asked
             && at.elapsed() < ASK_EVERY
         {

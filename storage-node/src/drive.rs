@@ -27,13 +27,14 @@ mod watched;
 use std::any::Any;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use holdfast_types::{
     ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
     FragmentWriter, Layout, ReadBlocks, StoreError,
 };
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::counters::{Counters, DriveStats};
 use crate::disk::{Cache, Disk, PAGE, Space, Stamp};
@@ -138,7 +139,7 @@ impl Core {
     /// Lets a change begin, unless the drive was retired or is not in its place; it can't be
     /// retired before the guard is dropped.
     fn enter(&self) -> Result<RwLockReadGuard<'_, bool>, StoreError> {
-        let retired = self.retired.read().unwrap_or_else(PoisonError::into_inner);
+        let retired = self.retired.read();
         if *retired {
             self.health.check_writable()?;
             return Err(StoreError::Unavailable {
@@ -173,13 +174,8 @@ impl Core {
 
     /// Waits for changes that have begun, lets no other begin, and gives up the lock.
     fn retire(&self) {
-        *self.retired.write().unwrap_or_else(PoisonError::into_inner) = true;
-        drop(
-            self.lock
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        *self.retired.write() = true;
+        drop(self.lock.lock().take());
     }
 
     /// Refuses a write of `len` bytes that would eat into the reserve.
@@ -222,9 +218,7 @@ impl Core {
 
     fn removal(&self, id: &FragmentId) -> MutexGuard<'_, ()> {
         let stripe = usize::from(id.blob.as_bytes()[15]) % self.removals.len();
-        self.removals[stripe]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.removals[stripe].lock()
     }
 
     fn exists(&self, id: &FragmentId) -> StoreError {
@@ -345,10 +339,7 @@ impl LocalDrive {
     }
 
     fn at(&self) -> Place {
-        self.place
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.place.read().clone()
     }
 
     /// Where it is, for people.
@@ -361,7 +352,7 @@ impl LocalDrive {
         if self.running().is_some() && !self.health.is_absent() {
             return false;
         }
-        *self.place.write().unwrap_or_else(PoisonError::into_inner) = Place { path, disk };
+        *self.place.write() = Place { path, disk };
         true
     }
 
@@ -377,10 +368,7 @@ impl LocalDrive {
     /// Lets nobody write or acknowledge any more, and gives up its folder. For good.
     pub(crate) fn close(&self) {
         // A refresh under way must not open it again after this.
-        let _refreshing = self
-            .refreshing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _refreshing = self.refreshing.lock();
         self.is_closed.store(true, Ordering::SeqCst);
         if let Some(running) = self.running() {
             self.health
@@ -391,19 +379,16 @@ impl LocalDrive {
     }
 
     fn running(&self) -> Option<Arc<Running>> {
-        self.running
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.running.read().clone()
     }
 
     fn set_running(&self, running: Option<Arc<Running>>) {
-        *self.running.write().unwrap_or_else(PoisonError::into_inner) = running;
+        *self.running.write() = running;
     }
 
     /// Looks whether the drive is as it was; opens it if it is back. Blocks on the disk.
     pub(crate) fn refresh(&self) {
-        let Ok(mut not_before) = self.refreshing.try_lock() else {
+        let Some(mut not_before) = self.refreshing.try_lock() else {
             return;
         };
         if self.is_closed.load(Ordering::SeqCst) {
@@ -446,14 +431,14 @@ impl LocalDrive {
 
     fn refresh_space(&self, core: &Core) {
         let space = core.measure();
-        *self.space.lock().unwrap_or_else(PoisonError::into_inner) = space;
+        *self.space.lock() = space;
         if self.health.is_full() && space.free_bytes > self.store.reserve_bytes {
             self.health.clear_full();
         }
     }
 
     fn condition(&self) -> (DriveState, String, Space) {
-        let space = *self.space.lock().unwrap_or_else(PoisonError::into_inner);
+        let space = *self.space.lock();
         match self.health.state() {
             (DriveState::Online, _) if self.is_draining() => {
                 (DriveState::Draining, DRAINING.to_owned(), space)
@@ -465,7 +450,7 @@ impl LocalDrive {
     /// Whether [`LocalDrive::describe`] would still give `known`.
     pub(crate) fn is_described_by(&self, known: &Drive) -> bool {
         let (state, reason, space) = self.condition();
-        let place = self.place.read().unwrap_or_else(PoisonError::into_inner);
+        let place = self.place.read();
         place.path.to_string_lossy() == known.path
             && (self.config.id, state, &reason) == (known.id, known.state, &known.reason)
             && (space.capacity_bytes, space.free_bytes) == (known.capacity_bytes, known.free_bytes)
@@ -682,10 +667,7 @@ impl LocalDrive {
 
 impl Drop for LocalDrive {
     fn drop(&mut self) {
-        let running = self
-            .running
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.get_mut();
         let Some(running) = running.take() else {
             return;
         };

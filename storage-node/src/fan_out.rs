@@ -1,10 +1,11 @@
 //! Runs a short disk job for each drive. Waking a thread costs more than such a job, so the jobs share one thread
 //! until a slow drive delays the others.
 
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 /// After this, each job that has not begun gets a thread of its own.
@@ -28,7 +29,7 @@ where
     };
     let mut first = start_thread();
     let is_running = timeout(SHARED_FOR, &mut first).await.is_err();
-    let waiting = queue.lock().unwrap_or_else(PoisonError::into_inner).len();
+    let waiting = queue.lock().len();
     let mut threads: Vec<_> = (0..waiting).map(|_| start_thread()).collect();
     threads.extend(is_running.then_some(first));
     let _in_time = timeout(limit, join_all(threads)).await;
@@ -36,7 +37,7 @@ where
 }
 
 fn pop<J>(queue: &Mutex<Vec<J>>) -> Option<J> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner).pop()
+    queue.lock().pop()
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{join, join_all};
 use holdfast_types::mark::{Mark, MarkChange, MarkStore, ReadMarks};
 use holdfast_types::{DriveId, Shelf as _};
+use parking_lot::Mutex;
 
 use crate::shelf::DriveShelf;
 use crate::{LocalStore, ShelfFolder, fan_out};
@@ -35,7 +36,7 @@ impl LocalMarks {
 
     fn shelf(&self, drive: DriveId) -> io::Result<(DriveShelf, Arc<tokio::sync::Mutex<()>>)> {
         let local = self.store.drive(drive).map_err(io::Error::other)?;
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         let lock = Arc::clone(locks.entry(drive).or_default());
         Ok((DriveShelf::new(local, ShelfFolder::Fence), lock))
     }

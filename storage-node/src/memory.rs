@@ -9,8 +9,8 @@ mod fault;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::io;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,6 +19,7 @@ use holdfast_types::{
     Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId, FragmentIndex,
     FragmentStore, FragmentWriter, ReadBlocks, Region, StoreError,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::drive::blocks::{check_block, check_range};
 pub use fault::MemoryFault;
@@ -129,7 +130,7 @@ impl MemoryStore {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         let inner = &self.shared.inner;
-        inner.lock().unwrap_or_else(PoisonError::into_inner)
+        inner.lock()
     }
 
     fn with<T>(&self, drive: DriveId, work: impl FnOnce(&mut MemoryDrive) -> T) -> T {

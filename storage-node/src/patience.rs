@@ -9,10 +9,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long a look may take: a disk that was asleep needs ten seconds to turn.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -21,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 static SILENT: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
 fn silent() -> MutexGuard<'static, BTreeMap<String, usize>> {
-    SILENT.lock().unwrap_or_else(PoisonError::into_inner)
+    SILENT.lock()
 }
 
 /// Whether a look at `place` is overdue.

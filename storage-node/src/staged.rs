@@ -6,11 +6,12 @@
 use std::collections::HashSet;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::Mutex;
 
 use crate::counters::Counters;
 use crate::disk::{Cache, DiskFile, Volume};
@@ -78,10 +79,7 @@ impl Tree {
     /// Makes sure that `folder` (one level below a durable one) is there, and durably so.
     pub(crate) fn ensure_folder(&self, folder: &str) -> Result<(), Failure> {
         // Held over the sync: a second caller must not take the folder for durable before it is.
-        let mut durable = self
-            .durable_folders
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut durable = self.durable_folders.lock();
         if folder.is_empty() || durable.contains(folder) {
             return Ok(());
         }

@@ -4,8 +4,8 @@ mod first_look;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
@@ -15,6 +15,7 @@ use holdfast_types::{
     Clock, ClusterId, Deleted, Drive, DriveClass, DriveId, DriveState, FragmentHeader, FragmentId,
     FragmentStore, FragmentWriter, ReadBlocks, Region, Shelf, StoreError,
 };
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
 use crate::counters::DriveStats;
@@ -360,7 +361,7 @@ impl LocalStore {
             });
         }
         let is_new = {
-            let mut drives = self.drives.write().unwrap_or_else(PoisonError::into_inner);
+            let mut drives = self.drives.write();
             let is_new = !drives.contains_key(&id);
             drives.entry(id).or_insert_with(|| Arc::clone(&drive));
             is_new
@@ -386,7 +387,7 @@ impl LocalStore {
         let opening = tokio::task::spawn_blocking(move || opened.refresh());
         // One that hangs goes on by itself.
         let _in_time = tokio::time::timeout(REFRESH_PATIENCE, opening).await;
-        let mut drives = self.drives.write().unwrap_or_else(PoisonError::into_inner);
+        let mut drives = self.drives.write();
         drives.entry(id).or_insert(drive);
         true
     }
@@ -395,11 +396,7 @@ impl LocalStore {
     /// was one of the store's. Nothing on it is touched.
     #[boxed]
     pub async fn remove(&self, id: DriveId) -> bool {
-        let removed = self
-            .drives
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&id);
+        let removed = self.drives.write().remove(&id);
         let Some(drive) = removed else {
             return false;
         };
@@ -410,8 +407,8 @@ impl LocalStore {
     /// Reports a drive with the class that the metadata records for it. Call it before a drive is added, so that the
     /// drive is never seen in another class.
     pub fn set_class(&self, id: DriveId, class: DriveClass) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut classes = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
+        let mut classes = self.classes.lock();
         classes.insert(id, class);
         *known = Arc::default();
     }
@@ -450,12 +447,12 @@ impl LocalStore {
     }
 
     fn all(&self) -> Vec<Arc<LocalDrive>> {
-        let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.read();
         drives.values().cloned().collect()
     }
 
     pub(crate) fn drive(&self, id: DriveId) -> Result<Arc<LocalDrive>, StoreError> {
-        let drives = self.drives.read().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.read();
         drives
             .get(&id)
             .cloned()
@@ -545,7 +542,7 @@ impl FragmentStore for LocalStore {
 
     fn drives(&self) -> Vec<Drive> {
         let mut drives: Vec<Drive> = self.all().iter().map(|drive| drive.describe()).collect();
-        let classes = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        let classes = self.classes.lock();
         for drive in &mut drives {
             drive.class = classes.get(&drive.id).cloned().unwrap_or_default();
         }
@@ -554,7 +551,7 @@ impl FragmentStore for LocalStore {
 
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         let all = self.all();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let is_current = known.len() == all.len()
             && all
                 .iter()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use holdfast_storage_node::{DriveConfig, DriveStats, LocalStore, ScrubProgress, 
 use holdfast_types::{
     Clock, ClusterId, Drive, DriveClass, DriveId, DriveState, FragmentStore as _, Region, Shelf,
 };
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::host::{DriveHost, NewFolder, Taken};
@@ -53,11 +54,7 @@ impl LocalDrives {
         };
         let scrub = DriveScrub::new(scrub, &self.metadata, &self.clock);
         let end = self.workers.start(scrub);
-        self.scrubs().insert(drive, end);
-    }
-
-    fn scrubs(&self) -> MutexGuard<'_, HashMap<DriveId, CancellationToken>> {
-        self.scrubs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scrubs.lock().insert(drive, end);
     }
 }
 
@@ -128,7 +125,7 @@ impl DriveHost for LocalDrives {
     }
 
     async fn close(&self, drive: DriveId) {
-        if let Some(scrub) = self.scrubs().remove(&drive) {
+        if let Some(scrub) = self.scrubs.lock().remove(&drive) {
             scrub.cancel();
         }
         self.store.remove(drive).await;

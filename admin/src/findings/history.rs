@@ -4,11 +4,12 @@
 //! first saw each wait. A wait is never overstated, and a restart or rare requests for the status only delay a finding.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_metadata::snapshots::{History, Kept, Snapshot};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
+use parking_lot::Mutex;
 
 use super::Severity::Warning;
 use super::{Code, Facts, Finding, QUERY_LIMIT, Subject, listed};
@@ -184,7 +185,7 @@ impl<K> Default for Waits<K> {
 impl<K: Ord + Clone> Waits<K> {
     /// Takes the current waits, each with the earliest time known to the caller. Returns their lengths.
     fn observe(&self, current: impl IntoIterator<Item = (K, u64)>, now_ms: u64) -> Vec<(K, u64)> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let earliest = |(key, since_ms): (K, u64)| {
             let since_ms = known.get(&key).map_or(since_ms, |it| since_ms.min(*it));
             (key, since_ms)

@@ -4,10 +4,11 @@
 //! offline, so each can estimate it from its own observation.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_types::{DriveId, FragmentStore};
+use parking_lot::Mutex;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -29,7 +30,7 @@ impl RepairTimer {
                 let offline = drives
                     .iter()
                     .filter(|it| !it.state.readable() && store.may_be_lost(it.id));
-                let mut since = since.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut since = since.lock();
                 *since = offline
                     .map(|it| (it.id, *since.get(&it.id).unwrap_or(&Instant::now())))
                     .collect();
@@ -39,7 +40,7 @@ impl RepairTimer {
     }
 
     pub(super) fn offline_seconds(&self) -> HashMap<DriveId, u64> {
-        let since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = self.0.lock();
         let seconds = since.iter().map(|(id, at)| (*id, at.elapsed().as_secs()));
         seconds.collect()
     }

@@ -9,8 +9,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use holdfast_metadata::cluster::ProcessRole;
 use holdfast_types::{Drive, FragmentStore as _, Layout};
 use http::Request;
 use http::request::Parts;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -72,7 +73,7 @@ impl Stage {
 
 impl BalancerCheck {
     pub(super) fn view(&self, head: &Parts) -> HealthView {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if head.uri.query() != Some(PEER_QUERY) {
             state.last_check = Some(Instant::now());
         }
@@ -83,12 +84,12 @@ impl BalancerCheck {
     }
 
     fn is_in_use(&self) -> bool {
-        let last_check = self.state().last_check;
+        let last_check = self.state.lock().last_check;
         last_check.is_some_and(|it| it.elapsed() < IN_USE_FOR)
     }
 
     fn publish(&self, next: Stage, better_peer: Option<&str>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.has_left.store(next == Stage::Left, Ordering::Relaxed);
         match (state.stage == Stage::Left, next == Stage::Left) {
             (false, true) => tracing::warn!(
@@ -99,10 +100,6 @@ impl BalancerCheck {
             _ => {}
         }
         state.stage = next;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -125,7 +122,12 @@ impl GatewayFront {
                 }
                 let rank = self.rank().await;
                 let better = better_peer(&self.facts.https, &peers, rank).await;
-                let next = self.balancer.state().stage.next(rank, better.is_some());
+                let next = self
+                    .balancer
+                    .state
+                    .lock()
+                    .stage
+                    .next(rank, better.is_some());
                 self.balancer.publish(next, better);
             }
         })

@@ -1,7 +1,7 @@
 //! Copies a replaced HTTPS certificate between gateways and workers, over mutual TLS with their peer certificates.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -72,7 +72,7 @@ impl Https {
                 break;
             }
         }
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.failure.lock() = failure;
     }
 
     async fn fetch(&self, address: &str) -> Result<Replacement, String> {

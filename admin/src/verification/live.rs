@@ -1,9 +1,10 @@
 //! The verification of the live store: one at a time, in a task of its own.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::{VerifyState, VerifyView};
@@ -71,7 +72,7 @@ impl LiveVerification {
             }
             // Before it is said to have ended: who waits for that may close the rooms.
             drop(verifier);
-            if let Some(last) = &mut hold(&shared).last {
+            if let Some(last) = &mut shared.lock().last {
                 last.result = Some(result.map(Box::new));
             }
         });
@@ -93,12 +94,8 @@ impl LiveVerification {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        hold(&self.0)
+        self.0.lock()
     }
-}
-
-fn hold(inner: &Mutex<Inner>) -> MutexGuard<'_, Inner> {
-    inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Inner {

@@ -8,10 +8,11 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::available_parallelism;
 
 use holdfast_types::{BlobLocation, Layout};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::read_ahead::{ReadAhead, memory_of_run};
@@ -149,7 +150,7 @@ impl Download {
 
     /// Keeps the runs while the client takes a block.
     pub(super) fn park(&self, runs: VecDeque<RunTask>) {
-        *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = runs;
+        *self.parked.lock() = runs;
     }
 
     /// The runs that were parked; none if they were dropped meanwhile.
@@ -173,5 +174,5 @@ impl Watch {
 }
 
 fn take(parked: &Parked) -> VecDeque<RunTask> {
-    std::mem::take(&mut *parked.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut *parked.lock())
 }

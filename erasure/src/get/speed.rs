@@ -4,9 +4,9 @@
 //! client. That time fills a leaky bucket, which the bytes drain at [`FAST_BYTES_PER_SEC`]. A client is slow from when
 //! the bucket is full until it is empty again. So it takes at least 2 MiB between two losses of its read-ahead.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Below this rate the socket's buffer lasts longer than the read of one block, so reading ahead gains nothing.
@@ -45,12 +45,12 @@ struct Meter {
 impl Speed {
     /// The client was given a block.
     pub(super) fn handed(&self, bytes: usize) {
-        self.meter().handed = Some((Instant::now(), bytes as u64));
+        self.0.lock().handed = Some((Instant::now(), bytes as u64));
     }
 
     /// The client asks for the next block.
     pub(super) fn asked(&self) {
-        let mut meter = self.meter();
+        let mut meter = self.0.lock();
         let lag = meter.current_lag();
         let Some((_, bytes)) = meter.handed.take() else {
             return;
@@ -70,15 +70,11 @@ impl Speed {
 
     /// The pace now, also in the middle of a pause.
     pub(super) fn pace(&self) -> Pace {
-        let meter = self.meter();
+        let meter = self.0.lock();
         match meter.current_lag() >= MAX_LAG {
             true => Pace::Slow,
             false => meter.pace,
         }
-    }
-
-    fn meter(&self) -> MutexGuard<'_, Meter> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,9 +7,10 @@
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_types::{Drive, DriveId, Pool};
+use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, RngExt as _};
 
@@ -26,7 +27,7 @@ pub(crate) struct KeptIndex(Mutex<Vec<Arc<DriveIndex>>>);
 impl KeptIndex {
     /// The index of a pool, rebuilt if `drives` are not those of the last call.
     pub(crate) fn of(&self, drives: &Arc<Vec<Drive>>, pool: &Pool) -> Arc<DriveIndex> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         kept.retain(|index| Arc::ptr_eq(&index.drives, drives));
         if let Some(index) = kept.iter().find(|index| index.pool == *pool) {
             return Arc::clone(index);
@@ -100,7 +101,7 @@ impl DriveIndex {
         avoid: impl Fn(DriveId) -> bool,
         rng: &Mutex<impl Rng>,
     ) -> Result<Plan, TooFewDrives> {
-        let rng = || rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let rng = || rng.lock();
         let group = Group::draw(self.pool_drives, &mut *rng());
         let Some(group) = group else {
             let rng = &mut *rng();

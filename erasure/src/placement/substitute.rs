@@ -3,9 +3,8 @@
 //! A fragment goes only to a zone and a node that hold no more of the blob's other fragments than its planned zone and
 //! node do. So the blob survives as many failures of zones and nodes as planned, whatever its policy requires.
 
-use std::sync::{Mutex, PoisonError};
-
 use holdfast_types::Drive;
+use parking_lot::Mutex;
 use rand::Rng;
 
 use super::{Group, Plan, Want, room_for, weighted};
@@ -40,7 +39,7 @@ impl Plan {
             let at = match group {
                 Some(group) => group.choose(&free, &among),
                 None => {
-                    let mut rng = rng.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut rng = rng.lock();
                     weighted(&free, &among, &mut *rng)
                 }
             };

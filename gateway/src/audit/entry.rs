@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_identity::{Decision, Identity, Outcome};
@@ -13,9 +13,11 @@ use holdfast_s3::op::GroupId;
 use http::header::{CONTENT_LENGTH, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::arguments::loggable;
+use super::event::{principal_of, without_misplaced_signature};
 use super::{
     AuditDecision, AuditEvent, AuditLog, AuditPrincipal, AuditService, AuditShare, AuditUnavailable,
 };
@@ -90,7 +92,7 @@ impl Trail {
 
     fn note(&self, note: impl FnOnce(&mut Notes)) {
         if let Some(notes) = &self.notes {
-            note(&mut notes.lock().unwrap_or_else(PoisonError::into_inner));
+            note(&mut notes.lock());
         }
     }
 
@@ -137,7 +139,7 @@ impl Trail {
 
     /// The share link whose valid signature it has.
     pub fn share(&self, id: &str, owner: &Identity) {
-        let (id, owner) = (id.to_owned(), AuditPrincipal::of(owner));
+        let (id, owner) = (id.to_owned(), principal_of(owner));
         self.note(|it| it.share = Some(Box::new(AuditShare { id, owner })));
     }
 
@@ -334,7 +336,7 @@ impl AuditEntry<'_> {
             notes =
                 (was_open && (self.trail.is_recording || is_refusal)).then(|| std::mem::take(it));
         });
-        let mut event = self.event(notes?, response).without_misplaced_signature();
+        let mut event = without_misplaced_signature(self.event(notes?, response));
         let position = self.log.record(&event);
         if !event.keys.is_empty() {
             (event.keys, event.decisions) = (Vec::new(), Vec::new());
@@ -387,7 +389,7 @@ impl AuditEntry<'_> {
             },
             group: notes.group,
             share: notes.share.map(|it| *it),
-            principal: sender.map(AuditPrincipal::of).or(bearer),
+            principal: sender.map(principal_of).or(bearer),
             access_key: notes
                 .identity
                 .map(|it| it.access_key_id.clone())

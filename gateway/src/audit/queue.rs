@@ -4,11 +4,12 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_runtime::Backoff;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -94,14 +95,14 @@ impl Queue {
     }
 
     pub(super) fn failure(&self) -> Option<String> {
-        self.state().failure.clone()
+        self.state.lock().failure.clone()
     }
 
     pub(super) fn admit(&self) -> Result<(), AuditUnavailable> {
         if self.strictness == Strictness::BestEffort {
             return Ok(());
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.failure.is_some() || state.bytes >= MAX_QUEUED_BYTES {
             state.refused += 1;
             return Err(AuditUnavailable);
@@ -111,7 +112,7 @@ impl Queue {
 
     /// Returns the event's position, or `None` if it is lost. A strict queue loses none: admission bounds it.
     pub(super) fn push(&self, line: Bytes) -> Option<u64> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if self.strictness == Strictness::BestEffort && state.bytes + line.len() > MAX_QUEUED_BYTES
         {
             state.lost += 1;
@@ -141,9 +142,9 @@ impl Queue {
 
     pub(super) async fn close(&self) {
         self.closing.cancel();
-        let last = self.state().pushed;
+        let last = self.state.lock().pushed;
         if self.wait(last).await.is_err() {
-            let state = self.state();
+            let state = self.state.lock();
             let (lost, cause) = (state.lines.len() as u64 + state.lost, &state.failure);
             tracing::error!(
                 lost,
@@ -161,10 +162,10 @@ impl Queue {
                 self.write(target, &batch).await;
                 self.remove(count, batch.len());
             }
-            while self.state().lines.is_empty() {
+            while self.state.lock().lines.is_empty() {
                 self.has_lines.notified().await;
             }
-            let is_small = self.state().bytes < target.max_batch_bytes();
+            let is_small = self.state.lock().bytes < target.max_batch_bytes();
             if self.strictness == Strictness::BestEffort && is_small {
                 self.closing
                     .run_until_cancelled(sleep(target.batch_delay()))
@@ -175,7 +176,7 @@ impl Queue {
 
     /// The first lines, at least one if there is any.
     fn batch(&self, max_bytes: usize) -> (usize, Bytes) {
-        let (state, mut bytes) = (self.state(), 0);
+        let (state, mut bytes) = (self.state.lock(), 0);
         let fitting = state.lines.iter().take_while(|line| {
             let is_first = bytes == 0;
             bytes += line.len();
@@ -211,13 +212,13 @@ impl Queue {
 
     fn fail(&self, cause: String) {
         self.metrics.audit.is_failing.set(1);
-        if self.state().failure.replace(cause.clone()).as_ref() != Some(&cause) {
+        if self.state.lock().failure.replace(cause.clone()).as_ref() != Some(&cause) {
             tracing::error!(cause, "can't write the audit log");
         }
     }
 
     fn remove(&self, count: usize, bytes: usize) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.lines.drain(..count);
         state.bytes -= bytes;
         state.failure = None;
@@ -238,9 +239,5 @@ impl Queue {
         metrics.is_failing.set(0);
         metrics.written.inc_by(count as u64);
         self.written.send_modify(|written| *written += count as u64);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

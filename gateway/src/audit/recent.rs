@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::AuditEvent;
 use super::entry::is_refusal;
@@ -74,22 +74,22 @@ impl Recent {
 
     pub(super) fn add(&self, event: &AuditEvent, line: &Bytes, now_ms: u64) {
         if self.is_traced(now_ms) {
-            lock(&self.traced).push(line);
+            self.traced.lock().push(line);
         }
         if is_refusal(
             event.status.unwrap_or(0),
             event.error.as_deref(),
             &event.decisions,
         ) {
-            lock(&self.refusals).push(line);
+            self.refusals.lock().push(line);
         }
     }
 
     pub(super) fn refusal(&self, request_id: &str) -> Option<AuditEvent> {
-        let lines = lock(&self.refusals).lines.clone();
+        let lines = self.refusals.lock().lines.clone();
         lines
             .iter()
-            .find_map(|line| AuditEvent::of_request(line, request_id))
+            .find_map(|line| super::event::event_of_request(line, request_id))
     }
 
     /// A cursor without a part for this process starts at the present.
@@ -105,7 +105,7 @@ impl Recent {
         let own = parts
             .find(|(id, _)| *id == self.id)
             .and_then(|it| it.1.parse().ok());
-        let ring = lock(&self.traced);
+        let ring = self.traced.lock();
         let end = ring.first + ring.lines.len() as u64;
         let wanted = own.unwrap_or(end).min(end);
         let mut next = wanted.max(ring.first);
@@ -134,8 +134,4 @@ impl Recent {
         page.cursor = format!("{}-{next}", self.id);
         page
     }
-}
-
-fn lock(ring: &Mutex<Ring>) -> MutexGuard<'_, Ring> {
-    ring.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,9 @@
 //! The failures of a key service that the status reports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The cause of a recent failure. Clones share it.
@@ -17,18 +18,18 @@ struct Causes {
 
 impl RecentFailure {
     pub(crate) fn record(&self, cause: String, lasts: Duration) {
-        self.causes().of_request = Some((Instant::now() + lasts, cause));
+        self.0.lock().of_request = Some((Instant::now() + lasts, cause));
     }
 
     /// The result of a periodic check, which holds until the next one.
     pub(super) fn record_check(&self, cause: Option<String>) {
-        self.causes().of_check = cause;
+        self.0.lock().of_check = cause;
     }
 
     /// `None` if there was no failure, or its time is over.
     #[must_use]
     pub fn cause(&self) -> Option<String> {
-        let causes = self.causes();
+        let causes = self.0.lock();
         let recent = causes
             .of_request
             .as_ref()
@@ -37,9 +38,5 @@ impl RecentFailure {
             .map(|(_, cause)| cause)
             .or(causes.of_check.as_ref())
             .cloned()
-    }
-
-    fn causes(&self) -> MutexGuard<'_, Causes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,11 +15,12 @@ mod tests;
 mod vault;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_sealing::CustomerKey;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -165,7 +166,7 @@ impl Kms {
             Ok(key) if wrapped.is_none() => {
                 // So that a new object can be read without a call.
                 let id = (name.clone(), Some(key.wrapped.clone()));
-                self.keep(&mut self.cache(), id, &entry);
+                self.keep(&mut self.cache.lock(), id, &entry);
             }
             Ok(_) => {}
         }
@@ -194,7 +195,7 @@ impl Kms {
     }
 
     fn entry(&self, id: &CacheKey) -> Cached {
-        let (mut cache, now) = (self.cache(), Instant::now());
+        let (mut cache, now) = (self.cache.lock(), Instant::now());
         if let Some(entry) = cache.get(id).filter(|it| now < it.expires) {
             return Arc::clone(entry);
         }
@@ -219,19 +220,15 @@ impl Kms {
             let (Some(kms), now) = (kms.upgrade(), Instant::now()) else {
                 return;
             };
-            kms.cache().retain(|_, entry| now < entry.expires);
+            kms.cache.lock().retain(|_, entry| now < entry.expires);
         }
     }
 
     fn forget(&self, id: &CacheKey, entry: &Cached) {
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         if cache.get(id).is_some_and(|it| Arc::ptr_eq(it, entry)) {
             cache.remove(id);
         }
-    }
-
-    fn cache(&self) -> MutexGuard<'_, HashMap<CacheKey, Cached>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -17,6 +17,7 @@ use holdfast_metadata::command::ReportDebts;
 use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Clock, FragmentId};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::metrics::Metrics;
@@ -82,11 +83,11 @@ impl DebtReporter {
 impl DebtObserver for DebtReporter {
     fn report(&self, report: FragmentReport) {
         let now_ms = self.clock.now_ms();
-        if !lock(&self.recent).is_new(report.fragment.clone(), now_ms) {
+        if !self.recent.lock().is_new(report.fragment.clone(), now_ms) {
             return;
         }
         if let Err(full) = self.queue.try_send(debt_of(report)) {
-            lock(&self.recent).forget(&full.into_inner().fragment);
+            self.recent.lock().forget(&full.into_inner().fragment);
             self.metrics.debts_dropped.inc();
         }
     }
@@ -123,7 +124,7 @@ impl DebtWriter {
             }
         }
         // The next read that finds them reports them again.
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         debts.iter().for_each(|debt| recent.forget(&debt.fragment));
         self.metrics.debts_dropped.inc_by(debts.len() as u64);
     }
@@ -155,11 +156,6 @@ impl Recent {
     fn forget(&mut self, fragment: &FragmentId) {
         self.fragments.remove(fragment);
     }
-}
-
-fn lock(recent: &Mutex<Recent>) -> std::sync::MutexGuard<'_, Recent> {
-    // A set of what was reported is right in any state.
-    recent.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn debt_of(report: FragmentReport) -> Debt {

@@ -4,13 +4,14 @@
 //! only while there are reads to send. Counts are hints: a full table or a failed report loses some.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_metadata::Metadata;
 use holdfast_metadata::identity::BucketContext;
 use holdfast_metadata::model::LocatedSlice;
 use holdfast_metadata::regions::demand::{REPORT_INTERVAL, ReadCount, ReadReport};
 use holdfast_types::BlobId;
+use parking_lot::Mutex;
 
 /// Different blobs of one policy in one interval.
 const MAX_BLOBS: usize = 16_384;
@@ -52,10 +53,6 @@ impl ReadCounter {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn report_until_idle(self: Arc<Self>) {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
@@ -71,7 +68,7 @@ impl ReadCounter {
 
     fn take_reports(&self) -> Vec<ReadReport> {
         let by_policy = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.is_reporting = !state.by_policy.is_empty();
             std::mem::take(&mut state.by_policy)
         };
@@ -91,7 +88,7 @@ impl CountedDownload {
             true => ReadCount::default(),
             false => ReadCount::of_range(bytes, slice.len),
         };
-        let mut state = self.counter.state();
+        let mut state = self.counter.state.lock();
         let reads = state.by_policy.entry(Arc::clone(&self.policy)).or_default();
         if reads.len() < MAX_BLOBS || reads.contains_key(&slice.blob.blob) {
             let sum = reads.entry(slice.blob.blob).or_default();

@@ -6,7 +6,7 @@
 //! computed here. So does a part of an upload that was begun with none: what it names is verified,
 //! and CRC64NVME is kept. (boto3 by default begins uploads with none and sends parts with CRC32.)
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_identity::BucketAccess;
@@ -20,6 +20,7 @@ use holdfast_s3::op::{
     Checksum, ChecksumAlgorithm, ChecksumType, ListPartsInput, ListPartsOutput, ObjectBody,
     ObjectChecksum, PartEntry, UploadPartInput, UploadPartOutput,
 };
+use parking_lot::Mutex;
 
 use super::Handler;
 use super::error::{Target, corrupt};
@@ -183,11 +184,7 @@ struct Beside(Arc<Mutex<ChecksumHasher>>);
 
 impl Beside {
     fn finish(self) -> Checksum {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-            .finish()
+        self.0.lock().clone().finish()
     }
 }
 
@@ -195,9 +192,7 @@ fn hashed(body: ObjectBody, algorithm: ChecksumAlgorithm) -> (ObjectBody, Beside
     let hasher = Arc::new(Mutex::new(ChecksumHasher::new(algorithm)));
     let sees = Arc::clone(&hasher);
     let stream = body.stream.inspect_ok(move |bytes| {
-        sees.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .update(bytes);
+        sees.lock().update(bytes);
     });
     (
         ObjectBody {

@@ -12,13 +12,14 @@ mod keeper;
 mod metered;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use holdfast_identity::Identity;
 use holdfast_metadata::model::{NamedRateLimit, RateLimit, RateLimited};
 use holdfast_runtime::TokenBucket;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 pub use self::keeper::RateLimitKeeper;
@@ -113,11 +114,11 @@ impl RateLimits {
     /// Holds requests to these limits and no others. A limit that stays the same goes on from where
     /// it is; a changed one begins anew, without the old one's debt.
     pub fn set_all(&self, limits: Vec<NamedRateLimit>, now: Instant) {
-        let mut set = self.set.write().unwrap_or_else(PoisonError::into_inner);
+        let mut set = self.set.write();
         let mut old = std::mem::take(&mut *set);
         for NamedRateLimit { of, name, limit } in limits {
             let limiter = old.of(of).remove(&name).unwrap_or_default();
-            limiter.left().set(limit, now);
+            limiter.left.lock().set(limit, now);
             set.of(of).insert(name, limiter);
         }
     }
@@ -133,7 +134,7 @@ impl RateLimits {
         bucket: Option<&str>,
         now: Instant,
     ) -> Result<Meters, Exceeded> {
-        let meters = self.set().meters(Some(access_key), bucket);
+        let meters = self.set.read().meters(Some(access_key), bucket);
         meters.take_request(now)?;
         Ok(meters)
     }
@@ -165,7 +166,7 @@ impl RateLimits {
     }
 
     fn meters_of(&self, caller: Option<&Identity>, bucket: Option<&str>) -> Meters {
-        let set = self.set();
+        let set = self.set.read();
         // Most stores limit no account, and need not format its id.
         let limited = caller.filter(|_| !set.accounts.is_empty());
         Meters {
@@ -174,14 +175,10 @@ impl RateLimits {
         }
     }
 
-    fn set(&self) -> RwLockReadGuard<'_, Set> {
-        self.set.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// How many requests this limit has refused since it was set, or since the process began.
     #[must_use]
     pub fn refused(&self, of: RateLimited, name: &str) -> u64 {
-        let set = self.set();
+        let set = self.set.read();
         let limiters = match of {
             RateLimited::Account => &set.accounts,
             RateLimited::Bucket => &set.buckets,
@@ -229,7 +226,7 @@ impl Meters {
             .into_iter()
             .flatten()
         {
-            if let Some(requests) = &mut limiter.left().requests {
+            if let Some(requests) = &mut limiter.left.lock().requests {
                 requests.take(1, now);
             }
         }
@@ -245,7 +242,7 @@ impl Meters {
             .into_iter()
             .flatten()
         {
-            if let Some(bytes) = &mut limiter.left().bytes {
+            if let Some(bytes) = &mut limiter.left.lock().bytes {
                 bytes.take(count, now);
             }
         }
@@ -254,9 +251,9 @@ impl Meters {
     /// Takes one request from every limit, or from none.
     fn take_request(&self, now: Instant) -> Result<(), Exceeded> {
         // Always in this order, so that no two requests wait for each other.
-        let mut account = self.account.as_ref().map(|limiter| limiter.left());
-        let mut key = self.key.as_ref().map(|limiter| limiter.left());
-        let mut bucket = self.bucket.as_ref().map(|limiter| limiter.left());
+        let mut account = self.account.as_ref().map(|limiter| limiter.left.lock());
+        let mut key = self.key.as_ref().map(|limiter| limiter.left.lock());
+        let mut bucket = self.bucket.as_ref().map(|limiter| limiter.left.lock());
         let longest = [
             (RateLimited::Account, &mut account),
             (RateLimited::Key, &mut key),
@@ -297,13 +294,6 @@ impl Default for Limiter {
             left: Mutex::new(Left::default()),
             refused: AtomicU64::new(0),
         }
-    }
-}
-
-impl Limiter {
-    fn left(&self) -> MutexGuard<'_, Left> {
-        // A balance is right in any state.
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

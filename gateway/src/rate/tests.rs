@@ -126,7 +126,7 @@ fn names_that_have_no_limit_are_not_remembered() {
         let name = format!("name-{number}");
         assert!(limits.admit(&name, Some(&name), now).unwrap().is_none());
     }
-    let set = limits.set.read().unwrap();
+    let set = limits.set.read();
     assert_eq!((set.buckets.len(), set.keys.len()), (1, 1));
 }
 

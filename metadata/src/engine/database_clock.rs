@@ -4,11 +4,12 @@
 //! every second beside the work, and goes on by this machine's steady clock in between. No statement
 //! is spent on it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use holdfast_types::Clock;
+use parking_lot::RwLock;
 
 /// A round trip that took longer says little of the time at its end.
 const PROMPT: Duration = Duration::from_millis(APART_MS);
@@ -48,7 +49,7 @@ impl DatabaseClock {
     /// Takes note of an answer to a question that was sent at `asked` and has just come.
     pub(crate) fn note(&self, asked: Instant, now_ms: u64) {
         let trip = asked.elapsed();
-        let mut reading = self.reading.write().unwrap_or_else(PoisonError::into_inner);
+        let mut reading = self.reading.write();
         if reading.is_none() || trip < PROMPT {
             *reading = Some(Reading {
                 at: asked + trip / 2,
@@ -58,7 +59,7 @@ impl DatabaseClock {
     }
 
     fn read_ms(&self) -> u64 {
-        let reading = *self.reading.read().unwrap_or_else(PoisonError::into_inner);
+        let reading = *self.reading.read();
         reading.map_or_else(
             || self.machine.now_ms(),
             |Reading { at, now_ms }| {

@@ -2,9 +2,10 @@
 
 use std::borrow::Borrow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -53,7 +54,7 @@ impl Readers {
             Extent::Any => RunOn::BlockingPool,
         };
         let _permit = permit.ok_or(sqlx::Error::PoolClosed)?;
-        let connection = self.idle().pop();
+        let connection = self.idle.lock().pop();
         let mut borrowed = Borrowed {
             connection,
             pool: self,
@@ -74,11 +75,7 @@ impl Readers {
     pub(super) async fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         let _all = self.permits.acquire_many(READERS).await;
-        self.idle().clear();
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().clear();
     }
 }
 
@@ -96,7 +93,7 @@ impl Drop for Borrowed {
         if let Some(connection) = self.connection.take()
             && (connection.is_autocommit() || connection.execute_batch("ROLLBACK").is_ok())
         {
-            self.pool.idle().push(connection);
+            self.pool.idle.lock().push(connection);
         }
     }
 }

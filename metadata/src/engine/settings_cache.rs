@@ -5,7 +5,9 @@
 //! writers, and no such cache.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::identity::{BucketContext, Caller, Generation};
 use crate::model::{Bucket, Policy};
@@ -67,7 +69,7 @@ pub(crate) struct Miss {
 
 impl SettingsCache {
     pub(crate) fn get<T: Cached>(&self, name: &str) -> Result<T, Miss> {
-        let state = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.read();
         T::of(&state.rows).get(name).cloned().ok_or(Miss {
             generation: (!state.is_suspended).then_some(state.generation),
         })
@@ -75,7 +77,7 @@ impl SettingsCache {
 
     /// Keeps a row that was read after `miss`, unless it may have changed since.
     pub(crate) fn insert<T: Cached>(&self, miss: &Miss, name: &str, row: &T) {
-        let mut state = self.state();
+        let mut state = self.0.write();
         if miss.generation == Some(state.generation) {
             let rows = T::of_mut(&mut state.rows);
             if rows.len() >= MAX_ROWS {
@@ -87,18 +89,14 @@ impl SettingsCache {
 
     /// Forgets all rows, and takes none until [`SettingsCache::resume`].
     pub(super) fn suspend(&self) {
-        let mut state = self.state();
+        let mut state = self.0.write();
         state.generation += 1;
         state.is_suspended = true;
         state.rows = CachedRows::default();
     }
 
     pub(super) fn resume(&self) {
-        self.state().is_suspended = false;
-    }
-
-    fn state(&self) -> RwLockWriteGuard<'_, State> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write().is_suspended = false;
     }
 }
 

@@ -6,9 +6,10 @@
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
 use holdfast_types::DriveId;
+use parking_lot::{Mutex, RwLock};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection, SqlitePool};
 use tokio::sync::{mpsc, oneshot};
@@ -125,43 +126,30 @@ impl SqliteEngine {
         let order = JournalOrder { config, done };
         self.orders.send(order).await.map_err(|_| closed())?;
         let status = answer.await.map_err(|_| closed())??;
-        *self
-            .journal
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner()) = Some(status);
+        *self.journal.lock() = Some(status);
         Ok(())
     }
 
     /// See [`super::Engine::journal_status`].
     pub(super) fn journal_status(&self) -> Option<JournalStatus> {
-        let journal = self
-            .journal
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let journal = self.journal.lock();
         let board = journal.as_ref()?;
-        let board = board.lock().unwrap_or_else(|broken| broken.into_inner());
+        let board = board.lock();
         Some(board.status.clone())
     }
 
     /// See [`crate::Metadata::report_journal_damage`].
     pub(super) fn report_journal_damage(&self, drive: DriveId, damage: String) {
-        let journal = self
-            .journal
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let journal = self.journal.lock();
         if let Some(board) = journal.as_ref() {
-            let mut board = board.lock().unwrap_or_else(|broken| broken.into_inner());
+            let mut board = board.lock();
             board.note_damage(drive, damage, self.now_ms());
         }
     }
 
     /// Queues a command for the next group.
     pub(super) fn submit(&self, job: Box<dyn Job>) -> Result<(), MetadataError> {
-        let queue = self
-            .queue
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner())
-            .clone();
+        let queue = self.queue.lock().clone();
         let queue = queue.ok_or_else(closed)?;
         queue.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
@@ -204,10 +192,7 @@ impl SqliteEngine {
 
     /// See [`super::Engine::writable`].
     pub(super) fn writable(&self) -> Result<(), String> {
-        let queue = self
-            .queue
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let queue = self.queue.lock();
         if queue.as_ref().is_some_and(mpsc::Sender::is_closed) {
             return Err("the metadata writer panicked: restart the server".to_owned());
         }
@@ -216,13 +201,8 @@ impl SqliteEngine {
 
     /// See [`super::Engine::close`].
     pub(super) async fn close(&self) {
-        let take = |broken: std::sync::PoisonError<_>| broken.into_inner();
-        drop(self.queue.lock().unwrap_or_else(take).take());
-        let writer = self
-            .writer
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner())
-            .take();
+        drop(self.queue.lock().take());
+        let writer = self.writer.lock().take();
         self.files.close_readers().await;
         if let Some(writer) = writer {
             let _ = writer.await;
@@ -347,10 +327,7 @@ impl Files {
 
     /// Lets readers in, if they are not.
     pub(super) fn let_readers_in(&self) {
-        let mut readers = self
-            .readers
-            .write()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let mut readers = self.readers.write();
         if readers.is_some() {
             return;
         }
@@ -365,11 +342,7 @@ impl Files {
 
     /// Keeps readers out and waits for those that are in.
     pub(super) async fn close_readers(&self) {
-        let pools = self
-            .readers
-            .write()
-            .unwrap_or_else(|broken| broken.into_inner())
-            .take();
+        let pools = self.readers.write().take();
         if let Some(pools) = pools {
             tokio::join!(pools.queries.close(), pools.images.close());
         }
@@ -381,10 +354,7 @@ impl Files {
     }
 
     fn readers(&self) -> Result<Pools, MetadataError> {
-        let readers = self
-            .readers
-            .read()
-            .unwrap_or_else(|broken| broken.into_inner());
+        let readers = self.readers.read();
         readers.clone().ok_or_else(|| {
             MetadataError::Unavailable("the metadata is closed or being reopened".to_owned())
         })
@@ -393,7 +363,7 @@ impl Files {
     /// Lets another process have the file.
     fn unlock(&self) {
         let lock = self.lock.lock();
-        if let Some(file) = lock.unwrap_or_else(|broken| broken.into_inner()).take() {
+        if let Some(file) = lock.take() {
             // Closing is not enough: a child process that is being started has the file open too.
             let _left_to_the_close = file.unlock();
         }
@@ -401,10 +371,7 @@ impl Files {
 
     /// Records why nothing is written, or (`None`) that writes go on.
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
-        *self
-            .trouble
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner()) = trouble;
+        *self.trouble.lock() = trouble;
     }
 
     /// See [`super::Engine::healthy`].
@@ -417,11 +384,7 @@ impl Files {
 
     /// See [`super::Engine::writable`].
     pub(super) fn writable(&self) -> Result<(), String> {
-        match &*self
-            .trouble
-            .lock()
-            .unwrap_or_else(|broken| broken.into_inner())
-        {
+        match &*self.trouble.lock() {
             Some(trouble) => Err(trouble.clone()),
             None => Ok(()),
         }

@@ -17,11 +17,12 @@
 //! group that did not reach enough drives is rolled back, and its outcome is unknown, because some
 //! drive may have it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_types::CommitDelay;
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::Mutex;
 use sqlx::Connection as _;
 use tokio::sync::mpsc;
 use uuid::Uuid;

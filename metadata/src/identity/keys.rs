@@ -4,10 +4,10 @@
 //! releases take it for disabled: see schema 13.
 
 use std::collections::HashMap;
-use std::sync::{PoisonError, RwLock};
 
 use async_trait::async_trait;
 use holdfast_identity::AccountId;
+use parking_lot::RwLock;
 
 use super::reads::account_id;
 use super::secrets::StoredSecret;
@@ -298,10 +298,10 @@ impl RecentUses {
             let age_ms = uses.get(access_key).map(|at_ms| now_ms.abs_diff(*at_ms));
             age_ms.is_some_and(|age_ms| u128::from(age_ms) < KEY_USE_INTERVAL.as_millis())
         };
-        if is_recent(&self.0.read().unwrap_or_else(PoisonError::into_inner)) {
+        if is_recent(&self.0.read()) {
             return false;
         }
-        let mut uses = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut uses = self.0.write();
         if is_recent(&uses) {
             return false;
         }

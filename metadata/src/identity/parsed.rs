@@ -1,9 +1,10 @@
 //! Policy documents that were parsed before, by their text. Equal text gives an equal policy, so no entry is ever stale.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_identity::{AccessPolicy, PolicyKind};
+use parking_lot::Mutex;
 
 /// The cache is emptied when its documents exceed this size.
 const MAX_TEXT_BYTES: usize = 16 << 20;
@@ -33,23 +34,19 @@ impl State {
 impl ParsedPolicies {
     /// The policy that a stored document states. An unreadable one may have held a Deny, so it denies everything.
     pub(crate) fn get(&self, text: &str, kind: PolicyKind, name: &str) -> Arc<AccessPolicy> {
-        if let Some(policy) = self.state().of(kind).get(text) {
+        if let Some(policy) = self.0.lock().of(kind).get(text) {
             return Arc::clone(policy);
         }
         let policy = Arc::new(AccessPolicy::parse(text, kind).unwrap_or_else(|error| {
             tracing::error!(name, %error, "a stored policy is unreadable and denies everything: replace it");
             AccessPolicy::deny_all()
         }));
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.text_bytes > MAX_TEXT_BYTES {
             *state = State::default();
         }
         state.text_bytes += text.len();
         state.of(kind).insert(text.to_owned(), Arc::clone(&policy));
         policy
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

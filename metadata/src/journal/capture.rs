@@ -5,8 +5,9 @@
 //! command goes on after a failed statement, since on PostgreSQL that ends the transaction.
 
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Null;
 
@@ -47,7 +48,7 @@ impl Capture {
         }
         let noted = Arc::<Mutex<Captured>>::default();
         let shared = Arc::clone(&noted);
-        let note = move |call: &Context<'_>| lock(&shared).note(call).map(|()| Null);
+        let note = move |call: &Context<'_>| shared.lock().note(call).map(|()| Null);
         connection.with(|connection| {
             connection.create_scalar_function(
                 "journal_row",
@@ -66,7 +67,7 @@ impl Capture {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        let noted = lock(&self.noted);
+        let noted = self.noted.lock();
         Savepoint {
             count: noted.count,
             len: noted.changes.len(),
@@ -75,14 +76,14 @@ impl Capture {
 
     /// Forgets what was noted since `savepoint`.
     pub(crate) fn roll_back_to(&self, savepoint: Savepoint) {
-        let mut noted = lock(&self.noted);
+        let mut noted = self.noted.lock();
         noted.count = savepoint.count;
         noted.changes.truncate(savepoint.len);
     }
 
     /// What was noted since the last call.
     pub(crate) fn take(&self) -> Result<Captured, sqlx::Error> {
-        let captured = std::mem::take(&mut *lock(&self.noted));
+        let captured = std::mem::take(&mut *self.noted.lock());
         if captured.changes.len() > MAX_CHANGES_BYTES {
             return Err(sqlx::Error::Protocol(
                 "the commit group is too large for one journal record".to_owned(),
@@ -105,10 +106,6 @@ impl Captured {
             .try_for_each(|column| put_value(&mut self.changes, call.get_raw(column)))
             .map_err(|malformed| rusqlite::Error::UserFunctionError(malformed.into()))
     }
-}
-
-fn lock(noted: &Mutex<Captured>) -> MutexGuard<'_, Captured> {
-    noted.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn triggers(sql: &mut String, number: usize, table: &Table) {

@@ -13,13 +13,14 @@ mod hand_over;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use holdfast_runtime::{Backoff, Cooldowns};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{Clock, DriveId, Shelf};
+use parking_lot::Mutex;
 use sqlx::SqliteConnection;
 use tokio::task::JoinHandle;
 
@@ -195,10 +196,6 @@ impl Keeper {
         Arc::clone(&self.board)
     }
 
-    fn board(&self) -> MutexGuard<'_, JournalBoard> {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The term that records belong to now.
     pub(crate) const fn term(&self) -> u64 {
         self.term
@@ -265,7 +262,7 @@ impl Keeper {
             let (drive, segment, record) = (*drive, Arc::clone(&seat.segment), Arc::clone(&record));
             async move {
                 let appended = on_disk(move || {
-                    let mut segment = segment.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut segment = segment.lock();
                     segment.append(&record)
                 });
                 (drive, appended.await, began.elapsed())
@@ -323,7 +320,7 @@ impl Keeper {
             for (drive, segment) in new {
                 let record = Arc::clone(record);
                 let appended = on_disk(move || {
-                    let mut segment = segment.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut segment = segment.lock();
                     segment.append(&record)
                 });
                 if let Err(error) = appended.await {
@@ -361,7 +358,7 @@ impl Keeper {
         tokio::task::spawn_blocking(move || {
             std::thread::sleep(MUTANT_DELAY);
             for segment in segments {
-                let mut segment = segment.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut segment = segment.lock();
                 let _broken_on_purpose = segment.append(&record);
             }
         });
@@ -421,7 +418,9 @@ impl Keeper {
     /// Reads the holders' files, one holder after the other and in the background.
     async fn check_holders(&mut self) {
         if let Some((drive, damage)) = self.checks.result().await {
-            self.board().note_damage(drive, damage, self.clock.now_ms());
+            self.board
+                .lock()
+                .note_damage(drive, damage, self.clock.now_ms());
         }
         // While an image is made there are drives enough that read and write.
         if self.imaging.is_none()
@@ -435,12 +434,12 @@ impl Keeper {
     /// Replaces damaged files. Their drive stops being a holder if enough intact ones are left; otherwise all holders
     /// get a new image. Whether a new term is needed.
     async fn repair(&mut self) -> bool {
-        let (holders, damaged) = (self.holders(), self.board().damaged.clone());
+        let (holders, damaged) = (self.holders(), self.board.lock().damaged.clone());
         let (on_holders, on_others): (Vec<_>, Vec<_>) =
             damaged.into_iter().partition(|it| holders.contains(&it.0));
         // A new term replaces the notice on such a drive, and removes its old images and segments.
         for (drive, _) in &on_others {
-            self.board().damaged.remove(drive);
+            self.board.lock().damaged.remove(drive);
             self.failed.forget(*drive);
         }
         let changed = !on_others.is_empty();
@@ -449,7 +448,7 @@ impl Keeper {
         }
         if holders.len() - on_holders.len() >= self.holders_needed() {
             for (drive, damage) in on_holders {
-                self.board().damaged.remove(&drive);
+                self.board.lock().damaged.remove(&drive);
                 let damage = format!("the metadata journal is damaged: {damage}");
                 self.fail(drive, &io::Error::other(damage));
             }
@@ -674,7 +673,7 @@ impl Keeper {
                 }
             }
             if imaging.repairs.contains(drive) {
-                self.board().damaged.remove(drive);
+                self.board.lock().damaged.remove(drive);
                 self.next_repair = Instant::now();
             }
         }
@@ -728,7 +727,7 @@ impl Keeper {
     fn tell(&self) {
         let holders = self.holders();
         let wanted = self.holders_wanted();
-        let mut board = self.board();
+        let mut board = self.board.lock();
         let (state, reason) = match self.check_ready() {
             Err(reason) => (JournalState::Stopped, reason),
             Ok(()) if holders.len() < wanted => (

@@ -9,9 +9,10 @@ mod stalls;
 
 use std::borrow::Borrow;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, OpenFlags};
@@ -114,7 +115,7 @@ fn with<T>(
     shared: &Shared,
     work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
 ) -> Result<T, sqlx::Error> {
-    let connection = shared.lock().unwrap_or_else(PoisonError::into_inner);
+    let connection = shared.lock();
     work((*connection).borrow()).map_err(failed)
 }
 

@@ -193,12 +193,6 @@ impl Layout {
         full * self.block_len() as u64 + rest.div_ceil(self.k() as u64)
     }
 
-    /// Bytes on drives for a blob of `blob_len` bytes (blocks only).
-    #[must_use]
-    pub const fn stored_len(self, blob_len: u64) -> u64 {
-        self.fragment_len(blob_len) * self.width() as u64
-    }
-
     /// The data block that holds byte `offset` of a blob of `blob_len` bytes.
     ///
     /// # Panics

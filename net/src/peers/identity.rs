@@ -3,11 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_recursion::async_recursion as boxed;
 use http::request::Parts;
+use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
@@ -239,7 +240,7 @@ impl SecretProof {
             return Err(Cause::NoNode);
         };
         let stamp = signature::check(head, keys, &self.me.name)?;
-        let mut replays = self.replays.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replays = self.replays.lock();
         replays.admit(&stamp, now_ms())?;
         Ok(stamp.from)
     }
@@ -260,7 +261,7 @@ impl SecretProof {
 
     fn reload(&self) -> Result<(), PeerError> {
         let found = Held::read(&self.file, &self.me)?;
-        let mut held = self.held.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.write();
         if held.content != found.content {
             *held = found;
             info!("reloaded the peer secret");
@@ -269,7 +270,7 @@ impl SecretProof {
     }
 
     fn secrets(&self) -> Arc<Secrets> {
-        let held = self.held.read().unwrap_or_else(PoisonError::into_inner);
+        let held = self.held.read();
         Arc::clone(&held.secrets)
     }
 }

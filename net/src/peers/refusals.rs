@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -95,7 +95,7 @@ impl Refusals {
     /// be said either.
     fn count(&self, cause: &Cause) -> Option<u64> {
         let now = Instant::now();
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.0.lock();
         match said.get_mut(&discriminant(cause)) {
             Some(said) if now.duration_since(said.last) < SAY_AGAIN => {
                 said.unsaid += 1;

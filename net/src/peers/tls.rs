@@ -6,10 +6,11 @@
 //! client ends the handshake with any node but the one that it meant.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use http::request::Parts;
+use parking_lot::{Mutex, RwLock};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -90,10 +91,7 @@ impl TlsProof {
 
     /// Returns `false` and changes nothing if `old` is no longer current: a reload and a renewal can coincide.
     pub(super) fn replace(&self, old: &Arc<Credentials>, new: Credentials) -> bool {
-        let mut credentials = self
-            .credentials
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut credentials = self.credentials.write();
         let is_current = Arc::ptr_eq(&credentials, old);
         if is_current {
             *credentials = Arc::new(new);
@@ -125,7 +123,7 @@ impl TlsProof {
         let shown = shown.ok_or(Cause::NoProof)?;
         // Before the credentials: a verdict by newer ones than it says is only made once more.
         let generation = self.generation();
-        let mut proven = shown.proven.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proven = shown.proven.lock();
         if let Some((of, peer, certificate)) = &*proven
             && *of == generation
             && certificate.ends > UnixTime::now().as_secs() as i64
@@ -170,10 +168,7 @@ impl TlsProof {
     }
 
     pub(super) fn credentials(&self) -> Arc<Credentials> {
-        let credentials = self
-            .credentials
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let credentials = self.credentials.read();
         Arc::clone(&credentials)
     }
 }

@@ -4,11 +4,12 @@
 //! timeout for heads, but none for a connection without requests that would not also cut the time
 //! for a head, and none for a client that stops reading.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use http::Version;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::abort::AbortReason;
@@ -129,14 +130,14 @@ impl Activity {
     pub(super) fn write_blocked(&self) {
         self.is_answer_waiting
             .store(!self.is_h2(), Ordering::Relaxed);
-        self.taking().waiting(Instant::now());
+        self.taking.lock().waiting(Instant::now());
     }
 
     pub(super) fn wrote(&self, bytes: u64) {
         if self.is_answer_waiting.swap(false, Ordering::Relaxed) {
             self.idle_since.store(self.now(), Ordering::Relaxed);
         }
-        let waited = self.taking().moved(Instant::now(), bytes);
+        let waited = self.taking.lock().moved(Instant::now(), bytes);
         self.backlog.wrote(bytes, waited);
     }
 
@@ -151,7 +152,7 @@ impl Activity {
 
     pub(super) fn verdict(&self, limits: &Limits) -> Verdict {
         let slowest = limits.slowest_taker();
-        if self.taking().judge(Instant::now(), slowest) == Some(Judgement::TooSlow) {
+        if self.taking.lock().judge(Instant::now(), slowest) == Some(Judgement::TooSlow) {
             return Verdict::Stuck(AbortReason::SlowDownload);
         }
         let Some(idle) = self.idle_for() else {
@@ -173,10 +174,6 @@ impl Activity {
             0 => Duration::ZERO,
             then => Duration::from_millis(self.now().saturating_sub(then)),
         }
-    }
-
-    fn taking(&self) -> MutexGuard<'_, Pace> {
-        self.taking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_h2(&self) -> bool {

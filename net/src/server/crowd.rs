@@ -7,8 +7,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
@@ -105,7 +106,7 @@ impl Requests {
 
     /// A place, if there is one. `client`: `None` for one that has no share of its own.
     pub(super) fn enter(self: &Arc<Self>, client: Option<ClientKey>) -> Option<RequestPlace> {
-        let mut tally = self.tally();
+        let mut tally = self.tally.lock();
         let too_many_of_it =
             client.is_some_and(|client| tally.of(client) >= share_of_one(self.max));
         if tally.total >= self.max || too_many_of_it {
@@ -117,15 +118,11 @@ impl Requests {
             client,
         })
     }
-
-    fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for RequestPlace {
     fn drop(&mut self) {
-        self.requests.tally().remove(self.client);
+        self.requests.tally.lock().remove(self.client);
     }
 }
 
@@ -177,7 +174,7 @@ impl Connections {
         client: Option<ClientKey>,
         activity: &Arc<Activity>,
     ) -> Option<ConnectionPlace> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if !table.make_room(client, self.max) {
             return None;
         }
@@ -198,10 +195,6 @@ impl Connections {
             id,
             give_way,
         })
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -256,7 +249,7 @@ impl ConnectionPlace {
 
 impl Drop for ConnectionPlace {
     fn drop(&mut self) {
-        self.connections.table().remove(self.id);
+        self.connections.table.lock().remove(self.id);
     }
 }
 
@@ -310,7 +303,7 @@ mod tests {
         assert!(requests.enter(None).is_none(), "all are taken");
         drop(first);
         let _third = requests.enter(Some(c)).unwrap();
-        assert_eq!(requests.tally().total, 4);
+        assert_eq!(requests.tally.lock().total, 4);
     }
 
     #[test]
@@ -318,7 +311,7 @@ mod tests {
         let requests = Requests::new(2);
         drop(requests.enter(Some(client("1.1.1.1"))).unwrap());
         drop(requests.enter(None).unwrap());
-        let tally = requests.tally();
+        let tally = requests.tally.lock();
         assert!(tally.by_client.is_empty() && tally.total == 0);
     }
 
@@ -335,7 +328,7 @@ mod tests {
         assert!(is_taken(&old), "the longest idle of two");
         assert!(!is_taken(&young) && !is_taken(&lone));
         drop(old);
-        assert_eq!(connections.table().tally.total, 4, "given back once");
+        assert_eq!(connections.table.lock().tally.total, 4, "given back once");
     }
 
     #[test]
@@ -371,7 +364,7 @@ mod tests {
                 .is_some()
         );
         assert!(
-            connections.table().open.len() == 1,
+            connections.table.lock().open.len() == 1,
             "places not kept are free"
         );
     }

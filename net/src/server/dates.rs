@@ -4,10 +4,10 @@
 //! after the clock was set back, until its time has come again. So each answer of a service gets one here;
 //! hyper's is left to the answers that hyper gives by itself, to what is no HTTP/1.1.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::HeaderValue;
+use parking_lot::Mutex;
 
 /// Formats the time of day, once for all answers of a second.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Dates {
     /// The date of an answer that is given `now`.
     pub(super) fn at(&self, now: SystemTime) -> HeaderValue {
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         if latest.second != second {
             *latest = Formatted::of(second);
         }

@@ -5,13 +5,14 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::abort::AbortReason;
@@ -105,10 +106,7 @@ impl BodyState {
     }
 
     pub(super) fn take_leftover(&self) -> Option<Incoming> {
-        self.leftover
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.leftover.lock().take()
     }
 }
 
@@ -164,11 +162,7 @@ impl Drop for RequestBody {
         if self.is_end_stream() {
             self.state.ended.store(true, Ordering::Relaxed);
         } else {
-            *self
-                .state
-                .leftover
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = self.incoming.take();
+            *self.state.leftover.lock() = self.incoming.take();
         }
     }
 }

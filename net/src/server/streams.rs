@@ -5,9 +5,10 @@
 //! each answer notes when its next piece is asked for, and only that stream is reset.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::limits::{JUDGED_EVERY, Limits};
@@ -36,13 +37,13 @@ impl Taking {
 
     /// More is asked for: what was handed over is on its way.
     pub(super) fn asked(&self) {
-        let (pace, handed) = &mut *self.lock();
+        let (pace, handed) = &mut *self.pace.lock();
         pace.moved(Instant::now(), std::mem::take(handed));
     }
 
     /// A piece is handed over: from now on we wait for the client.
     pub(super) fn handed(&self, bytes: u64) {
-        let (pace, handed) = &mut *self.lock();
+        let (pace, handed) = &mut *self.pace.lock();
         *handed += bytes;
         pace.waiting(Instant::now());
     }
@@ -56,7 +57,7 @@ impl Taking {
     async fn starved(&self, limits: &Limits) {
         loop {
             let now = Instant::now();
-            let until = match self.lock().0.judge(now, limits.slowest_taker()) {
+            let until = match self.pace.lock().0.judge(now, limits.slowest_taker()) {
                 Some(Judgement::TooSlow) => {
                     self.is_starved.store(true, Ordering::Relaxed);
                     return;
@@ -66,10 +67,6 @@ impl Taking {
             };
             sleep_until(until).await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Pace, Handed)> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

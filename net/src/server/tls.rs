@@ -10,10 +10,11 @@ mod pair;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use parking_lot::{Mutex, RwLock};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
@@ -192,10 +193,7 @@ impl Tls {
     /// was set.
     pub fn replace(&self, replacement: Replacement) {
         if let Some(kept) = &self.kept {
-            *kept
-                .replacement
-                .write()
-                .unwrap_or_else(PoisonError::into_inner) = Some(replacement);
+            *kept.replacement.write() = Some(replacement);
         }
     }
 
@@ -237,14 +235,11 @@ pub(crate) type ContentDigest = [u8; 32];
 
 impl Kept {
     fn replacement(&self) -> Option<Replacement> {
-        self.replacement
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.replacement.read().clone()
     }
 
     fn served(&self) -> Arc<TlsPair> {
-        let files = self.pair.read().unwrap_or_else(PoisonError::into_inner);
+        let files = self.pair.read();
         match self.replacement() {
             Some(it) if it.overrides(&files, UnixTime::now().as_secs() * 1000) => it.pair,
             _ => Arc::clone(&files),
@@ -255,17 +250,14 @@ impl Kept {
         let contents = Contents::read(&self.files)?;
         let digest = contents.digest();
         {
-            let mut looked_at = self
-                .looked_at
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut looked_at = self.looked_at.lock();
             if *looked_at == digest {
                 return Ok(Reloaded::Unchanged);
             }
             *looked_at = digest;
         }
         let pair = TlsPair::new(&contents, &self.files)?;
-        *self.pair.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(pair);
+        *self.pair.write() = Arc::new(pair);
         Ok(Reloaded::Replaced)
     }
 }

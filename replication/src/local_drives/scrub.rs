@@ -1,6 +1,6 @@
 //! The drives' scrubs as background work: stepped, paced, shown, and what they find noted as debts.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_metadata::command::ReportDebts;
@@ -8,6 +8,7 @@ use holdfast_metadata::model::{Debt, DebtKind};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_storage_node::{Finding, NotTaken, Scrub, ScrubReport, ScrubStep};
 use holdfast_types::{Clock, DriveId, FragmentId};
+use parking_lot::Mutex;
 
 use crate::worker::{Advance, Progress, WorkError, Worker};
 
@@ -114,10 +115,7 @@ struct Notes {
 
 impl Notes {
     fn take_refused(&self) -> Option<MetadataError> {
-        self.refused
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.refused.lock().take()
     }
 }
 
@@ -140,7 +138,7 @@ impl ScrubReport for Notes {
         let report = ReportDebts { debts: vec![debt] };
         self.metadata.report_debts(report).await.map_err(|error| {
             let reason = error.to_string();
-            *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            *self.refused.lock() = Some(error);
             NotTaken(reason)
         })
     }

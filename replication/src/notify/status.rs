@@ -1,61 +1,19 @@
 //! What an operator sees of webhooks: what was delivered, what waits, and why.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::notification::{LetterCount, TestMessage, Webhook};
 use holdfast_metadata::{Metadata, MetadataError};
+pub use holdfast_model::status::WebhookStatus;
 use holdfast_net::Net;
 use holdfast_types::Clock;
-use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
 
 use super::event::test_body;
 use super::target::{Answer, HttpTarget, Target};
-
-/// How a webhook's delivery stands, as the admin API tells it too. Counts are since the process began,
-/// unless said otherwise; times are in milliseconds since 1970.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct WebhookStatus {
-    /// The webhook's name.
-    #[serde(skip)]
-    pub name: String,
-    /// Its address.
-    #[serde(skip)]
-    pub url: String,
-    /// Events that were acknowledged.
-    pub sent: u64,
-    /// Attempts that were not.
-    pub failed: u64,
-    /// Events that were put aside.
-    pub parked: u64,
-    /// Events that are put aside, those of earlier processes too.
-    pub dead_letters: u64,
-    /// Of those: to be posted again.
-    pub dead_letters_asked: u64,
-    /// Of those that were put aside, how many were acknowledged when they were posted again.
-    pub retried: u64,
-    /// Whether an operator paused all deliveries.
-    pub paused: bool,
-    /// Changes that it never saw, because the change log was cut before it.
-    pub skipped: u64,
-    /// Events that wait, or (beyond what was read) changes that may be events.
-    pub backlog: u64,
-    /// Whether there are more than were counted.
-    pub backlog_is_more: bool,
-    /// When the oldest event that waits happened.
-    pub oldest_unsent_ms: Option<u64>,
-    /// Since when an open transaction in the metadata's database has kept changes from being read.
-    #[serde(default)]
-    pub blocked_since_ms: Option<u64>,
-    /// When the last one was acknowledged.
-    pub last_sent_ms: Option<u64>,
-    /// Since when nothing is acknowledged, while something is tried.
-    pub failing_since_ms: Option<u64>,
-    /// Why the last attempt failed that did.
-    pub last_error: Option<String>,
-}
 
 /// One webhook's status, written by its delivery.
 #[derive(Debug)]
@@ -71,7 +29,7 @@ impl Telling {
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut WebhookStatus)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.lock());
     }
 
     /// So many letters there are.
@@ -114,10 +72,7 @@ impl Telling {
     }
 
     pub(super) fn get(&self) -> WebhookStatus {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 }
 
@@ -132,7 +87,7 @@ impl Board {
     /// The telling of a webhook whose delivery could not be begun before, so that it is not told of
     /// as if it were new; else a new one.
     pub(super) fn of(&self, webhook: &Webhook) -> Arc<Telling> {
-        let mut board = self.lock();
+        let mut board = self.tellings.lock();
         let known = board.get(&webhook.name).filter(|telling| {
             let status = telling.get();
             status.failing_since_ms.is_some() && status.sent == 0
@@ -143,13 +98,13 @@ impl Board {
     }
 
     pub(super) fn retain(&self, stays: impl Fn(&str) -> bool) {
-        let mut board = self.lock();
+        let mut board = self.tellings.lock();
         board.retain(|name, _| stays(name));
     }
 
     pub(super) fn list(&self) -> Vec<WebhookStatus> {
         let paused = self.paused.load(Ordering::Relaxed);
-        let all = self.lock();
+        let all = self.tellings.lock();
         let shown = all.values().map(|telling| WebhookStatus {
             paused,
             ..telling.get()
@@ -159,10 +114,6 @@ impl Board {
 
     pub(super) fn set_paused(&self, paused: bool) {
         self.paused.store(paused, Ordering::Relaxed);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Telling>>> {
-        self.tellings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,11 +3,10 @@
 //! Hundreds of copies are under way while the database is far, and they need few connections. Nobody waits for a batch
 //! to fill: it is what has gathered while the ones before it were committed.
 
-use std::sync::{Mutex, PoisonError};
-
 use holdfast_metadata::reencode::{Begun, Switched};
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
 use holdfast_metadata::{ErrorKind, Metadata, MetadataError};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 /// Copies in one transaction, which keeps their blobs locked for two round trips.
@@ -73,7 +72,7 @@ impl<R: Clone, T> Batcher<R, T> {
     where
         F: Future<Output = Outcome<Vec<T>>>,
     {
-        let waiting = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = || self.waiting.lock();
         let (reply, mut replied) = oneshot::channel();
         waiting().push((request, reply));
         // Copies that were started together get into one batch.
@@ -136,7 +135,7 @@ mod tests {
         }
 
         pub(in crate::regions) fn is_waited_for(&self) -> bool {
-            !self.waiting.lock().unwrap().is_empty()
+            !self.waiting.lock().is_empty()
         }
     }
 
@@ -144,7 +143,7 @@ mod tests {
     async fn requests_share_commits_and_a_damaged_one_fails_alone() {
         let (batcher, sizes) = (Batcher::new(), Mutex::new(Vec::new()));
         let commit = |batch: Vec<usize>| {
-            sizes.lock().unwrap().push(batch.len());
+            sizes.lock().push(batch.len());
             async move {
                 tokio::task::yield_now().await;
                 match batch.contains(&299) {
@@ -157,6 +156,6 @@ mod tests {
         for (request, outcome) in outcomes.into_iter().enumerate() {
             assert_eq!(outcome.ok(), Some(request).filter(|it| *it != 299));
         }
-        assert_eq!(sizes.lock().unwrap()[..3], [128, 128, 44]);
+        assert_eq!(sizes.lock()[..3], [128, 128, 44]);
     }
 }

@@ -3,12 +3,13 @@
 //! Blocks are paid for when they have arrived. Reads run a few MiB ahead of that, so the limit holds on average.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::regions::bandwidth::BandwidthLimit;
 use holdfast_runtime::TokenBucket;
 use holdfast_types::Region;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// Unused bandwidth is saved up for this long, which makes up for the gaps between copies.
@@ -30,7 +31,7 @@ struct Throttle {
 impl Throttles {
     /// Takes those of `limits` that are for copies to region `to`.
     pub(super) fn set_limits(&self, to: &Region, limits: Vec<BandwidthLimit>) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.values_mut()
             .for_each(|throttle| throttle.limits.clear());
         for limit in limits.into_iter().filter(|limit| limit.to == *to) {
@@ -43,13 +44,13 @@ impl Throttles {
 
     /// The limit in bytes per second, if there is one at that time.
     pub(super) fn rate(&self, from: &Region, at_ms: u64) -> Option<u64> {
-        let all = self.all();
+        let all = self.0.lock();
         BandwidthLimit::in_force(&all.get(from)?.limits, at_ms).map(|it| it.bytes_per_second.max(1))
     }
 
     /// Waits until the limit allows `bytes` more.
     pub(super) async fn pay(&self, from: &Region, mut bytes: u64, now_ms: impl Fn() -> u64) {
-        let Some(bucket) = self.all().get(from).map(|it| Arc::clone(&it.bucket)) else {
+        let Some(bucket) = self.0.lock().get(from).map(|it| Arc::clone(&it.bucket)) else {
             return;
         };
         let mut bucket = bucket.lock().await;
@@ -66,10 +67,6 @@ impl Throttles {
                 sleep(pause).await;
             }
         }
-    }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<Region, Throttle>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,9 @@
 //! What an operator sees of the repair.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Debts of blobs that can all lose as many more fragments.
@@ -69,7 +70,7 @@ impl RepairHandle {
     /// How it is now.
     #[must_use]
     pub fn status(&self) -> RepairStatus {
-        let status = self.0.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.0.status.lock();
         status.clone()
     }
 
@@ -80,7 +81,7 @@ impl RepairHandle {
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut RepairStatus)) {
-        change(&mut self.0.status.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.status.lock());
     }
 
     pub(crate) fn debts_changed(&self) {

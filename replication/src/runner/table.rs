@@ -4,9 +4,10 @@
 //! as the scrub of a drive that is added, follows them too.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::worker::{Advance, Worker};
@@ -118,7 +119,7 @@ impl WorkerTable {
     /// Each worker as it is now, in the order they were started.
     #[must_use]
     pub fn list(&self) -> Vec<WorkerStatus> {
-        let table = self.lock();
+        let table = self.0.lock();
         let statuses = table.rows.values().map(|row| {
             let orders = table.orders.get(row.status.name).copied();
             let usual = row.status.pace_percent;
@@ -133,7 +134,7 @@ impl WorkerTable {
     /// Tells all workers of a name what to do from their next step on. Returns what holds now;
     /// `None`: there is no such worker.
     pub fn order(&self, name: &str, change: impl FnOnce(&mut Orders)) -> Option<Orders> {
-        let mut table = self.lock();
+        let mut table = self.0.lock();
         if !table.rows.values().any(|row| row.status.name == name) {
             return None;
         }
@@ -158,13 +159,13 @@ impl WorkerTable {
     /// Orders that were given in an earlier life of the process, also for workers that are yet to
     /// start.
     pub fn remember(&self, name: &str, orders: Orders) {
-        self.lock().orders.insert(name.to_owned(), orders);
+        self.0.lock().orders.insert(name.to_owned(), orders);
     }
 
     /// Orders as they stand in the metadata, where an operator may have given them to another
     /// process.
     pub(super) fn adopt(&self, name: &str, orders: Orders) {
-        let mut table = self.lock();
+        let mut table = self.0.lock();
         let before = table.orders.insert(name.to_owned(), orders);
         if before.unwrap_or_default().paused != orders.paused {
             table.nudge(name);
@@ -174,13 +175,13 @@ impl WorkerTable {
     /// Has all workers of a name look for work now. Returns whether there is such a worker.
     #[must_use]
     pub fn wake(&self, name: &str) -> bool {
-        self.lock().nudge(name)
+        self.0.lock().nudge(name)
     }
 
     /// What holds for workers of a name.
     #[must_use]
     pub fn orders(&self, name: &str) -> Orders {
-        self.lock().orders.get(name).copied().unwrap_or_default()
+        self.0.lock().orders.get(name).copied().unwrap_or_default()
     }
 
     pub(super) fn add(&self, worker: &dyn Worker) -> (u64, Arc<Notify>) {
@@ -201,7 +202,7 @@ impl WorkerTable {
             status,
             nudge: Arc::clone(&nudge),
         };
-        let mut table = self.lock();
+        let mut table = self.0.lock();
         let number = table.next;
         table.next += 1;
         table.rows.insert(number, row);
@@ -209,17 +210,13 @@ impl WorkerTable {
     }
 
     pub(super) fn change(&self, row: u64, change: impl FnOnce(&mut WorkerStatus)) {
-        if let Some(row) = self.lock().rows.get_mut(&row) {
+        if let Some(row) = self.0.lock().rows.get_mut(&row) {
             change(&mut row.status);
         }
     }
 
     pub(super) fn remove(&self, row: u64) {
-        self.lock().rows.remove(&row);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Rows> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().rows.remove(&row);
     }
 }
 

@@ -1,10 +1,11 @@
 //! How far a verification is, for those who wait for it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 pub use holdfast_model::verification::Phase;
 use holdfast_runtime::time_left;
+use parking_lot::Mutex;
 
 /// How far it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +59,7 @@ impl Watch {
     /// How far it is now.
     #[must_use]
     pub fn read(&self) -> Progress {
-        let mut progress = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = *self.0.lock();
         if progress.is_total_estimated {
             progress.total = progress.total.max(progress.done);
         }
@@ -75,7 +76,7 @@ impl Watch {
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Progress)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.lock());
     }
 }
 

@@ -3,9 +3,9 @@
 //! Sockets and proxies take megabytes of an upload at once, and a slow line then needs minutes in which the sender sees
 //! nothing. So each byte that is handed over earns the time that the slowest supported line needs for it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::{LONGEST_UPLOAD_STALL, STALL};
@@ -27,12 +27,8 @@ impl Deadline {
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, (Instant, Duration)> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn sent(&self, len: usize) {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         let drain = progress.1.saturating_sub(progress.0.elapsed())
             + Duration::from_secs_f64(len as f64 / SLOWEST_BYTES_PER_SECOND);
         *progress = (
@@ -43,7 +39,7 @@ impl Deadline {
 
     pub(super) async fn expired(&self) -> Error {
         loop {
-            let (at, drain) = *self.progress();
+            let (at, drain) = *self.progress.lock();
             let allowed = drain + self.stall;
             if at.elapsed() >= allowed {
                 return Error::Stalled(allowed.as_secs());

@@ -15,7 +15,7 @@ mod writer;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -29,6 +29,7 @@ use holdfast_types::{
 };
 use http::{HeaderMap, Method, Response};
 use hyper::body::Incoming;
+use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
 
 use self::link::Link;
@@ -152,7 +153,7 @@ impl RemoteStore {
     /// Those that it does not show.
     #[must_use]
     pub fn drives_elsewhere(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&read(&self.shared.seen).drives);
+        let drives = Arc::clone(&self.shared.seen.read().drives);
         let hidden = drives.iter().filter(|drive| !self.shows(&drive.region));
         hidden.cloned().collect()
     }
@@ -163,7 +164,7 @@ impl RemoteStore {
 
     /// Says which nodes and drives there are from now on. They are seen with the next look.
     pub fn set_members(&self, members: Members) {
-        let mut links = write(&self.shared.links);
+        let mut links = self.shared.links.write();
         let before = std::mem::take(&mut *links);
         for node in &members.nodes {
             let kept = before.get(&node.name).filter(|link| link.is_to(node));
@@ -173,14 +174,14 @@ impl RemoteStore {
             links.insert(node.name.clone(), link);
         }
         // Who reads both finds them as one: the links are still locked.
-        *write(&self.shared.members) = Arc::new(members);
+        *self.shared.members.write() = Arc::new(members);
         drop(links);
     }
 
     /// The same for members whose read from the metadata `began` then, unless a later read has finished first: that one
     /// may have a node that was just added.
     pub fn set_members_as_of(&self, members: Members, began: Instant) {
-        let mut as_of = write(&self.shared.members_as_of);
+        let mut as_of = self.shared.members_as_of.write();
         if *as_of <= Some(began) {
             *as_of = Some(began);
             self.set_members(members);
@@ -199,8 +200,8 @@ impl RemoteStore {
     /// older than what [`set_members`](Self::set_members) was told.
     #[boxed]
     pub async fn look_at_new_members(&self) {
-        let seen = Arc::clone(&read(&self.shared.seen));
-        let members = Arc::clone(&read(&self.shared.members));
+        let seen = Arc::clone(&self.shared.seen.read());
+        let members = Arc::clone(&self.shared.members.read());
         if !seen.members.are_the_same(&members) {
             self.look_again().await;
         }
@@ -208,13 +209,13 @@ impl RemoteStore {
 
     async fn ask_all(&self) {
         let (asked, links) = {
-            let links = read(&self.shared.links);
-            let members = Arc::clone(&read(&self.shared.members));
+            let links = self.shared.links.read();
+            let members = Arc::clone(&self.shared.members.read());
             (members, links.values().cloned().collect::<Vec<_>>())
         };
         join_all(links.iter().map(|link| link.look())).await;
-        let members = Arc::clone(&read(&self.shared.members));
-        *write(&self.shared.seen) = Arc::new(Seen {
+        let members = Arc::clone(&self.shared.members.read());
+        *self.shared.seen.write() = Arc::new(Seen {
             members: asked,
             ..Seen::of(&members, &links, &self.shared.zones)
         });
@@ -230,13 +231,13 @@ impl RemoteStore {
     /// The nodes of all regions, whether they answer or not.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        read(&self.shared.members).nodes.clone()
+        self.shared.members.read().nodes.clone()
     }
 
     /// Drives that a node other than their recorded one shows.
     #[must_use]
     pub fn conflicts(&self) -> Vec<DriveConflict> {
-        let mut conflicts = read(&self.shared.seen).conflicts.clone();
+        let mut conflicts = self.shared.seen.read().conflicts.clone();
         conflicts.retain(|it| self.shows(&it.recorded.region) || self.shows(&it.shown.region));
         conflicts
     }
@@ -244,8 +245,8 @@ impl RemoteStore {
     /// Each node as it described itself last, by name; `None`, and why, if it does not answer.
     #[must_use]
     pub fn nodes(&self) -> Vec<(Member, Result<NodeView, String>)> {
-        let links = read(&self.shared.links);
-        let members = Arc::clone(&read(&self.shared.members));
+        let links = self.shared.links.read();
+        let members = Arc::clone(&self.shared.members.read());
         let nodes = members.nodes.iter();
         nodes
             .filter_map(|node| {
@@ -299,7 +300,10 @@ impl RemoteStore {
     /// What the nodes' scrubs found and nobody has noted, with the node that found it.
     #[boxed]
     pub async fn findings(&self) -> Vec<(String, Vec<BadFragment>)> {
-        let links: Vec<(String, Arc<Link>)> = read(&self.shared.links)
+        let links: Vec<(String, Arc<Link>)> = self
+            .shared
+            .links
+            .read()
             .iter()
             .filter(|(_, link)| link.view().is_ok_and(|node| self.shows(&node.region)))
             .map(|(name, link)| (name.clone(), Arc::clone(link)))
@@ -323,7 +327,7 @@ impl RemoteStore {
     /// If it does not answer; it is told again with the same finding.
     #[boxed]
     pub async fn noted(&self, node: &str, findings: &[BadFragment]) -> Result<(), Unreached> {
-        let link = read(&self.shared.links).get(node).cloned();
+        let link = self.shared.links.read().get(node).cloned();
         match link {
             Some(link) => link.tell("findings/noted", &findings).await,
             None => Ok(()),
@@ -335,7 +339,7 @@ impl RemoteStore {
     }
 
     fn place(&self, drive: DriveId) -> Result<Place, StoreError> {
-        let seen = Arc::clone(&read(&self.shared.seen));
+        let seen = Arc::clone(&self.shared.seen.read());
         seen.places.get(&drive).cloned().ok_or_else(|| {
             let known = seen.drives.iter().find(|it| it.id == drive);
             StoreError::Unavailable {
@@ -540,15 +544,15 @@ impl FragmentStore for RemoteStore {
     }
 
     fn drives(&self) -> Vec<Drive> {
-        let drives = Arc::clone(&read(&self.shared.seen).drives);
+        let drives = Arc::clone(&self.shared.seen.read().drives);
         let shown = drives.iter().filter(|drive| self.shows(&drive.region));
         shown.cloned().collect()
     }
 
     fn known_drives(&self) -> Arc<Vec<Drive>> {
         match &self.region {
-            None => Arc::clone(&read(&self.shared.seen).drives),
-            Some(region) => read(&self.shared.seen).drives_in(region),
+            None => Arc::clone(&self.shared.seen.read().drives),
+            Some(region) => self.shared.seen.read().drives_in(region),
         }
     }
 
@@ -564,8 +568,8 @@ impl FragmentStore for RemoteStore {
     }
 
     fn may_be_lost(&self, drive: DriveId) -> bool {
-        let members = Arc::clone(&read(&self.shared.members));
-        let seen = Arc::clone(&read(&self.shared.seen));
+        let members = Arc::clone(&self.shared.members.read());
+        let seen = Arc::clone(&self.shared.seen.read());
         let node = seen.drives.iter().find(|it| it.id == drive);
         node.is_none_or(|drive| {
             // A node that answers and reports a hanging disk is trusted.
@@ -575,20 +579,20 @@ impl FragmentStore for RemoteStore {
     }
 
     fn is_on_offline_node(&self, drive: DriveId) -> bool {
-        read(&self.shared.seen).on_offline_nodes.contains(&drive)
+        self.shared.seen.read().on_offline_nodes.contains(&drive)
     }
 
     fn is_near(&self, drive: DriveId) -> bool {
-        let seen = read(&self.shared.seen);
+        let seen = self.shared.seen.read();
         seen.places.get(&drive).is_some_and(|it| it.zone.is_near)
     }
 
     fn region_count(&self) -> usize {
-        read(&self.shared.seen).regions.len()
+        self.shared.seen.read().regions.len()
     }
 
     fn round_trip(&self, region: &Region) -> Option<Duration> {
-        let seen = read(&self.shared.seen);
+        let seen = self.shared.seen.read();
         seen.regions.get(region)?.filter(|_| seen.regions.len() > 1)
     }
 
@@ -653,14 +657,6 @@ impl AskError {
 
 /// For what a node has in memory.
 const FINDINGS_DEADLINE: Duration = Duration::from_secs(2);
-
-fn read<T>(lock: &RwLock<T>) -> std::sync::RwLockReadGuard<'_, T> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn write<T>(lock: &RwLock<T>) -> std::sync::RwLockWriteGuard<'_, T> {
-    lock.write().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[cfg(test)]
 mod tests;

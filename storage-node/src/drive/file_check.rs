@@ -10,10 +10,11 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_types::{FragmentId, StoreError};
+use parking_lot::Mutex;
 
 use super::health::{Health, is_the_disks_fault};
 use super::index::Slot;
@@ -93,14 +94,14 @@ impl LocalDrive {
 
 impl FileChecks {
     fn take(&self, id: u64) -> Option<Check> {
-        let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.0.lock();
         checks.retain(|check| check.step_began.elapsed() < ABANDONED_AFTER);
         let at = checks.iter().position(|check| check.id == id)?;
         Some(checks.remove(at))
     }
 
     fn put(&self, check: Check) {
-        let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.0.lock();
         if checks.len() == MAX_CHECKS {
             checks.remove(0);
         }

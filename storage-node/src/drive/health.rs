@@ -6,10 +6,11 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_types::{Drive, DriveId, DriveState, FragmentId, StoreError};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::damage::Damage;
@@ -87,16 +88,12 @@ impl Health {
         }
     }
 
-    fn wrong(&self) -> MutexGuard<'_, Wrong> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn state(&self) -> (DriveState, String) {
         // What else was wrong was found out before it fell silent.
         if let Some(reason) = self.calls.silence() {
             return (DriveState::NotResponding, reason);
         }
-        let wrong = self.wrong();
+        let wrong = self.now.lock();
         if let Some(absent) = &wrong.absent {
             return absent.clone();
         }
@@ -109,24 +106,24 @@ impl Health {
     }
 
     pub(crate) fn is_absent(&self) -> bool {
-        self.wrong().absent.is_some()
+        self.now.lock().absent.is_some()
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.wrong().full.is_some()
+        self.now.lock().full.is_some()
     }
 
     /// Whether a write or sync has failed, so that this process never changes the drive again.
     pub(super) fn is_broken(&self) -> bool {
-        self.wrong().broken.is_some()
+        self.now.lock().broken.is_some()
     }
 
     pub(super) fn is_index_damaged(&self) -> bool {
-        self.wrong().is_index_damaged
+        self.now.lock().is_index_damaged
     }
 
     pub(super) fn set_index_damaged(&self, is_damaged: bool) {
-        self.wrong().is_index_damaged = is_damaged;
+        self.now.lock().is_index_damaged = is_damaged;
     }
 
     pub(super) fn unavailable(&self, (state, reason): (DriveState, String)) -> StoreError {
@@ -158,7 +155,7 @@ impl Health {
     /// A full drive takes deletes, or it would stay full for ever: the reserve is for them.
     pub(crate) fn check_deletable(&self) -> Result<(), StoreError> {
         let now = self.state();
-        let only_full = now.0 == DriveState::ReadOnly && self.wrong().broken.is_none();
+        let only_full = now.0 == DriveState::ReadOnly && self.now.lock().broken.is_none();
         if now.0 == DriveState::Online || only_full {
             Ok(())
         } else {
@@ -167,7 +164,7 @@ impl Health {
     }
 
     pub(crate) fn set_absent(&self, state: DriveState, reason: String) {
-        let mut wrong = self.wrong();
+        let mut wrong = self.now.lock();
         if wrong
             .absent
             .as_ref()
@@ -179,11 +176,11 @@ impl Health {
     }
 
     pub(crate) fn clear_absent(&self) {
-        self.wrong().absent = None;
+        self.now.lock().absent = None;
     }
 
     pub(crate) fn set_full(&self, reason: String) {
-        let mut wrong = self.wrong();
+        let mut wrong = self.now.lock();
         if wrong.full.is_none() {
             tracing::debug!(drive = %self.drive, reason, "drive is temporarily read-only");
         }
@@ -191,16 +188,16 @@ impl Health {
     }
 
     pub(crate) fn clear_full(&self) {
-        self.wrong().full = None;
+        self.now.lock().full = None;
     }
 
     /// Counts a fragment that is corrupt or has disappeared.
     pub(super) fn note_damage(&self, id: &FragmentId) {
-        self.wrong().damage.note(id, Instant::now());
+        self.now.lock().damage.note(id, Instant::now());
     }
 
     pub(crate) fn note_good_read(&self) {
-        let mut wrong = self.wrong();
+        let mut wrong = self.now.lock();
         wrong.read_errors = wrong.read_errors.saturating_sub(1);
     }
 
@@ -232,7 +229,7 @@ impl Health {
     }
 
     fn break_down(&self, failure: &Failure) {
-        let mut wrong = self.wrong();
+        let mut wrong = self.now.lock();
         if wrong.broken.is_none() {
             tracing::error!(drive = %self.drive, error = %failure, "drive is now read-only");
             wrong.broken = Some(format!("no longer accepts writes: {failure}"));
@@ -240,7 +237,7 @@ impl Health {
     }
 
     fn note_read_error(&self, failure: &Failure) {
-        let mut wrong = self.wrong();
+        let mut wrong = self.now.lock();
         wrong.read_errors = wrong.read_errors.saturating_add(READ_ERROR_WEIGHT);
         tracing::warn!(drive = %self.drive, error = %failure, "read failed");
         if wrong.read_errors >= READ_ERRORS_LIMIT && wrong.failing.is_none() {

@@ -12,9 +12,10 @@ mod writer;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use holdfast_types::{FragmentId, Region};
+use parking_lot::RwLock;
 
 pub(super) use self::files::FileChange;
 pub(super) use self::load::{discard, load};
@@ -107,23 +108,15 @@ impl Inner {
 }
 
 impl Index {
-    fn read(&self) -> RwLockReadGuard<'_, Inner> {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Inner> {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The answer of [`Index::get`], if it needs no disk.
     pub(super) fn peek(&self, id: &FragmentId) -> Option<Option<Slot>> {
-        self.read().peek(id)
+        self.inner.read().peek(id)
     }
 
     /// Where a fragment is. May block on the disk.
     pub(super) fn get(&self, id: &FragmentId) -> Result<Option<Slot>, Failure> {
         let runs = {
-            let inner = self.read();
+            let inner = self.inner.read();
             match inner.peek(id) {
                 Some(known) => return Ok(known),
                 None => inner.runs.clone(),
@@ -140,36 +133,36 @@ impl Index {
 
     /// Whether the fragment has changed since the last flush.
     pub(super) fn is_recent(&self, id: &FragmentId) -> bool {
-        self.read().recent.contains_key(id)
+        self.inner.read().recent.contains_key(id)
     }
 
     pub(super) fn recent_len(&self) -> u64 {
-        self.read().recent.len() as u64
+        self.inner.read().recent.len() as u64
     }
 
     /// Whether a part of the index is on the disk.
     pub(super) fn has_runs(&self) -> bool {
-        !self.read().runs.is_empty()
+        !self.inner.read().runs.is_empty()
     }
 
     /// Changes an entry and not the counts: for a record that moved, and while the drive is opened.
     pub(super) fn set(&self, id: FragmentId, slot: Option<Slot>) {
-        self.write().set(id, slot);
+        self.inner.write().set(id, slot);
     }
 
     pub(super) fn set_counts(&self, files: u64, packed: u64) {
-        let mut inner = self.write();
+        let mut inner = self.inner.write();
         (inner.files, inner.packed) = (files, packed);
     }
 
     pub(super) fn add_packed(&self, id: FragmentId, packed: Packed) {
-        let mut inner = self.write();
+        let mut inner = self.inner.write();
         inner.set(id, Some(Slot::Packed(packed)));
         inner.packed += 1;
     }
 
     pub(super) fn remove_packed(&self, id: FragmentId) {
-        let mut inner = self.write();
+        let mut inner = self.inner.write();
         inner.set(id, None);
         inner.packed = inner.packed.saturating_sub(1);
     }
@@ -180,7 +173,7 @@ impl Index {
         after: Option<&FragmentId>,
         limit: usize,
     ) -> Option<Vec<FragmentId>> {
-        let inner = self.read();
+        let inner = self.inner.read();
         let ids = inner.recent_after(after, limit).map(|(id, _)| id.clone());
         inner.runs.is_empty().then(|| ids.collect())
     }
@@ -192,7 +185,7 @@ impl Index {
         limit: usize,
     ) -> Result<Vec<(FragmentId, Slot)>, Failure> {
         let (recent, runs): (Vec<Entry>, _) = {
-            let inner = self.read();
+            let inner = self.inner.read();
             let recent = inner.recent_after(after, limit);
             let recent = recent.map(|(id, slot)| (Key::of(id), *slot));
             (recent.collect(), inner.runs.clone())
@@ -211,25 +204,25 @@ impl Index {
 
     /// How many fragments have a file of their own.
     pub(super) fn file_count(&self) -> u64 {
-        self.read().files
+        self.inner.read().files
     }
 
     /// How many fragments there are.
     pub(super) fn count(&self) -> u64 {
-        let inner = self.read();
+        let inner = self.inner.read();
         inner.files + inner.packed
     }
 
     /// Bytes in memory, without the allocator's and the map's overhead.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let inner = self.read();
+        let inner = self.inner.read();
         let runs: usize = inner.runs.iter().map(|run| run.memory_bytes()).sum();
         (runs + inner.recent.len() * size_of::<(FragmentId, Option<Slot>)>()) as u64
     }
 
     /// Claims an id for one writer, which must then check that it is not in the index. `None` if another has it.
     pub(super) fn reserve(self: &Arc<Self>, id: &FragmentId) -> Option<Reservation> {
-        let is_free = self.write().pending.insert(id.clone());
+        let is_free = self.inner.write().pending.insert(id.clone());
         is_free.then(|| Reservation {
             index: Arc::clone(self),
             id: id.clone(),
@@ -245,6 +238,6 @@ pub(crate) struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.index.write().pending.remove(&self.id);
+        self.index.inner.write().pending.remove(&self.id);
     }
 }

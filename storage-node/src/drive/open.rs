@@ -1,11 +1,12 @@
 //! Opening a drive: is it there, is it ours, what is on it.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, RwLock};
 
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{ClusterId, DriveState};
+use parking_lot::{Mutex, RwLock};
 
 use super::index::Owner;
 use super::log::Log;

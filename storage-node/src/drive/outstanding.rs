@@ -10,10 +10,10 @@
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// How long a call may take where next to nothing waits to be written: Linux gives a command to a
@@ -65,13 +65,9 @@ impl Default for Outstanding {
 }
 
 impl Outstanding {
-    fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a call; `what` is it, for people.
     pub(super) fn begin(&self, what: &'static str) -> UnderWay<'_> {
-        let mut calls = self.calls();
+        let mut calls = self.calls.lock();
         let (number, begun) = (calls.next, calls.now);
         calls.next += 1;
         calls.under_way.push(Call {
@@ -84,19 +80,19 @@ impl Outstanding {
 
     /// How many calls there have been.
     pub(super) fn begun(&self) -> u64 {
-        self.calls().next
+        self.calls.lock().next
     }
 
     /// Counts `time` as passed.
     pub(super) fn pass(&self, time: Duration) {
-        let mut calls = self.calls();
+        let mut calls = self.calls.lock();
         calls.now += time;
         self.judge(&calls);
     }
 
     /// How long the oldest call has been under way.
     pub(super) fn oldest(&self) -> Duration {
-        self.calls().oldest()
+        self.calls.lock().oldest()
     }
 
     /// Bytes were written that no sync has made durable.
@@ -165,7 +161,7 @@ impl Calls {
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
-        let mut calls = self.of.calls();
+        let mut calls = self.of.calls.lock();
         // They are few: as many as there are threads for one drive.
         calls.under_way.retain(|call| call.number != self.number);
         if self.of.is_silent() {

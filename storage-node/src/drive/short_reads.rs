@@ -5,9 +5,10 @@
 //! one that has not begun after [`PATIENCE`] gets a thread of its own, and so does each while reads wait for disks.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout;
@@ -36,17 +37,14 @@ struct Job(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 impl Job {
     fn run(&self) {
-        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let work = self.0.lock().take();
         if let Some(work) = work {
             work();
         }
     }
 
     fn has_begun(&self) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_none()
+        self.0.lock().is_none()
     }
 }
 
@@ -71,9 +69,9 @@ impl ShortReads {
         let job = Arc::new(Job(Mutex::new(Some(Box::new(move || {
             drop(done.send(timed()))
         })))));
-        self.gathered().push(Arc::downgrade(&job));
+        self.gathered.lock().push(Arc::downgrade(&job));
         yield_now().await;
-        let batch = std::mem::take(&mut *self.gathered());
+        let batch = std::mem::take(&mut *self.gathered.lock());
         let is_first = batch
             .first()
             .is_some_and(|first| first.as_ptr() == Arc::as_ptr(&job));
@@ -95,10 +93,6 @@ impl ShortReads {
             }
         }
         answer.await.ok()
-    }
-
-    fn gathered(&self) -> std::sync::MutexGuard<'_, Vec<Weak<Job>>> {
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn record(&self, took: Duration) {

@@ -4,7 +4,7 @@
 //! longer), through the same lane, checks and counters as any read. The pages are asked to be read
 //! from the device: what rots there does not show in memory.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use holdfast_types::{DriveId, FragmentHeader, FragmentId, StoreError};
 
@@ -51,11 +51,11 @@ impl LocalDrive {
     }
 
     pub(crate) fn scrub_progress(&self) -> ScrubProgress {
-        *self.scrub.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.scrub.lock()
     }
 
     pub(crate) fn set_scrub_progress(&self, progress: ScrubProgress) {
-        *self.scrub.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+        *self.scrub.lock() = progress;
     }
 
     /// How many fragments the drive has.

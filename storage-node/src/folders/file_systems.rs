@@ -3,12 +3,13 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_types::{Drive, DriveId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{DiskId, FoundDrive, disk_of};
 use crate::disk::Space;
@@ -62,7 +63,7 @@ impl FileSystems {
         let looked = tokio::task::spawn_blocking(move || {
             for (drive, path) in places {
                 if let Ok(disk) = disk_of(&path) {
-                    inner.lock().insert(drive, disk);
+                    inner.known.lock().insert(drive, disk);
                 }
             }
             inner.looking.store(false, Ordering::SeqCst);
@@ -84,7 +85,7 @@ impl FileSystems {
     }
 
     fn known(&self) -> MutexGuard<'_, HashMap<DriveId, DiskId>> {
-        self.0.lock()
+        self.0.known.lock()
     }
 
     /// Whether two drives are on one file system.
@@ -112,12 +113,6 @@ impl FileSystems {
             }
         }
         space
-    }
-}
-
-impl Inner {
-    fn lock(&self) -> MutexGuard<'_, HashMap<DriveId, DiskId>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,9 +5,10 @@
 //! ([`patience`](crate::patience)).
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_types::ShelfRead;
+use parking_lot::Mutex;
 
 use super::OpenFile;
 use crate::patience;
@@ -67,7 +68,7 @@ impl LimitedRead {
 
 impl ShelfRead for LimitedRead {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.window.lock();
         if let Some(bytes) = window.get(offset, buffer.len()) {
             buffer.copy_from_slice(bytes);
             return Ok(buffer.len());

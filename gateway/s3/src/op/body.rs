@@ -9,11 +9,12 @@
 //! The producing side is in `s3::body`; it fills the [`DigestSlot`] before the stream ends.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 
 use super::checksum::{Checksum, ChecksumAlgorithm};
 use crate::error::S3Error;
@@ -77,13 +78,13 @@ impl DigestSlot {
 
     /// Fills the slot. What no claim depends on may be left to compute.
     pub fn fill(&self, digests: impl Future<Output = BodyDigests> + Send + 'static) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(digests));
+        *self.0.lock() = Some(Box::pin(digests));
     }
 
     /// The digests, once the stream has ended without an `Err`. The later this is called, the more bodies share the
     /// work of their MD5.
     pub async fn take(self) -> Option<BodyDigests> {
-        let filled = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let filled = self.0.lock().take();
         Some(filled?.await)
     }
 }

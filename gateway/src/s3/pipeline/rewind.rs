@@ -1,12 +1,13 @@
 //! A request body that can be read a second time, for a request whose cached context turns out to be stale.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 
 /// Keeps a copy of what is read from a body.
 pub(super) struct Recorder<B>(Arc<Mutex<Option<Replay<B>>>>);
@@ -52,7 +53,7 @@ impl<B> Recorder<B> {
 
     /// The body from its start. `None` if it failed, or if a part that was read has no copy.
     pub(super) fn rewind(self) -> Option<Replay<B>> {
-        lock(&self.0).take().filter(|replay| replay.is_complete)
+        self.0.lock().take().filter(|replay| replay.is_complete)
     }
 }
 
@@ -64,7 +65,7 @@ impl<B: Body<Data = Bytes>> Body for Recording<B> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let Some(replay) = shared.as_mut() else {
             return Poll::Ready(None);
         };
@@ -80,12 +81,12 @@ impl<B: Body<Data = Bytes>> Body for Recording<B> {
     }
 
     fn is_end_stream(&self) -> bool {
-        let shared = lock(&self.shared);
+        let shared = self.shared.lock();
         shared.as_ref().is_none_or(|it| it.rest.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        let shared = lock(&self.shared);
+        let shared = self.shared.lock();
         let hint = shared.as_ref().map(|it| it.rest.size_hint());
         hint.unwrap_or_else(|| SizeHint::with_exact(0))
     }
@@ -141,10 +142,6 @@ impl<B: Body<Data = Bytes>> Body for Replay<B> {
         }
         hint
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

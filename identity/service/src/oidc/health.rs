@@ -4,7 +4,7 @@
 //! deleted. While no provider fails, a gateway sends one database query in five minutes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -12,6 +12,7 @@ use futures::future::join_all;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::ProviderFailure;
 use holdfast_metadata::identity::OidcProvider;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
@@ -40,7 +41,7 @@ pub(super) struct Failures(Mutex<BTreeMap<String, (Instant, ProviderFailure)>>);
 
 impl Failures {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, ProviderFailure)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn record(&self, provider: &OidcProvider, error: &OidcError) {

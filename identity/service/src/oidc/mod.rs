@@ -13,10 +13,11 @@ mod signatures;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_metadata::identity::{OidcProvider, OidcSettings};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 pub use self::claims::Claims;
@@ -68,8 +69,8 @@ struct Slot {
 
 impl Slot {
     fn younger_than(&self, age: Duration) -> Option<Arc<Discovered>> {
-        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        found
+        self.found
+            .lock()
             .as_ref()
             .filter(|it| it.0.elapsed() < age)
             .map(|it| Arc::clone(&it.1))
@@ -97,8 +98,7 @@ impl Slot {
         let found = client.discover().await.map(Arc::new);
         *attempt = Some((began, found.as_ref().err().cloned()));
         let found = found.inspect_err(|error| client.failures.record(client.provider, error))?;
-        *self.found.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((began, Arc::clone(&found)));
+        *self.found.lock() = Some((began, Arc::clone(&found)));
         Ok(found)
     }
 
@@ -188,7 +188,7 @@ impl Issuers {
     }
 
     fn slot(&self, provider: &OidcProvider) -> Arc<Slot> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some((_, slot)) = known
             .get(&provider.id)
             .filter(|it| it.0 == provider.settings)

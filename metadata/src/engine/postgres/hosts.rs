@@ -1,13 +1,14 @@
 //! The servers that an address names, and which of them leads.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -30,7 +31,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// How often those that don't lead are asked whether they do.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// How long others may take to answer when one has: an old leader may still say that it leads, and a
+/// How long others may take to answer when a leader has: an old leader may still say that it leads, and a
 /// machine that has died says nothing.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -184,15 +185,9 @@ impl Hosts {
 
     /// Records that requests may use this leader: from now on no earlier timeline is followed.
     pub(super) fn record_use(&self, leads: Leads) {
-        let mut timelines = self.timelines();
+        let mut timelines = self.timelines.lock();
         let used = timelines.entry(leads.system).or_default();
         *used = leads.timeline.max(*used);
-    }
-
-    fn timelines(&self) -> MutexGuard<'_, HashMap<i64, i64>> {
-        self.timelines
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The same, knowing in which region each server is.
@@ -238,6 +233,8 @@ impl Hosts {
     pub(super) fn trouble(&self, look: &Look, leader: &PgConnectOptions) -> Option<String> {
         match self.standby_rule(leader) {
             Some(rule) if rule.is_waived(look.single_site()) => look.trouble(false),
+            // The other region has left the configuration, and no new standby has joined yet.
+            None if look.has_taken_over() => look.trouble(false),
             rule => look
                 .trouble(self.needs_standby())
                 .or_else(|| rule?.violation(look.standbys())),
@@ -252,7 +249,7 @@ impl Hosts {
     pub(super) async fn wait_for_leader(&self) -> Result<Found, NoLeader> {
         let deadline = Instant::now() + DEADLINE;
         loop {
-            match self.find().await {
+            match self.find(|_| {}).await {
                 Err(error) if Instant::now() < deadline && self.may_come(&error) => {
                     sleep(Duration::from_millis(100)).await;
                 }
@@ -302,18 +299,39 @@ impl Hosts {
     }
 
     /// Connects to the leader: of two, to the one that was promoted last.
-    pub(super) async fn find(&self) -> Result<Found, NoLeader> {
+    ///
+    /// A distant or busy leader responds seconds after a nearby standby, so every host gets its full timeout.
+    /// Meanwhile the others are queried again, and `report` is called each time that none of them leads.
+    pub(super) async fn find(&self, report: impl Fn(&NoLeader)) -> Result<Found, NoLeader> {
+        let ask = |host: usize, pause: Option<Duration>| async move {
+            if let Some(pause) = pause {
+                sleep(pause).await;
+            }
+            (host, self.ask(host).await)
+        };
         let hosts = 0..self.each.len();
-        let mut asked: FuturesUnordered<_> = hosts.map(|host| self.ask(host)).collect();
+        let mut silent: HashSet<_> = hosts.clone().collect();
+        let mut asked: FuturesUnordered<_> = hosts.map(|host| ask(host, None)).collect();
         let (mut leaders, mut failed) = (Vec::new(), NoLeader::Silent);
         let mut until = Instant::now() + 2 * PATIENCE;
-        while let Ok(Some(answer)) = timeout_at(until, asked.next()).await {
-            until = until.min(Instant::now() + GRACE);
+        while !silent.is_empty()
+            && let Ok(Some((host, answer))) = timeout_at(until, asked.next()).await
+        {
+            let is_repeated = !silent.remove(&host);
             match answer {
-                Ok(found) => leaders.push(found),
+                Ok(found) => {
+                    until = until.min(Instant::now() + GRACE);
+                    leaders.push(found);
+                }
                 // That there are standbys says more than that one host is away.
                 Err(_) if matches!(failed, NoLeader::Standbys) => {}
                 Err(error) => failed = error,
+            }
+            if leaders.is_empty() {
+                asked.push(ask(host, Some(EVERY)));
+                if is_repeated {
+                    report(&failed);
+                }
             }
         }
         leaders.sort_by_key(|found| found.leads.timeline);
@@ -326,7 +344,7 @@ impl Hosts {
                 return Err(NoLeader::Strangers);
             }
         }
-        let used = self.timelines().get(&leader.leads.system).copied();
+        let used = self.timelines.lock().get(&leader.leads.system).copied();
         let found = leader.leads.timeline;
         if let Some(used) = used.filter(|used| *used > found) {
             return Err(NoLeader::OlderTimeline { found, used });

@@ -8,9 +8,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
@@ -68,7 +69,7 @@ impl KeyQueues {
 
     /// Returns the queue's lock and its finished turns.
     fn join(&self, hash: u64) -> Result<(Arc<tokio::sync::Mutex<()>>, usize), MetadataError> {
-        let mut queues = self.lock();
+        let mut queues = self.queues.lock();
         let queue = queues.entry(hash).or_default();
         if let Some((limit, until)) = queue.limit
             && queue.members >= limit
@@ -78,10 +79,6 @@ impl KeyQueues {
         }
         queue.members += 1;
         Ok((Arc::clone(&queue.lock), queue.finished_turns))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, KeyQueue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -99,7 +96,7 @@ impl KeyQueue {
 
 impl Drop for KeyTurn<'_> {
     fn drop(&mut self) {
-        let mut queues = self.queues.lock();
+        let mut queues = self.queues.queues.lock();
         match queues.get_mut(&self.hash) {
             Some(queue) if queue.members > 1 => queue.leave(self),
             _ => drop(queues.remove(&self.hash)),
@@ -141,7 +138,7 @@ mod tests {
             }
         });
         let results = join_all(writes).await;
-        assert!(queues.lock().is_empty());
+        assert!(queues.queues.lock().is_empty());
         let refused = results
             .iter()
             .filter(|it| matches!(it, Err(MetadataError::KeyBusy)));
@@ -164,6 +161,6 @@ mod tests {
         assert!(queues.wait_for(vec!["b"]).now_or_never().is_some());
         drop(first);
         assert!(queues.wait_for(vec!["a"]).now_or_never().is_some());
-        assert!(queues.lock().is_empty());
+        assert!(queues.queues.lock().is_empty());
     }
 }

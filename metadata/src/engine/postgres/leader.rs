@@ -1,11 +1,12 @@
 //! What requests know of the leader, and how they get a connection to it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_types::Region;
 use holdfast_types::mutant::{self, Mutant};
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -193,9 +194,7 @@ impl Leader {
     }
 
     pub(super) fn commit_times(&self) -> MutexGuard<'_, CommitTimes> {
-        self.commit_times
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.commit_times.lock()
     }
 
     pub(super) const fn queue(&self, need: Need) -> &Arc<ClientQueue> {

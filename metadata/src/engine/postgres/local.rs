@@ -6,11 +6,12 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_model::read_mode::{self, ReadMode};
 use holdfast_model::session::{LogPosition, SessionToken};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 use tokio::time::{Instant, sleep, timeout};
@@ -42,7 +43,7 @@ struct Known {
 impl LocalReads {
     /// The local server, if it answers and belongs to the leader's cluster.
     pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
-        let known = self.known();
+        let known = self.known.lock();
         let (_, leader) = known.samples.back()?;
         let replica = known.replica.clone();
         replica.filter(|replica| replica.state().progress.position.system == leader.system)
@@ -50,7 +51,8 @@ impl LocalReads {
 
     /// A bucket's default mode, as the local server had it about a second ago.
     pub(crate) fn default_mode(&self, bucket: &str) -> ReadMode {
-        self.known()
+        self.known
+            .lock()
             .defaults
             .get(bucket)
             .copied()
@@ -74,7 +76,7 @@ impl LocalReads {
         };
         let replica = self.replica()?;
         let mut state = *replica.state();
-        let leader_seen = self.known().samples.back()?.0;
+        let leader_seen = self.known.lock().samples.back()?.0;
         let mut pauses = CATCH_UP_PAUSES_MS.into_iter();
         loop {
             let staleness = state.complete_until.map(|moment| moment.elapsed());
@@ -105,7 +107,7 @@ impl LocalReads {
     }
 
     fn record(&self, replica: &Replica, progress: Progress) -> ReplicaState {
-        let known = self.known();
+        let known = self.known.lock();
         let at = progress.position;
         // A sample from an earlier timeline may be from a leader that had been replaced already.
         let mut samples = known.samples.iter().rev();
@@ -115,10 +117,6 @@ impl LocalReads {
         state.progress = progress;
         state.complete_until = state.complete_until.max(replayed.map(|(asked, _)| *asked));
         *state
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -151,7 +149,7 @@ impl LocalReads {
             if let Ok(Ok(position)) =
                 timeout(PATIENCE, self.shared.position(&Requester::Process)).await
             {
-                let samples = &mut self.known().samples;
+                let samples = &mut self.known.lock().samples;
                 if samples.len() == MAX_SAMPLES {
                     samples.pop_front();
                 }
@@ -186,11 +184,11 @@ impl LocalReads {
             &self.shared.surroundings,
         );
         let replica = Arc::new(in_time(opening).await?);
-        self.known().replica = Some(Arc::clone(&replica));
+        self.known.lock().replica = Some(Arc::clone(&replica));
         tracing::info!("the PostgreSQL server {name} serves local reads");
         loop {
             let defaults = in_time(default_modes(&mut monitor)).await?;
-            self.known().defaults = defaults;
+            self.known.lock().defaults = defaults;
             let checked = timeout(PATIENCE, replica.check_pool(&mut monitor)).await;
             checked.map_err(std::io::Error::from)?;
             for _ in 0..POLLS_PER_DEFAULTS {
@@ -202,7 +200,7 @@ impl LocalReads {
 
     /// Whether there was one.
     fn retire_replica(&self) -> bool {
-        let replica = self.known().replica.take();
+        let replica = self.known.lock().replica.take();
         replica.inspect(|replica| replica.retire()).is_some()
     }
 }

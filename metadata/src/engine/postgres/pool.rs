@@ -5,11 +5,12 @@
 //! because its backend is still in the processor's cache. Silent connections are found by [`Pool::check`].
 
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use holdfast_runtime::Backoff;
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection};
 use tokio::runtime::Handle;
@@ -94,12 +95,12 @@ impl Pool {
         self: &Arc<Self>,
         trusted_idle: Duration,
     ) -> Result<Pooled, sqlx::Error> {
-        self.state().unanswered_checks.get_or_insert(0);
+        self.state.lock().unanswered_checks.get_or_insert(0);
         let mut pause = RETRY.first;
         loop {
             let slot = Arc::clone(&self.slots).acquire_owned().await;
             let slot = slot.map_err(|_| sqlx::Error::PoolClosed)?;
-            let idle = self.state().idle.pop();
+            let idle = self.state.lock().idle.pop();
             if let Some(open) = idle {
                 let is_trusted = open.used.elapsed() < trusted_idle;
                 let mut pooled = self.lend(open, slot);
@@ -160,7 +161,7 @@ impl Pool {
     }
 
     fn lend(self: &Arc<Self>, open: Open, slot: OwnedSemaphorePermit) -> Pooled {
-        let (loan, silent) = self.state().loans.begin(open.backend);
+        let (loan, silent) = self.state.lock().loans.begin(open.backend);
         let ticket = Ticket {
             pool: Arc::clone(self),
             loan,
@@ -187,10 +188,10 @@ impl Pool {
     }
 
     async fn replace_silent(&self, monitor: &mut PgConnection) -> Result<(), sqlx::Error> {
-        let overdue = self.state().loans.overdue();
+        let overdue = self.state.lock().loans.overdue();
         if !overdue.is_empty() {
             let activity = loans::activity(monitor, overdue).await?;
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let count = state.loans.cancel_silent(&activity);
             if count > 0 {
                 tracing::warn!(
@@ -200,7 +201,7 @@ impl Pool {
                 state.discard_idle();
             }
         }
-        let orphans = std::mem::take(&mut self.state().orphans);
+        let orphans = std::mem::take(&mut self.state.lock().orphans);
         if !orphans.is_empty() {
             loans::terminate(monitor, &orphans).await?;
         }
@@ -209,14 +210,14 @@ impl Pool {
 
     fn expire(&self) {
         let is_old = |open: &mut Open| open.used.elapsed() > MAX_IDLE;
-        for open in self.state().idle.extract_if(.., is_old) {
+        for open in self.state.lock().idle.extract_if(.., is_old) {
             tokio::spawn(open.close());
         }
     }
 
     /// One long statement in an otherwise idle process must not make the pool look unresponsive.
     fn probe_if_unanswered(self: &Arc<Self>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.unanswered_checks = state.unanswered_checks.map(|checks| checks + 1);
         if state
             .unanswered_checks
@@ -234,24 +235,20 @@ impl Pool {
 
     /// Whether neither a statement nor a probe has got through for several seconds.
     pub(super) fn is_unresponsive(&self) -> bool {
-        self.state().unanswered_checks >= Some(UNRESPONSIVE_CHECKS)
+        self.state.lock().unanswered_checks >= Some(UNRESPONSIVE_CHECKS)
     }
 
     /// Drops the idle connections, because another connection to the server has failed.
     pub(super) fn discard_idle(&self) {
-        self.state().discard_idle();
+        self.state.lock().discard_idle();
     }
 
     /// Closes the idle connections now, and the borrowed ones when they return.
     pub(super) async fn close(&self) {
         self.slots.close();
         self.closed.cancel();
-        let idle = std::mem::take(&mut self.state().idle);
+        let idle = std::mem::take(&mut self.state.lock().idle);
         join_all(idle.into_iter().map(Open::close)).await;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -292,7 +289,7 @@ impl Pooled {
     /// Exempts the connection from the search for silent ones.
     pub(super) fn allow_pauses(&self) {
         let ticket = self.ticket();
-        ticket.pool.state().loans.end(ticket.loan);
+        ticket.pool.state.lock().loans.end(ticket.loan);
     }
 
     /// Begins a transaction that reads one snapshot, and is rolled back when the connection is dropped. Can be cancelled.
@@ -390,7 +387,7 @@ impl Ticket {
     fn give_back(mut self, mut open: Open) {
         self.orphan = None;
         open.used = Instant::now();
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         state.unanswered_checks = None;
         if self.pool.closed.is_cancelled() || open.used - open.opened > MAX_AGE {
             tokio::spawn(open.close());
@@ -402,7 +399,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         state.loans.end(self.loan);
         state
             .orphans

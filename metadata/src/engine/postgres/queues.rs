@@ -7,9 +7,10 @@
 //! new requests while that is too long. A request that was admitted is never refused here: its bytes may be written already.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -50,34 +51,30 @@ impl ClientQueue {
             Requester::Clients => None,
             Requester::Request(request) => request.queued.acquire().await.ok(),
         };
-        self.backlog().waiting += 1;
+        self.backlog.lock().waiting += 1;
         let mut place = QueuePlace {
             queue: Arc::clone(self),
             slot: None,
         };
         let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
-        self.backlog().waiting -= 1;
+        self.backlog.lock().waiting -= 1;
         place.slot = Some((slot, Instant::now()));
         Some(place)
     }
 
     pub(super) fn has_waiters(&self) -> bool {
-        self.backlog().waiting > 0
+        self.backlog.lock().waiting > 0
     }
 
     /// Whether a new request would get a slot soon enough.
     pub(super) fn admits(&self) -> bool {
-        self.backlog().admits(Instant::now())
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlog.lock().admits(Instant::now())
     }
 }
 
 impl Drop for QueuePlace {
     fn drop(&mut self) {
-        let mut backlog = self.queue.backlog();
+        let mut backlog = self.queue.backlog.lock();
         match &self.slot {
             Some((_, since)) => backlog.record(since.elapsed()),
             None => backlog.waiting -= 1,
@@ -150,7 +147,7 @@ mod tests {
         let places = [(); 3].map(|()| enter(Requester::Clients).unwrap());
         assert!(enter(Requester::Clients).is_none());
         assert!(enter(Requester::Process).is_some());
-        assert_eq!(queue.backlog().waiting, 0);
+        assert_eq!(queue.backlog.lock().waiting, 0);
         drop(places);
         assert!(enter(Requester::Clients).is_some());
     }

@@ -3,11 +3,12 @@
 //! A restarted standby may show less than it did before, so what is known of its progress must not outlive
 //! it. As with the leader, all connections share an advisory lock that a restart releases.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_model::session::SessionToken;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::{Instant, timeout};
@@ -80,7 +81,7 @@ impl Replica {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, ReplicaState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Fails the queries under way, and all later ones.

@@ -3,8 +3,8 @@
 //! Keys are worked on in parallel and counted in order. The cursor is saved at the ends of pages, so a pass that
 //! resumes compares some keys again and copies none twice.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use holdfast_metadata::imports::{
 };
 use holdfast_metadata::links::DifferenceRecord;
 use holdfast_metadata::model::Version;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -222,7 +223,7 @@ impl Engine {
             let step = tokio::select! {
                 step = steps.try_next() => step?,
                 _ = timer.tick() => {
-                    let bytes = tally.bytes + walk.ahead().received_bytes();
+                    let bytes = tally.bytes + walk.ahead.lock().received_bytes();
                     let pass = &mut import.job.pass;
                     pass.tally = Tally { bytes, ..tally.clone() };
                     let obstacle = walk.source.remote.obstacle();
@@ -244,7 +245,7 @@ impl Engine {
                     outcome,
                 }) => {
                     pass.error = None;
-                    walk.ahead().pop();
+                    walk.ahead.lock().pop();
                     tally.versions += versions;
                     tally.bytes += bytes;
                     tally.newest_ms = tally.newest_ms.max(newest_ms);
@@ -289,10 +290,6 @@ fn is_unavailable_here(result: &Result<Outcome>) -> bool {
 }
 
 impl Walk {
-    fn ahead(&self) -> MutexGuard<'_, KeysAhead> {
-        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn work_for(self: &Arc<Self>, mut page: Page, cursor: &PassCursor) -> Vec<Work> {
         let mut work = Vec::<Work>::new();
         for (key, (listed, state)) in page.keys {
@@ -308,7 +305,7 @@ impl Walk {
             let listed = is_complete.then_some((listed, state));
             let (walk, mode) = (Arc::clone(self), self.mode.filter(|_| key != cursor.after));
             let record = page.records.remove(&key);
-            let received = self.ahead().push(bytes);
+            let received = self.ahead.lock().push(bytes);
             work.push(Box::pin(async move {
                 let outcome = match mode {
                     Some(mode) => {

@@ -4,10 +4,11 @@
 //! throughput divided by a share for each. Where the connection is the limit and not the line, as with a long round trip,
 //! the share is half of one connection's rate, so the number doubles until the line is full.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -78,10 +79,6 @@ impl Line {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) async fn admit_upload(self: &Arc<Self>, len: u64) -> Transfer {
         self.admit(len, len.min(BUFFERED_LEN)).await
     }
@@ -94,10 +91,10 @@ impl Line {
         let mut generation = 0;
         if len >= LARGE_FROM {
             let _first = self.queue.lock().await;
-            while !self.state().try_start() {
+            while !self.state.lock().try_start() {
                 let _either = timeout(Duration::from_secs(1), self.has_capacity.notified()).await;
             }
-            generation = self.state().generation;
+            generation = self.state.lock().generation;
         }
         Transfer {
             generation,
@@ -110,7 +107,7 @@ impl Line {
 
     /// Why large transfers get nowhere, if so.
     pub(super) fn obstacle(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.state.lock();
         if state.active > 0 && state.moved_at.elapsed() >= SILENCE_REPORTED_FROM {
             return Some("large transfers have been silent for over a minute".to_owned());
         }
@@ -166,7 +163,7 @@ impl State {
 impl Transfer {
     fn update(&self, change: impl FnOnce(&mut State)) {
         if let Some(line) = &self.line {
-            let mut state = line.state();
+            let mut state = line.state.lock();
             change(&mut state);
             if !state.is_full() {
                 line.has_capacity.notify_one();
@@ -224,7 +221,7 @@ mod tests {
             transfer.moved(1 << 20);
             while sent < LEN {
                 sleep(Duration::from_millis(50)).await;
-                let active = line.state().active;
+                let active = line.state.lock().active;
                 peak.fetch_max(active, Ordering::Relaxed);
                 let len = connection_rate.min(line_rate / active) / 20;
                 transfer.moved(usize::try_from(len).unwrap());

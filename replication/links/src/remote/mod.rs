@@ -7,7 +7,7 @@ mod line;
 mod local;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -20,6 +20,7 @@ use holdfast_runtime::TokenBucket;
 use holdfast_s3::header::IMPORTER;
 use holdfast_s3_client::{Client, Credentials, Endpoint, HttpTransport, Key};
 use http::Method;
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
@@ -186,10 +187,7 @@ impl Remote {
             }))
         });
         let pay = move |piece: Bytes| {
-            let pause = bandwidth
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .reserve(piece.len() as u64, Instant::now());
+            let pause = bandwidth.lock().reserve(piece.len() as u64, Instant::now());
             async move {
                 if !pause.is_zero() {
                     tokio::time::sleep(pause).await;

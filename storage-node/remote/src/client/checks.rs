@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::link::Link;
 use super::sent::Sent;
-use super::{AskError, RemoteStore, read};
+use super::{AskError, RemoteStore};
 use crate::message::{Failure, PROTOCOL, io_error};
 
 /// An operator waits for this.
@@ -25,7 +25,7 @@ impl RemoteStore {
     /// those before release 0.12, are left out.
     #[boxed]
     pub async fn drive_stats(&self) -> Vec<(DriveId, DriveStats, ScrubProgress)> {
-        let mut links: Vec<Arc<Link>> = read(&self.shared.links).values().cloned().collect();
+        let mut links: Vec<Arc<Link>> = self.shared.links.read().values().cloned().collect();
         links.retain(|link| link.view().is_ok_and(|node| self.shows(&node.region)));
         let mut requests = Vec::new();
         for link in links {
@@ -47,7 +47,7 @@ impl RemoteStore {
     /// Starts a scrub cycle on the nodes of all regions. Returns an error message for each node that did not confirm it.
     #[boxed]
     pub async fn request_scrub(&self) -> Vec<String> {
-        let links: Vec<Arc<Link>> = read(&self.shared.links).values().cloned().collect();
+        let links: Vec<Arc<Link>> = self.shared.links.read().values().cloned().collect();
         let mut requests = Vec::new();
         for link in links {
             requests.push(async move {

@@ -4,14 +4,12 @@ mod marks;
 mod pools;
 mod renewal;
 
-use std::fmt;
-use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_net::HttpUrl;
 use holdfast_net::client::Connector;
+pub use holdfast_net::node_address::{NodeAddress, NodeAddressError};
 use holdfast_net::peers::PeerIdentity;
 use holdfast_types::mark::Epoch;
 use holdfast_types::{DriveId, StoreError};
@@ -21,6 +19,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -34,64 +33,6 @@ use crate::message::{
     DELETE_WANTED_FOR, Failure, NodeView, PROTOCOL, SENT, WANTED_UNTIL, io_error,
 };
 use crate::server::EPOCH;
-
-/// Where a node is reached: `n1:9100`. Whether that is over TLS follows from how peers prove themselves.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeAddress {
-    /// A name or an IP address without brackets.
-    host: String,
-    authority: String,
-}
-
-/// A text that is no address of a node.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a storage node address such as n1:9100")]
-pub struct NodeAddressError {
-    text: String,
-}
-
-impl NodeAddress {
-    /// The port of a node whose address says none.
-    const PORT: u16 = 9100;
-}
-
-impl FromStr for NodeAddress {
-    type Err = NodeAddressError;
-
-    fn from_str(text: &str) -> Result<Self, NodeAddressError> {
-        let wrong = || NodeAddressError {
-            text: text.to_owned(),
-        };
-        let plain = text.trim();
-        let plain = plain.strip_prefix("https://").unwrap_or(plain);
-        let plain = plain.strip_prefix("http://").unwrap_or(plain);
-        let plain = plain.strip_suffix('/').unwrap_or(plain);
-        if plain.contains(['/', '?']) {
-            return Err(wrong());
-        }
-        let has_port = |text: &str| {
-            text.rsplit_once(':')
-                .is_some_and(|(_, it)| !it.contains(']'))
-        };
-        let with_port = if has_port(plain) {
-            plain.to_owned()
-        } else {
-            format!("{plain}:{}", Self::PORT)
-        };
-        let url = HttpUrl::parse(&format!("http://{with_port}"));
-        let url = url.map_err(|_| wrong())?;
-        Ok(Self {
-            host: url.host().to_owned(),
-            authority: url.authority().to_owned(),
-        })
-    }
-}
-
-impl fmt::Display for NodeAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.authority)
-    }
-}
 
 /// A node gave no answer, or none to go on with.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -189,7 +130,7 @@ impl Link {
     /// The connections to the node. After a change of certificates new ones are made.
     fn pool(&self, path: &str) -> Result<Pool, Unreached> {
         let generation = self.peers.generation();
-        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pool = self.pool.lock();
         if let Some((made_under, pool)) = &*pool
             && *made_under == generation
         {
@@ -208,11 +149,7 @@ impl Link {
 
     fn use_epoch(&self, epoch: Epoch) {
         let value = HeaderValue::from_str(&epoch.to_string());
-        *self.epoch() = Some(value.expect("an epoch is digits and letters"));
-    }
-
-    fn epoch(&self) -> MutexGuard<'_, Option<HeaderValue>> {
-        self.epoch.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.epoch.lock() = Some(value.expect("an epoch is digits and letters"));
     }
 
     pub(super) fn name(&self) -> &str {
@@ -227,7 +164,7 @@ impl Link {
     pub(super) async fn look(&self) {
         let asked = Instant::now();
         let answer = self.ask_view().await;
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         match answer {
             Ok(view) => {
                 seen.round_trips.record(asked.elapsed());
@@ -259,7 +196,7 @@ impl Link {
     /// That is known but for the time that the node's answer took: the delete is said to have been sent at the
     /// latest moment that it may be, and is wanted from the earliest on.
     pub(super) async fn date(&self, headers: &mut HeaderMap) -> Result<(), Unreached> {
-        let known = self.seen().clock;
+        let known = self.seen.lock().clock;
         let clock = match known {
             Some(clock) => clock,
             None => {
@@ -275,7 +212,7 @@ impl Link {
 
     /// How it described itself last; why it is taken for away, if it is.
     pub(super) fn view(&self) -> Result<Arc<NodeView>, String> {
-        let seen = self.seen();
+        let seen = self.seen.lock();
         match &seen.view {
             Some(view) if seen.failed < FAILURES => Ok(Arc::clone(view)),
             _ if seen.why.is_empty() => Err(format!(
@@ -288,12 +225,12 @@ impl Link {
 
     /// Whether the last look had an answer: what it says of its drives is new.
     pub(super) fn has_answered(&self) -> bool {
-        self.seen().failed == 0
+        self.seen.lock().failed == 0
     }
 
     /// `None` while it is taken for away.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        let seen = self.seen();
+        let seen = self.seen.lock();
         seen.round_trips
             .shortest()
             .filter(|_| seen.failed < FAILURES)
@@ -301,7 +238,7 @@ impl Link {
 
     /// The node's last description of itself, even if it is offline now.
     pub(super) fn last_view(&self) -> Option<Arc<NodeView>> {
-        self.seen().view.clone()
+        self.seen.lock().view.clone()
     }
 
     pub(super) async fn ask_view(&self) -> Result<NodeView, Unreached> {
@@ -413,7 +350,7 @@ impl Link {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         headers(request.headers_mut());
-        if let Some(epoch) = self.epoch().clone() {
+        if let Some(epoch) = self.epoch.lock().clone() {
             request.headers_mut().insert(EPOCH, epoch);
         }
         let len = request.body().size_hint().exact().unwrap_or_default();
@@ -464,10 +401,6 @@ impl Link {
             address: self.member.address.to_string(),
             why: why.to_string(),
         }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

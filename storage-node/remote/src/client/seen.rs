@@ -5,10 +5,11 @@
 //! used for it. Only an operator changes the record.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_types::{ClusterId, Drive, DriveId, DriveState, Region};
+use parking_lot::Mutex;
 
 use super::link::Link;
 use super::zones::Zones;
@@ -123,10 +124,7 @@ impl Seen {
         if self.regions.keys().all(|it| it == region) {
             return Arc::clone(&self.drives);
         }
-        let mut lists = self
-            .by_region
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.by_region.lock();
         let list = lists.entry(region.clone()).or_insert_with(|| {
             let own = self.drives.iter().filter(|it| it.region == *region);
             Arc::new(own.cloned().collect())

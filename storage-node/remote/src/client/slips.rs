@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use tokio::runtime::Handle;
 
 use super::sent::Sent;
-use super::{AskError, RemoteStore, read};
+use super::{AskError, RemoteStore};
 use crate::frame::checksum;
 use crate::message::{Failure, MAX_SLIP_BYTES, NAMES_PER_PAGE, PROTOCOL, open_slip, slips_path};
 
@@ -45,7 +45,7 @@ impl RemoteStore {
     /// may block.
     #[must_use]
     pub fn slips(&self) -> Vec<Arc<dyn Shelf>> {
-        let seen = Arc::clone(&read(&self.shared.seen));
+        let seen = Arc::clone(&self.shared.seen.read());
         let drives = seen.drives.iter().map(|drive| NodeShelf {
             store: self.clone(),
             drive: drive.id,
@@ -122,7 +122,7 @@ async fn ask(
     body: Bytes,
 ) -> io::Result<Bytes> {
     // Many files are read in turn, so none waits for a node that is known to be offline.
-    let seen = Arc::clone(&read(&store.shared.seen));
+    let seen = Arc::clone(&store.shared.seen.read());
     if let Some(away) = seen
         .drives
         .iter()

@@ -1,10 +1,11 @@
 //! The zones of the nodes: which one this process is in, and how many bytes went to and from each.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_types::ZoneTraffic;
+use parking_lot::Mutex;
 
 /// See the module.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl Zones {
 
     /// The zone called so. It counts on from where it was.
     pub(super) fn get(&self, name: &str) -> Arc<Zone> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         if let Some(zone) = all.get(name) {
             return Arc::clone(zone);
         }
@@ -47,7 +48,7 @@ impl Zones {
     }
 
     pub(super) fn traffic(&self) -> Vec<ZoneTraffic> {
-        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.all.lock();
         let all = all.iter().map(|(name, zone)| ZoneTraffic {
             own_zone: self.own.clone(),
             node_zone: name.clone(),

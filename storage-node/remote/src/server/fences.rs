@@ -13,12 +13,13 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_storage_node::{LocalStore, ShelfFolder};
 use holdfast_types::{DriveId, FragmentId, Shelf};
 use http::Method;
 use http::request::Parts;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
 
@@ -81,7 +82,7 @@ impl Fences {
 
     /// The highest generation that any drive has seen, as far as is known. Waits for no disk.
     pub(super) fn highest(&self) -> u64 {
-        let drives = self.drives.lock().unwrap_or_else(PoisonError::into_inner);
+        let drives = self.drives.lock();
         let known = drives.values().filter_map(|it| *it.try_read().ok()?);
         known.max().unwrap_or_default()
     }
@@ -89,7 +90,7 @@ impl Fences {
     /// Reads what a drive has seen.
     pub(super) async fn learn(&self, shelf: Arc<dyn Shelf>) -> Result<Fence, Failure> {
         let fence = {
-            let mut drives = self.drives.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut drives = self.drives.lock();
             Arc::clone(drives.entry(shelf.drive()).or_default())
         };
         if fence.read().await.is_none() {
@@ -148,7 +149,7 @@ impl Fences {
                     *highest = Some(generation);
                 }
                 if let Some(fragment) = fragment {
-                    let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut written = self.written.lock();
                     written.note((drive, fragment.clone()), self.clock().1);
                 }
                 Ok(None)
@@ -176,7 +177,7 @@ impl Fences {
         let (Some(fragment), Some((_, sent_ms))) = (fragment, moment(head, SENT)?) else {
             return Ok(());
         };
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         match written.at_ms.get(&(drive, fragment.clone())) {
             Some(&written_ms) if sent_ms < written_ms => Err(Failure::invalid(
                 "the request is stale: the fragment has been written since",

@@ -4,12 +4,12 @@
 //! the batch is full, and before it saves its position: a finding that is lost with the node is found again.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_storage_node::{Finding, NotTaken, ScrubReport};
 use holdfast_types::{DriveId, FragmentId};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -33,18 +33,14 @@ pub(crate) struct Findings {
 
 impl Findings {
     pub(super) fn all(&self) -> Vec<BadFragment> {
-        self.waiting().iter().cloned().collect()
+        self.waiting.lock().iter().cloned().collect()
     }
 
     pub(super) fn noted(&self, findings: Vec<BadFragment>) {
         for finding in findings {
-            self.waiting().remove(&finding);
+            self.waiting.lock().remove(&finding);
         }
         self.noted.notify_waiters();
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, BTreeSet<BadFragment>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn wait_until(&self, holds: impl Fn() -> bool) -> Result<(), NotTaken> {
@@ -68,8 +64,9 @@ impl ScrubReport for Findings {
         fragment: &FragmentId,
         finding: Finding,
     ) -> Result<(), NotTaken> {
-        self.wait_until(|| self.waiting().len() < BATCH).await?;
-        self.waiting().insert(BadFragment {
+        self.wait_until(|| self.waiting.lock().len() < BATCH)
+            .await?;
+        self.waiting.lock().insert(BadFragment {
             drive,
             fragment: fragment.clone(),
             is_missing: finding == Finding::Missing,
@@ -78,7 +75,7 @@ impl ScrubReport for Findings {
     }
 
     async fn flush(&self, drive: DriveId) -> Result<(), NotTaken> {
-        self.wait_until(|| self.waiting().iter().all(|it| it.drive != drive))
+        self.wait_until(|| self.waiting.lock().iter().all(|it| it.drive != drive))
             .await
     }
 }

@@ -1,6 +1,6 @@
 //! The marks of a node's drives, and the refusal of processes whose database is in an older or foreign epoch.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use holdfast_storage_node::{LocalMarks, LocalStore};
@@ -8,6 +8,7 @@ use holdfast_types::mark::{Epoch, Mark, MarkChange, MarkStore as _};
 use holdfast_types::mutant::{self, Mutant};
 use holdfast_types::{DriveId, DriveState, FragmentStore as _};
 use http::HeaderMap;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
@@ -45,7 +46,7 @@ impl Marks {
         let named = named.to_str().map_err(Failure::invalid)?;
         let named: Epoch = named.parse().map_err(Failure::invalid)?;
         self.load(store).await;
-        let own = *self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = *self.epoch.lock();
         match own {
             Some(own) if !named.may_use(own) && !mutant::active(Mutant::AdmitAnyEpoch) => {
                 // As a state of the drive: the sender must not conclude that fragments are lost.
@@ -121,7 +122,7 @@ impl Marks {
     }
 
     fn learn(&self, mark: Option<Mark>) {
-        let mut epoch = self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut epoch = self.epoch.lock();
         if let Some(mark) = mark
             && epoch.is_none_or(|known| mark.epoch.number > known.number)
         {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -15,6 +15,7 @@ use holdfast_storage_node::{DriveConfig, LocalStore, OpenError, ShelfFolder, Sto
 use holdfast_types::{
     Clock, ClusterId, Drive, DriveId, DriveState, FragmentStore, Region, SystemClock,
 };
+use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -138,7 +139,7 @@ impl Node {
         let opened = self.opened();
         let drives = self.drives();
         let (session, running_ms) = self.fences.clock();
-        let unopened = self.unopened().clone();
+        let unopened = self.unopened.lock().clone();
         let paths = drives.iter().map(|it| &it.path);
         let paths = paths.chain(unopened.iter().map(|it| &it.path));
         let paths: HashSet<&Path> = paths.map(Path::new).collect();
@@ -162,10 +163,6 @@ impl Node {
             drives,
             unopened,
         }
-    }
-
-    fn unopened(&self) -> MutexGuard<'_, Vec<UnopenedDrive>> {
-        self.unopened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Its drives as they are now.
@@ -198,7 +195,7 @@ impl Node {
         folders: Vec<String>,
     ) -> Result<Vec<Drive>, NodeError> {
         let _one = self.changing.lock().await;
-        let has_drives = self.unopened().iter().any(|it| it.cluster == cluster);
+        let has_drives = self.unopened.lock().iter().any(|it| it.cluster == cluster);
         if has_drives && self.opened().is_none() {
             self.open_store(cluster).await?;
             self.open_new().await?;
@@ -266,7 +263,7 @@ impl Node {
             cluster,
             store: Arc::clone(&store),
         };
-        *self.opened.write().unwrap_or_else(PoisonError::into_inner) = Some(opened);
+        *self.opened.write() = Some(opened);
         Ok(store)
     }
 
@@ -317,7 +314,7 @@ impl Node {
         let unopened = found
             .iter()
             .filter(|it| Some(it.identity.cluster) != cluster || original(it).is_some());
-        *self.unopened() = unopened.map(DriveFolder::unopened).collect();
+        *self.unopened.lock() = unopened.map(DriveFolder::unopened).collect();
         let Some(cluster) = cluster else {
             for folder in &found {
                 self.tell(&folder.path, &UNDECIDED);
@@ -350,7 +347,7 @@ impl Node {
 
     fn tell(&self, folder: &Path, what: &impl ToString) {
         let what = what.to_string();
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         if told.get(folder) != Some(&what) {
             tracing::warn!("{}: {what}", folder.display());
             told.insert(folder.to_owned(), what);
@@ -416,7 +413,7 @@ impl Node {
     }
 
     fn opened(&self) -> Option<Opened> {
-        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.read();
         opened.clone()
     }
 }

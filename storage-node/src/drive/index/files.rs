@@ -22,7 +22,7 @@ pub(in crate::drive) struct FileChange {
 
 impl Index {
     pub(in crate::drive) fn begin_change(self: &Arc<Self>, id: &FragmentId) -> FileChange {
-        let mut inner = self.write();
+        let mut inner = self.inner.write();
         *inner.changing.entry(id.clone()).or_default() += 1;
         FileChange {
             index: Arc::clone(self),
@@ -32,22 +32,22 @@ impl Index {
     }
 
     pub(in crate::drive) fn is_changing(&self, id: &FragmentId) -> bool {
-        self.read().changing.contains_key(id)
+        self.inner.read().changing.contains_key(id)
     }
 
     /// Records that a file has appeared or disappeared, where the index said the opposite.
     pub(in crate::drive) fn set_file(&self, id: FragmentId, is_present: bool) {
-        self.write().set_file(id, is_present);
+        self.inner.write().set_file(id, is_present);
     }
 
     /// The outcomes that the log does not have yet. They go before all other records of a batch.
     pub(in crate::drive) fn take_notes(&self) -> Vec<FileNote> {
-        std::mem::take(&mut self.write().notes)
+        std::mem::take(&mut self.inner.write().notes)
     }
 
     /// Takes back the notes of a batch that failed.
     pub(in crate::drive) fn return_notes(&self, notes: Vec<FileNote>) {
-        self.write().notes.splice(..0, notes);
+        self.inner.write().notes.splice(..0, notes);
     }
 }
 
@@ -82,7 +82,7 @@ impl FileChange {
     /// The file was created or removed, durably.
     pub(in crate::drive) fn finish(mut self, is_present: bool) {
         if let Some(id) = self.id.take() {
-            let mut inner = self.index.write();
+            let mut inner = self.index.inner.write();
             inner.end_change(id.clone());
             inner.set_file(id, is_present);
         }
@@ -97,7 +97,7 @@ impl FileChange {
 impl Drop for FileChange {
     fn drop(&mut self) {
         if let Some(id) = self.id.take() {
-            self.index.write().end_change(id);
+            self.index.inner.write().end_change(id);
         }
     }
 }

@@ -113,7 +113,7 @@ impl IndexWriter {
             look_for_merge: true,
             ..Self::new(owner)
         };
-        let mut inner = writer.index.write();
+        let mut inner = writer.index.inner.write();
         (inner.runs, inner.is_logging) = (runs, true);
         drop(inner);
         writer
@@ -130,7 +130,7 @@ impl IndexWriter {
 
     /// The first segment that must not be compacted, because a checkpoint needs its records.
     pub(in crate::drive) fn first_protected(&self) -> u64 {
-        match self.index.read().is_logging {
+        match self.index.inner.read().is_logging {
             true => self.first_replayed(),
             false => u64::MAX,
         }
@@ -149,7 +149,7 @@ impl IndexWriter {
     /// Writes the recent changes to a new run, and returns the number of this flush.
     pub(in crate::drive) fn flush(&mut self) -> Result<u64, Failure> {
         let (shape, older) = {
-            let mut inner = self.index.write();
+            let mut inner = self.index.inner.write();
             inner.during_flush = Some(Vec::new());
             let number = inner.runs.last().map_or(0, |run| run.shape.id.last) + 1;
             let width = inner.regions.iter().map(Key::width).max().unwrap_or(0);
@@ -161,7 +161,7 @@ impl IndexWriter {
             (shape, inner.runs.clone())
         };
         let written = self.write_recent(shape, &older);
-        let mut inner = self.index.write();
+        let mut inner = self.index.inner.write();
         let changes = inner.during_flush.take().unwrap_or_default();
         inner.runs.push(written?);
         let flushed = std::mem::take(&mut inner.recent);
@@ -185,7 +185,7 @@ impl IndexWriter {
         let mut output = RunWriter::create(&self.owner.tree, shape)?;
         let mut after: Option<FragmentId> = None;
         loop {
-            let inner = self.index.read();
+            let inner = self.index.inner.read();
             let chunk = inner.recent_after(after.as_ref(), usize::MAX);
             let chunk: Vec<_> = chunk.take(FLUSH_ENTRIES).collect();
             let Some((last, _)) = chunk.last() else { break };
@@ -209,7 +209,7 @@ impl IndexWriter {
         horizon: Position,
     ) -> Result<(), Failure> {
         let (files, changing) = {
-            let mut inner = self.index.write();
+            let mut inner = self.index.inner.write();
             inner.is_logging = true;
             (inner.files, inner.changing.keys().cloned().collect())
         };
@@ -268,7 +268,7 @@ impl IndexWriter {
     fn begin_merge(&mut self) -> Option<Result<Merge, WriteError>> {
         self.look_for_merge = false;
         let (mut older, is_logging) = {
-            let inner = self.index.read();
+            let inner = self.index.inner.read();
             (inner.runs.clone(), inner.is_logging)
         };
         // An opening needs runs that end exactly at its checkpoint's flush.
@@ -303,7 +303,7 @@ impl IndexWriter {
     fn finish_merge(&mut self, merge: Merge) -> Result<(), Failure> {
         let run = self.owner.publish(merge.output)?;
         let inputs: Vec<_> = {
-            let runs = &mut self.index.write().runs;
+            let runs = &mut self.index.inner.write().runs;
             let end = runs.partition_point(|it| it.shape.id.last <= run.shape.id.last);
             runs.splice(merge.older.len()..end, [run]).collect()
         };

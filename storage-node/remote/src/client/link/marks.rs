@@ -144,7 +144,7 @@ impl MarkStore for NodeMarks {
 
     fn session(&self, drive: DriveId) -> Option<u64> {
         let link = self.0.link(drive).ok()?;
-        let seen = link.seen();
+        let seen = link.seen.lock();
         let session = seen.view.as_ref()?.session;
         (seen.failed < FAILURES).then_some(session)
     }
