@@ -4,6 +4,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ppp::v2::{self, Addresses, Protocol, TypeLengthValues};
+
 use super::Scheme;
 
 /// What the first bytes of a connection are.
@@ -31,7 +33,7 @@ pub(in super::super) fn parse(bytes: &[u8]) -> Result<Parsed, HeaderError> {
         let len = bytes.len().min(mark.len());
         bytes[..len] == mark[..len]
     };
-    if begins(V2_MARK) {
+    if begins(v2::PROTOCOL_PREFIX) {
         parse_v2(bytes)
     } else if begins(V1_MARK) {
         parse_v1(bytes)
@@ -40,7 +42,7 @@ pub(in super::super) fn parse(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     }
 }
 
-/// `PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n`
+/// `PROXY TCP4 192.0.2.1 192.0.2.2 56324 443\r\n`. Not read by `ppp`, which accepts the port `+1` and refuses `080`.
 fn parse_v1(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     let searched = &bytes[..bytes.len().min(V1_MAX_LEN)];
     let Some(end) = searched.windows(2).position(|pair| pair == b"\r\n") else {
@@ -88,26 +90,14 @@ fn parse_v2(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     let Some(fixed) = bytes.first_chunk::<V2_FIXED_LEN>() else {
         return Ok(Parsed::Incomplete);
     };
-    let [.., version_command, family, len_high, len_low] = *fixed;
-    let rest_len = usize::from(u16::from_be_bytes([len_high, len_low]));
-    let len = V2_FIXED_LEN + rest_len;
-    if version_command >> 4 != 2 {
-        return Err(HeaderError);
-    }
-    let Some(rest) = bytes.get(V2_FIXED_LEN..len) else {
-        return Ok(Parsed::Incomplete);
+    let [.., version_command, _, len_high, len_low] = *fixed;
+    let len = V2_FIXED_LEN + usize::from(u16::from_be_bytes([len_high, len_low]));
+    let (client, scheme) = match version_command {
+        V2_LOCAL | V2_PROXY if bytes.len() < len => return Ok(Parsed::Incomplete),
+        // The proxy's health check. Its address family must be ignored, but `ppp` validates it.
+        V2_LOCAL => (None, Scheme::Http),
+        _ => v2_client(bytes).ok_or(HeaderError)?,
     };
-    let (client, addresses_len) = match (version_command & 0xF, family) {
-        // LOCAL: the proxy's own health check.
-        (0, _) => (None, rest_len),
-        (1, 0x00) => (None, 0),
-        // Sockets with a path.
-        (1, 0x31 | 0x32) => (None, 216),
-        (1, 0x11) => (Some(v2_address::<4, 12>(rest)?), 12),
-        (1, 0x21) => (Some(v2_address::<16, 36>(rest)?), 36),
-        _ => return Err(HeaderError),
-    };
-    let scheme = v2_scheme(rest.get(addresses_len..).ok_or(HeaderError)?)?;
     Ok(Parsed::Complete {
         len,
         client,
@@ -115,39 +105,34 @@ fn parse_v2(bytes: &[u8]) -> Result<Parsed, HeaderError> {
     })
 }
 
-/// Looks for the field that says whether the client speaks TLS with the proxy.
-fn v2_scheme(mut fields: &[u8]) -> Result<Scheme, HeaderError> {
-    while let [kind, len_high, len_low, rest @ ..] = fields {
-        let len = usize::from(u16::from_be_bytes([*len_high, *len_low]));
-        let (value, next) = rest.split_at_checked(len).ok_or(HeaderError)?;
-        if *kind == PP2_TYPE_SSL && value.first().is_some_and(|bits| bits & PP2_CLIENT_SSL != 0) {
-            return Ok(Scheme::Https);
+/// The client, and whether it uses TLS with the proxy. `None` for an invalid header.
+fn v2_client(bytes: &[u8]) -> Option<(Option<SocketAddr>, Scheme)> {
+    let header = v2::Header::try_from(bytes).ok()?;
+    let client: Option<SocketAddr> = match (header.addresses, header.protocol) {
+        (Addresses::IPv4(it), Protocol::Stream) => Some((it.source_address, it.source_port).into()),
+        (Addresses::IPv6(it), Protocol::Stream) => Some((it.source_address, it.source_port).into()),
+        (Addresses::Unspecified, Protocol::Unspecified)
+        | (Addresses::Unix(_), Protocol::Stream | Protocol::Datagram) => None,
+        _ => return None,
+    };
+    // `Header::tlvs` is empty if there are no addresses.
+    let fields = &header.as_bytes()[V2_FIXED_LEN + header.addresses.len()..];
+    for field in TypeLengthValues::from(fields) {
+        let field = field.ok()?;
+        let flags = field.value.first().unwrap_or(&0);
+        if field.kind == u8::from(v2::Type::SSL) && flags & PP2_CLIENT_SSL != 0 {
+            return Some((client, Scheme::Https));
         }
-        fields = next;
     }
-    match fields {
-        [] => Ok(Scheme::Http),
-        _ => Err(HeaderError),
-    }
-}
-
-/// Two addresses of `LEN` bytes and two ports: `ALL` bytes. The first of each is the client's.
-fn v2_address<const LEN: usize, const ALL: usize>(rest: &[u8]) -> Result<SocketAddr, HeaderError>
-where
-    IpAddr: From<[u8; LEN]>,
-{
-    let all = rest.first_chunk::<ALL>().ok_or(HeaderError)?;
-    let address = all.first_chunk::<LEN>().ok_or(HeaderError)?;
-    let port = u16::from_be_bytes([all[2 * LEN], all[2 * LEN + 1]]);
-    Ok(SocketAddr::new(IpAddr::from(*address), port))
+    Some((client, Scheme::Http))
 }
 
 const V1_MARK: &[u8] = b"PROXY ";
 /// With its line end, says the specification.
 const V1_MAX_LEN: usize = 107;
-const V2_MARK: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+const V2_LOCAL: u8 = 0x20;
+const V2_PROXY: u8 = 0x21;
 const V2_FIXED_LEN: usize = 16;
 /// The longest there can be. Some proxies pass the client's whole certificate on.
 pub(in super::super) const MAX_LEN: usize = V2_FIXED_LEN + u16::MAX as usize;
-const PP2_TYPE_SSL: u8 = 0x20;
 const PP2_CLIENT_SSL: u8 = 0x01;
