@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use holdfast_admin_api::drives::{AddedView, DrainView, RemovedView};
+use holdfast_admin_api::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, WorkerOrders};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::runner::WorkerTable;
@@ -12,57 +14,10 @@ use holdfast_replication::{
     DrainHandle, Draining, Orders, RepairHandle, WorkerStatus, told_draining,
 };
 use holdfast_types::{Clock, DriveId};
-use http::StatusCode;
 
-use crate::drives::{AddedView, DrainView, DriveSet, NewFolder, RemovedView};
-use crate::error::AdminError;
-use crate::workers::{LeaseView, OwedView, ProgressView, RepairView, WorkerView};
-
-/// The name of the worker that repairs.
-const REPAIR: &str = "repair";
-/// The worker that runs where the drives are, which in a cluster is on the storage nodes.
-pub(crate) const SCRUB: &str = "scrub";
-
-/// What all workers of a name shall do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WorkerOrder {
-    /// Work this share of the time, 1 to 100 percent.
-    Pace(u8),
-    /// Rest until told otherwise.
-    Pause,
-    /// Go on.
-    Resume,
-    /// Look for work now.
-    Run,
-}
-
-/// How a drive leaves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Leaving {
-    /// It was drained.
-    Drained,
-    /// It is dead: only say what its loss means.
-    TellLoss,
-    /// It is dead, and its loss is accepted.
-    Lost,
-}
-
-/// An order that was not followed, by what the operator does now.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotDone {
-    /// There is no such thing.
-    #[error("{0}")]
-    NotFound(String),
-    /// What was asked for can't be.
-    #[error("{0}")]
-    Invalid(String),
-    /// Not as things are; the words say what has to be different.
-    #[error("{0}")]
-    Conflict(String),
-    /// It failed; it may be tried again.
-    #[error("{0}")]
-    Failed(String),
-}
+use crate::drives::host::NewFolder;
+use crate::drives::set::DriveSet;
+use crate::orders::{Leaving, NotDone, REPAIR, SCRUB, WorkerOrder};
 
 /// Background work and the set of drives of this process.
 pub struct Upkeep {
@@ -267,7 +222,7 @@ impl Upkeep {
         let eta = drain
             .filter(|worker| worker.name == "drain")
             .find_map(|worker| worker.eta);
-        let all = self.drain.all().into_iter();
+        let all = self.drain.status().into_iter();
         all.map(|(drive, one)| (drive, drain_view(one, eta)))
             .collect()
     }
@@ -282,7 +237,7 @@ impl Upkeep {
     pub(crate) async fn set_drive_class(
         &self,
         drive: DriveId,
-        change: crate::drives::SetDriveClass,
+        change: holdfast_admin_api::drives::SetDriveClass,
     ) -> Result<(), NotDone> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.set_class(drive, change).await }).await
@@ -316,19 +271,6 @@ impl Upkeep {
     ) -> Result<RemovedView, NotDone> {
         let drives = Arc::clone(&self.drives);
         finish(async move { drives.remove(drive, how).await }).await
-    }
-}
-
-impl From<NotDone> for AdminError {
-    fn from(error: NotDone) -> Self {
-        match error {
-            NotDone::NotFound(why) => Self::not_found(why),
-            NotDone::Invalid(why) => Self::invalid(why),
-            NotDone::Conflict(why) => Self::exists(why),
-            NotDone::Failed(why) => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
-            }
-        }
     }
 }
 

@@ -6,27 +6,30 @@
 //! the next pass finds the rest. A drive is *drained* when a whole count found nothing; it is counted
 //! again every while, because a write that had chosen the drive before may be published late.
 //!
+//! Once a fragment on an unreadable drive has a debt, only the repair rebuilds it.
+//!
 //! Every few seconds the metadata is told how far it is, for processes that do not have the lease.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
 use async_trait::async_trait;
 use holdfast_erasure::Blobs;
 use holdfast_metadata::drives::{DriveDuty, DriveRecord, PlacedOn};
-use holdfast_metadata::placement_index::{SetFilter, SetWalk};
+use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::queues::Queue;
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobLocation, Clock, Drive, DriveId, FragmentIndex, FragmentStore};
 
 use serde::{Deserialize, Serialize};
 
-use crate::crew::{Crew, PAGES_PER_STEP};
-use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Outcome, Selection, chunk_bytes};
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::crew::Crew;
+use crate::moves::{Chunks, Mover, Outcome, Targets, chunk_bytes};
+use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
+use crate::status::StatusHandle;
+use crate::worker::{Advance, Progress, WorkError};
 
 /// How far the draining of one drive is.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -52,23 +55,7 @@ impl Draining {
 }
 
 /// The draining drives as others see them. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct DrainHandle(Arc<Mutex<BTreeMap<DriveId, Draining>>>);
-
-impl DrainHandle {
-    /// Each drive that is being drained.
-    #[must_use]
-    pub fn all(&self) -> BTreeMap<DriveId, Draining> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<DriveId, Draining>)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-}
+pub type DrainHandle = StatusHandle<BTreeMap<DriveId, Draining>>;
 
 /// How far the process is that empties drives, by its last word. Of drives that nobody has counted yet
 /// nothing is known.
@@ -88,8 +75,10 @@ pub async fn told_draining(
 }
 
 /// The worker that empties drives.
-pub struct Drainer {
-    crew: Crew,
+pub type Drainer = Relocator<DrainPlanner>;
+
+/// Plans the moves of a [`Drainer`].
+pub struct DrainPlanner {
     clock: Arc<dyn Clock>,
     handle: DrainHandle,
     /// The drives of the pass under way.
@@ -100,19 +89,64 @@ pub struct Drainer {
     seen: Vec<Drive>,
     /// What the metadata was told last, and when.
     told: Option<(String, Instant)>,
+    count_began: Instant,
+    /// When a count last had a new result.
+    progressed_ms: u64,
+    /// Whether the last pass left fragments to the repair.
+    awaits_repair: bool,
 }
 
 enum Pass {
     Counting(Box<SetWalk>, BTreeMap<DriveId, PlacedOn>),
-    Moving(Box<Round>),
+    Moving(Box<MovePass>),
 }
 
-/// A pass that moves.
-struct Round {
-    selection: Selection,
-    chunks: Chunks,
-    has_moved: bool,
+struct DrainPlan<'a> {
+    draining: &'a BTreeSet<DriveId>,
+    /// The draining drives that can't be read.
+    offline: BTreeSet<DriveId>,
+    drives: Arc<Vec<Drive>>,
+    blobs: Blobs,
     obstacle: String,
+}
+
+impl MovePlan for DrainPlan<'_> {
+    fn concerns(&mut self, set: &PlacementSet, _: &mut Chunks) -> bool {
+        let is_under_repair = |drive: &DriveId| {
+            self.offline.contains(drive) && set.intact_drives().all(|it| it != *drive)
+        };
+        let mut drives = set.sample.placement.drives.iter().flatten();
+        let has_moves = drives.any(|it| self.draining.contains(it) && !is_under_repair(it));
+        if !has_moves {
+            // The repair needs targets too: report if there are none.
+            self.targets(&set.sample, &mut Chunks::default());
+        }
+        has_moves
+    }
+
+    fn targets(&mut self, location: &BlobLocation, chunks: &mut Chunks) -> Targets {
+        let leaving = location
+            .fragments()
+            .filter(|it| self.draining.contains(&it.0));
+        let (from, indices): (Vec<DriveId>, Vec<FragmentIndex>) =
+            leaving.map(|(drive, id)| (drive, id.index)).unzip();
+        if indices.is_empty() {
+            return Vec::new();
+        }
+        let targets = chunks.targets(location, &indices, || {
+            let targets = self.blobs.choose_targets(location, &indices, &from);
+            let bytes = chunk_bytes(&self.drives, &targets);
+            (targets, bytes)
+        });
+        if targets.len() < indices.len() {
+            self.obstacle = format!(
+                "no drive can take a fragment of a blob: it needs an online drive of the same class with \
+                 free space that holds none of the blob's {} fragments",
+                location.placement.layout.width()
+            );
+        }
+        targets
+    }
 }
 
 impl Drainer {
@@ -125,29 +159,25 @@ impl Drainer {
         clock: Arc<dyn Clock>,
     ) -> (Self, DrainHandle) {
         let handle = DrainHandle::default();
-        let drainer = Self {
-            crew: Crew::new(
-                Mover {
-                    metadata,
-                    blobs,
-                    store,
-                },
-                NAME,
-                Kind::Move,
-            ),
+        let planner = DrainPlanner {
             clock,
             handle: handle.clone(),
             drives: BTreeSet::new(),
             pass: None,
             seen: Vec::new(),
             told: None,
+            count_began: Instant::now(),
+            progressed_ms: 0,
+            awaits_repair: false,
         };
-        (drainer, handle)
+        let mover = Mover::new(metadata, blobs, store);
+        (planner.into_worker(mover), handle)
     }
+}
 
+impl DrainPlanner {
     /// Those of this region: what is on others is not known here.
-    async fn wanted(&self) -> Result<BTreeSet<DriveId>, WorkError> {
-        let metadata = &self.crew.mover.metadata;
+    async fn wanted(metadata: &Metadata) -> Result<BTreeSet<DriveId>, WorkError> {
         let records = metadata.drive_records().await?;
         let is_here = |record: &DriveRecord| {
             let drive = record.drive.as_ref();
@@ -160,16 +190,15 @@ impl Drainer {
     }
 
     /// Tells the metadata how far this is, if that has changed and was not told just now.
-    async fn tell(&mut self, progress: Progress) -> Result<(), WorkError> {
+    async fn tell(&mut self, metadata: &Metadata, progress: Progress) -> Result<(), WorkError> {
         let is_recent = |(_, at): &(String, Instant)| at.elapsed() < TELL_EVERY;
         if progress == Progress::Busy && self.told.as_ref().is_some_and(is_recent) {
             return Ok(());
         }
-        let all: Vec<(DriveId, Draining)> = self.handle.all().into_iter().collect();
+        let all: Vec<(DriveId, Draining)> = self.handle.status().into_iter().collect();
         let text = serde_json::to_string(&all)
             .map_err(|error| MetadataError::Corrupt(error.to_string()))?;
         if self.told.as_ref().is_none_or(|(told, _)| *told != text) {
-            let metadata = &self.crew.mover.metadata;
             metadata.put_setting(&told_in(metadata), &text).await?;
             self.told = Some((text, Instant::now()));
         }
@@ -182,10 +211,10 @@ impl Drainer {
 
     async fn count(
         &mut self,
+        metadata: &Metadata,
         mut walk: SetWalk,
         mut found: BTreeMap<DriveId, PlacedOn>,
     ) -> Result<Progress, WorkError> {
-        let metadata = &self.crew.mover.metadata;
         for set in metadata.next_sets(&mut walk).await? {
             let drives = set.sample.placement.drives.iter().flatten();
             for drive in drives.filter(|it| self.drives.contains(it)) {
@@ -207,16 +236,11 @@ impl Drainer {
         if found.values().all(|left| left.fragments == 0) {
             return Ok(Progress::Idle);
         }
-        self.pass = Some(Pass::Moving(Box::new(Round {
-            selection: Selection::new(self.filter()),
-            chunks: Chunks::default(),
-            has_moved: false,
-            obstacle: String::new(),
-        })));
+        self.pass = Some(Pass::Moving(Box::new(MovePass::new(self.filter()))));
         Ok(Progress::Busy)
     }
 
-    fn show_count(&self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
+    fn show_count(&mut self, found: &BTreeMap<DriveId, PlacedOn>, unreadable_placements: u64) {
         let now_ms = self.clock.now_ms();
         self.handle.change(|all| {
             for drive in &self.drives {
@@ -224,6 +248,9 @@ impl Drainer {
                 let one = all.entry(*drive).or_default();
                 if one.counted_ms == 0 {
                     one.first = left;
+                }
+                if one.left != left {
+                    self.progressed_ms = now_ms;
                 }
                 one.left = left;
                 one.counted_ms = now_ms;
@@ -235,70 +262,50 @@ impl Drainer {
         });
     }
 
-    async fn move_some(&mut self, mut round: Box<Round>) -> Result<Progress, WorkError> {
-        let drives = self.crew.mover.store.known_drives();
-        for _ in 0..PAGES_PER_STEP {
-            if round.selection.is_at_end() || !self.crew.wants_jobs() {
-                break;
-            }
-            let page = round.selection.next(&self.crew.mover.metadata, |_| Some(0));
-            for placed in page.await? {
-                self.queue(&mut round, placed.blob, &drives);
-            }
+    async fn move_some(
+        &mut self,
+        crew: &mut Crew,
+        mut pass: Box<MovePass>,
+    ) -> Result<Progress, WorkError> {
+        let drives = crew.mover.store.known_drives();
+        let mut offline = self.drives.clone();
+        offline.retain(|id| !drives.iter().any(|it| it.id == *id && it.state.readable()));
+        let mut plan = DrainPlan {
+            draining: &self.drives,
+            offline,
+            drives,
+            blobs: crew.mover.blobs.clone(),
+            obstacle: String::new(),
+        };
+        for outcome in pass.step(crew, &mut plan).await? {
+            pass.chunks.avoid(&outcome.refused);
+            self.note(&outcome);
         }
-        for outcome in self.crew.step().await? {
-            self.note(&mut round, outcome);
+        if pass.obstacle.is_empty() {
+            pass.obstacle = plan.obstacle;
         }
-        if !round.selection.is_at_end() || !self.crew.is_idle() {
-            self.pass = Some(Pass::Moving(round));
+        if !pass.is_finished(crew) {
+            self.pass = Some(Pass::Moving(pass));
             return Ok(Progress::Busy);
         }
         // The next count says what is left. When nothing could be moved it waits first.
+        let has_moved = pass.moved_bytes > 0 || pass.has_stale_jobs;
+        self.awaits_repair = !has_moved && !plan.offline.is_empty() && pass.obstacle.is_empty();
+        if self.awaits_repair && self.clock.now_ms() > self.progressed_ms + STALLED_AFTER_MS {
+            pass.obstacle = REPAIR_STALLED.to_owned();
+        }
         self.handle.change(|all| {
             for one in all.values_mut() {
-                one.obstacle.clone_from(&round.obstacle);
+                one.obstacle.clone_from(&pass.obstacle);
             }
         });
-        Ok(match round.has_moved {
+        Ok(match has_moved {
             true => Progress::Busy,
             false => Progress::Idle,
         })
     }
 
-    fn queue(&mut self, round: &mut Round, location: BlobLocation, drives: &[Drive]) {
-        let leaving = location
-            .fragments()
-            .filter(|it| self.drives.contains(&it.0));
-        let (from, indices): (Vec<DriveId>, Vec<FragmentIndex>) =
-            leaving.map(|(drive, id)| (drive, id.index)).unzip();
-        if indices.is_empty() {
-            return;
-        }
-        let targets = round.chunks.targets(&location, &indices, || {
-            let targets = (self.crew.mover.blobs).choose_targets(&location, &indices, &from);
-            let bytes = chunk_bytes(drives, &targets);
-            (targets, bytes)
-        });
-        if let Some(index) = indices
-            .iter()
-            .find(|it| targets.iter().all(|to| to.0 != **it))
-        {
-            round.obstacle = format!(
-                "no drive can take fragment {} of blob {}: it needs an online drive of the same class with \
-                 free space that holds none of the blob's {} fragments",
-                index.0,
-                location.blob,
-                location.placement.layout.width()
-            );
-        }
-        if !targets.is_empty() {
-            self.crew.push(Job::new(location, targets));
-        }
-    }
-
-    fn note(&self, round: &mut Round, outcome: Outcome) {
-        round.has_moved |= outcome.is_stale || outcome.written() > 0;
-        round.chunks.avoid(&outcome.refused);
+    fn note(&self, outcome: &Outcome) {
         self.handle.change(|all| {
             for from in outcome.written_from.iter().flatten() {
                 // The last fragment is left to a count, which alone may call the drive drained.
@@ -308,9 +315,6 @@ impl Drainer {
                 }
             }
         });
-        if let Some(error) = outcome.error {
-            round.obstacle = error;
-        }
     }
 }
 
@@ -326,50 +330,34 @@ fn unreadable(placements: u64) -> String {
 }
 
 #[async_trait]
-impl Worker for Drainer {
-    fn name(&self) -> &'static str {
-        NAME
-    }
+impl Planner for DrainPlanner {
+    const NAME: &'static str = "drain";
 
-    fn lease(&self) -> &'static str {
-        MOVING
-    }
-
-    fn set_pace(&mut self, percent: u8) {
-        self.crew.style.pace_percent = percent;
-    }
-
-    fn is_regional(&self) -> bool {
-        true
-    }
-
-    fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.crew.mover.metadata)
-    }
-
-    async fn work(&mut self) -> Result<Progress, WorkError> {
-        let wanted = self.wanted().await?;
+    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError> {
+        let metadata = &crew.mover.metadata.clone();
+        let wanted = Self::wanted(metadata).await?;
         if wanted != self.drives {
             self.handle
                 .change(|all| all.retain(|drive, _| wanted.contains(drive)));
             self.drives = wanted;
             self.pass = None;
-            self.crew.drop_queued();
-            self.tell(Progress::Idle).await?;
+            crew.drop_queued();
+            self.tell(metadata, Progress::Idle).await?;
         }
         if self.drives.is_empty() {
             return Ok(Progress::Idle);
         }
         let progress = match self.pass.take() {
-            Some(Pass::Counting(walk, found)) => self.count(*walk, found).await?,
-            Some(Pass::Moving(round)) => self.move_some(round).await?,
+            Some(Pass::Counting(walk, found)) => self.count(metadata, *walk, found).await?,
+            Some(Pass::Moving(pass)) => self.move_some(crew, pass).await?,
             None => {
-                self.seen = self.crew.mover.store.drives();
-                self.count(SetWalk::new(self.filter()), BTreeMap::new())
+                (self.count_began, self.awaits_repair) = (Instant::now(), false);
+                self.seen = crew.mover.store.drives();
+                self.count(metadata, SetWalk::new(self.filter()), BTreeMap::new())
                     .await?
             }
         };
-        self.tell(progress).await?;
+        self.tell(metadata, progress).await?;
         Ok(progress)
     }
 
@@ -377,27 +365,33 @@ impl Worker for Drainer {
     fn lease_lost(&mut self) {
         self.handle.change(BTreeMap::clear);
         self.drives.clear();
-        self.crew.reset();
         self.told = None;
     }
 
-    fn idle_until(&mut self) -> Option<Queue> {
+    fn idle_until(&self) -> Option<Queue> {
         self.drives.is_empty().then_some(Queue::LeavingDrives)
     }
 
     /// Until other drives are to be drained, a drive has come, or a while has passed.
-    async fn wait(&mut self) {
+    async fn wait(&mut self, mover: &Mover) {
         if self.drives.is_empty() {
             return tokio::time::sleep(LOOK_EVERY).await;
         }
-        let until = tokio::time::Instant::now() + AGAIN;
+        // Only a count shows the repair's progress. Counting may take a tenth of the time.
+        let pause = match self.awaits_repair {
+            true => (self.count_began.elapsed() * 10).clamp(LOOK_EVERY, AGAIN),
+            false => AGAIN,
+        };
+        let until = tokio::time::Instant::now() + pause;
         let known = |drives: &[Drive]| -> Vec<_> {
             drives.iter().map(|drive| (drive.id, drive.state)).collect()
         };
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
-            let others = self.wanted().await.is_ok_and(|now| now != self.drives);
-            let is_stuck = known(&self.crew.mover.store.drives()) != known(&self.seen);
+            let others = Self::wanted(&mover.metadata)
+                .await
+                .is_ok_and(|now| now != self.drives);
+            let is_stuck = known(&mover.store.drives()) != known(&self.seen);
             if others || is_stuck {
                 return;
             }
@@ -405,7 +399,7 @@ impl Worker for Drainer {
     }
 
     fn doing(&self) -> String {
-        let all = self.handle.all();
+        let all = self.handle.status();
         if all.is_empty() {
             return "no drive is draining".to_owned();
         }
@@ -421,7 +415,7 @@ impl Worker for Drainer {
     }
 
     fn advance(&self) -> Option<Advance> {
-        let all = self.handle.all();
+        let all = self.handle.status();
         let total: u64 = all.values().map(|one| one.first.bytes).sum();
         let left: u64 = all.values().map(|one| one.left.bytes).sum();
         (total > 0).then(|| Advance {
@@ -430,16 +424,6 @@ impl Worker for Drainer {
             unit: "bytes",
         })
     }
-
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
-    }
-}
-
-impl fmt::Debug for Drainer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Drainer").finish_non_exhaustive()
-    }
 }
 
 /// The setting that says how far it is in this region.
@@ -447,15 +431,15 @@ fn told_in(metadata: &Metadata) -> String {
     format!("draining@{}", metadata.region())
 }
 
-const NAME: &str = "drain";
 /// How old the progress in the metadata may be while there is work.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 /// How soon a drive that is to be emptied, or that can take something, is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Between two passes that had nothing to do.
 const AGAIN: Duration = Duration::from_secs(30);
-/// A step may take seconds (big fragments), and is to be followed by a rest of its share.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+/// Longer than a repair task with large blobs takes.
+const STALLED_AFTER_MS: u64 = 10 * 60 * 1000;
+const REPAIR_STALLED: &str = "the repair is not rebuilding the fragments of an unreadable drive: see `holdfast admin status`";
 
 #[cfg(test)]
 mod tests;

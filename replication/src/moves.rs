@@ -182,6 +182,14 @@ enum Action {
 }
 
 impl Mover {
+    pub(crate) fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
+        Self {
+            metadata,
+            blobs,
+            store,
+        }
+    }
+
     /// Runs a task; the outcomes are in the order of its jobs.
     pub(crate) async fn run(&self, task: &Task, role: Role) -> Result<Vec<Outcome>, MetadataError> {
         let blobs = self.blobs.under(self.metadata.term()?);

@@ -7,8 +7,7 @@
 //! point, the next count finds what is left. It rests while there are debts: repair comes first.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,10 +16,12 @@ use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{PlacementSet, SetFilter, SetWalk};
 use holdfast_types::{BlobLocation, Drive, DriveClass, DriveId, DriveState, FragmentStore};
 
-use crate::crew::{Crew, PAGES_PER_STEP};
-use crate::moves::{Chunks, Job, Kind, MOVING, Mover, Selection, Targets, is_large_cluster};
+use crate::crew::Crew;
+use crate::moves::{Chunks, Mover, Targets, is_large_cluster};
+use crate::relocate::{MovePass, MovePlan, Planner, Relocator};
 use crate::repair::RepairHandle;
-use crate::worker::{Advance, Progress, WorkError, Worker};
+use crate::status::StatusHandle;
+use crate::worker::{Advance, Progress, WorkError};
 
 /// The rebalancing as others see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -37,24 +38,13 @@ pub struct Rebalancing {
 }
 
 /// A live view of the rebalancing. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct RebalanceHandle(Arc<Mutex<Rebalancing>>);
-
-impl RebalanceHandle {
-    /// How it is now.
-    #[must_use]
-    pub fn status(&self) -> Rebalancing {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn change(&self, change: impl FnOnce(&mut Rebalancing)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-}
+pub type RebalanceHandle = StatusHandle<Rebalancing>;
 
 /// The worker that rebalances.
-pub struct Rebalancer {
-    crew: Crew,
+pub type Rebalancer = Relocator<RebalancePlanner>;
+
+/// Plans the moves of a [`Rebalancer`].
+pub struct RebalancePlanner {
     repair: RepairHandle,
     /// Less than this is not worth moving for.
     least_bytes: u64,
@@ -78,7 +68,7 @@ struct Known {
 enum Pass {
     Begin,
     Counting(Box<Counting>),
-    Moving(Box<Moving>),
+    Moving(Box<MovePass>, Box<Decisions>),
 }
 
 struct Counting {
@@ -89,40 +79,32 @@ struct Counting {
     bytes: u64,
 }
 
-struct Moving {
-    selection: Selection,
-    decisions: Decisions,
-    wanted_bytes: u64,
-    moved_bytes: u64,
-}
-
 /// The plan's moves, decided a chunk at a time.
 struct Decisions {
     plan: BalancePlan,
-    chunks: Chunks,
     /// Bytes of a chunk on each of its drives; 0: each blob is decided by itself.
     chunk_bytes: u64,
 }
 
-impl Decisions {
-    /// Whether the members of a set must be read. A set that fits into a chunk is decided here.
-    fn concerns(&mut self, set: &PlacementSet) -> bool {
+impl MovePlan for Decisions {
+    /// A set that fits into a chunk is decided here.
+    fn concerns(&mut self, set: &PlacementSet, chunks: &mut Chunks) -> bool {
         if set.bytes > self.chunk_bytes {
             return true;
         }
         let targets = plan_moves(&mut self.plan, &set.sample, set.bytes);
         if !targets.is_empty() {
-            self.chunks.begin(&set.sample, &[], &targets, set.bytes);
+            chunks.begin(&set.sample, &[], &targets, set.bytes);
         }
         !targets.is_empty()
     }
 
-    fn targets(&mut self, location: &BlobLocation) -> Targets {
+    fn targets(&mut self, location: &BlobLocation, chunks: &mut Chunks) -> Targets {
         // Smaller than for a whole set, because the set may end before the chunk is full.
         let bytes =
             (self.chunk_bytes / 8).max(location.placement.layout.fragment_len(location.len));
         let plan = &mut self.plan;
-        (self.chunks).targets(location, &[], || (plan_moves(plan, location, bytes), bytes))
+        chunks.targets(location, &[], || (plan_moves(plan, location, bytes), bytes))
     }
 }
 
@@ -162,16 +144,7 @@ impl Rebalancer {
         least_bytes: u64,
     ) -> (Self, RebalanceHandle) {
         let handle = RebalanceHandle::default();
-        let rebalancer = Self {
-            crew: Crew::new(
-                Mover {
-                    metadata,
-                    blobs,
-                    store,
-                },
-                NAME,
-                Kind::Move,
-            ),
+        let planner = RebalancePlanner {
             repair,
             least_bytes,
             handle: handle.clone(),
@@ -179,9 +152,12 @@ impl Rebalancer {
             pass: Pass::Begin,
             rest: REST,
         };
-        (rebalancer, handle)
+        let mover = Mover::new(metadata, blobs, store);
+        (planner.into_worker(mover), handle)
     }
+}
 
+impl RebalancePlanner {
     /// Whether the drives are a whole set, and nothing is owed.
     fn is_settled(&self) -> bool {
         let status = self.repair.status();
@@ -189,8 +165,12 @@ impl Rebalancer {
         self.drives.all_stay && owed.all(|owed| owed.fragments == 0)
     }
 
-    async fn count(&mut self, mut counting: Box<Counting>) -> Result<Progress, WorkError> {
-        let metadata = &self.crew.mover.metadata;
+    async fn count(
+        &mut self,
+        crew: &Crew,
+        mut counting: Box<Counting>,
+    ) -> Result<Progress, WorkError> {
+        let metadata = &crew.mover.metadata;
         for set in metadata.next_sets(&mut counting.walk).await? {
             counting.usage.count_bytes(&set.sample, set.bytes);
             counting.blobs += set.blobs;
@@ -200,12 +180,7 @@ impl Rebalancer {
             self.pass = Pass::Counting(counting);
             return Ok(Progress::Busy);
         }
-        let Counting {
-            usage,
-            blobs,
-            bytes,
-            ..
-        } = *counting;
+        let (usage, blobs, bytes) = (counting.usage, counting.blobs, counting.bytes);
         if blobs >= FEW_BLOBS && usage.waits_for_spread() {
             self.rest = REST_FOR_SPREAD;
             return Ok(Progress::Idle);
@@ -229,68 +204,38 @@ impl Rebalancer {
             true => bytes / self.drives.list.len() as u64 / CHUNKS_PER_DRIVE,
             false => 0,
         };
-        self.pass = Pass::Moving(Box::new(Moving {
-            selection: Selection::new(SetFilter::All),
-            decisions: Decisions {
-                plan,
-                chunks: Chunks::default(),
-                chunk_bytes,
-            },
-            wanted_bytes,
-            moved_bytes: 0,
-        }));
+        let decisions = Box::new(Decisions { plan, chunk_bytes });
+        self.pass = Pass::Moving(Box::new(MovePass::new(SetFilter::All)), decisions);
         Ok(Progress::Busy)
     }
 
-    async fn move_some(&mut self, mut moving: Box<Moving>) -> Result<Progress, WorkError> {
-        let Moving {
-            selection,
-            decisions,
-            ..
-        } = &mut *moving;
-        for _ in 0..PAGES_PER_STEP {
-            if selection.is_at_end() || !self.crew.wants_jobs() {
-                break;
-            }
-            let concerns = |set: &PlacementSet| decisions.concerns(set).then_some(0);
-            let page = selection.next(&self.crew.mover.metadata, concerns).await?;
-            for placed in page {
-                let targets = decisions.targets(&placed.blob);
-                if !targets.is_empty() {
-                    self.crew.push(Job::new(placed.blob, targets));
-                }
-            }
-        }
-        for mut outcome in self.crew.step().await? {
-            let bytes = outcome.bytes();
-            moving.moved_bytes += bytes;
+    async fn move_some(
+        &mut self,
+        crew: &mut Crew,
+        mut pass: Box<MovePass>,
+        mut decisions: Box<Decisions>,
+    ) -> Result<Progress, WorkError> {
+        for mut outcome in pass.step(crew, &mut *decisions).await? {
             self.handle.change(|status| {
-                status.moved_bytes += bytes;
-                status.total_moved_bytes += bytes;
+                status.moved_bytes += outcome.bytes();
+                status.total_moved_bytes += outcome.bytes();
             });
             outcome.refused.retain(|drive| !self.drives.takes(*drive));
-            moving.decisions.chunks.avoid(&outcome.refused);
+            pass.chunks.avoid(&outcome.refused);
             for drive in outcome.refused {
-                moving.decisions.plan.close(drive);
+                decisions.plan.close(drive);
             }
         }
-        if !moving.selection.is_at_end() || !self.crew.is_idle() {
-            self.pass = Pass::Moving(moving);
+        if !pass.is_finished(crew) {
+            self.pass = Pass::Moving(pass, decisions);
             return Ok(Progress::Busy);
         }
         // The next count says what is left, unless it would find the same again.
-        if moving.has_helped() {
+        if pass.moved_bytes >= (self.handle.status().wanted_bytes / HELPS).max(1) {
             return Ok(Progress::Busy);
         }
         self.handle.change(|status| status.wanted_bytes = 0);
         Ok(Progress::Idle)
-    }
-}
-
-impl Moving {
-    /// Whether the pass has done a good part of what it was for. Otherwise something is in the way.
-    const fn has_helped(&self) -> bool {
-        self.moved_bytes > 0 && self.moved_bytes >= self.wanted_bytes / HELPS
     }
 }
 
@@ -299,25 +244,11 @@ const fn has_share(state: DriveState) -> bool {
 }
 
 #[async_trait]
-impl Worker for Rebalancer {
-    fn name(&self) -> &'static str {
-        NAME
-    }
+impl Planner for RebalancePlanner {
+    const NAME: &'static str = "rebalance";
 
-    fn lease(&self) -> &'static str {
-        MOVING
-    }
-
-    fn is_regional(&self) -> bool {
-        true
-    }
-
-    fn leased(&mut self) -> Option<&mut Metadata> {
-        Some(&mut self.crew.mover.metadata)
-    }
-
-    async fn work(&mut self) -> Result<Progress, WorkError> {
-        let are_others = self.drives.look(&*self.crew.mover.store);
+    async fn work(&mut self, crew: &mut Crew) -> Result<Progress, WorkError> {
+        let are_others = self.drives.look(&*crew.mover.store);
         let pass = std::mem::replace(&mut self.pass, Pass::Begin);
         if !self.is_settled() {
             // It goes on where it was: in a large store something is always owed for a while.
@@ -327,17 +258,17 @@ impl Worker for Rebalancer {
             return Ok(Progress::Idle);
         }
         match pass {
-            Pass::Counting(counting) if !are_others => self.count(counting).await,
-            Pass::Moving(moving) if !are_others => self.move_some(moving).await,
+            Pass::Counting(counting) if !are_others => self.count(crew, counting).await,
+            Pass::Moving(pass, plan) if !are_others => self.move_some(crew, pass, plan).await,
             _ => {
-                self.crew.drop_queued();
+                crew.drop_queued();
                 let counting = Counting {
                     walk: SetWalk::new(SetFilter::All),
                     usage: DriveUsage::of(&self.drives.list),
                     blobs: 0,
                     bytes: 0,
                 };
-                self.count(Box::new(counting)).await
+                self.count(crew, Box::new(counting)).await
             }
         }
     }
@@ -345,20 +276,15 @@ impl Worker for Rebalancer {
     /// Another process moves fragments from now on: what was counted is old.
     fn lease_lost(&mut self) {
         self.pass = Pass::Begin;
-        self.crew.reset();
-    }
-
-    fn set_pace(&mut self, percent: u8) {
-        self.crew.style.pace_percent = percent;
     }
 
     /// Until drives have come or gone, nothing is owed any more, or a long while has passed.
-    async fn wait(&mut self) {
+    async fn wait(&mut self, mover: &Mover) {
         let until = tokio::time::Instant::now() + self.rest;
         let was_settled = self.is_settled();
         while tokio::time::Instant::now() < until {
             tokio::time::sleep(LOOK_EVERY).await;
-            if self.drives.look(&*self.crew.mover.store) || (!was_settled && self.is_settled()) {
+            if self.drives.look(&*mover.store) || (!was_settled && self.is_settled()) {
                 return;
             }
         }
@@ -385,19 +311,8 @@ impl Worker for Rebalancer {
             unit: "bytes",
         })
     }
-
-    fn longest_rest(&self) -> Duration {
-        LONGEST_REST
-    }
 }
 
-impl fmt::Debug for Rebalancer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rebalancer").finish_non_exhaustive()
-    }
-}
-
-const NAME: &str = "rebalance";
 /// A chunk is this part of a drive's mean load: a drive ends within 2 % of its share, and most sets fit into one.
 const CHUNKS_PER_DRIVE: u64 = 50;
 /// With fewer blobs, the share that is misplaced says too little to wait for `spread`.
@@ -410,8 +325,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const REST: Duration = Duration::from_secs(24 * 3600);
 /// The same while the worker `spread` has something to move: where that goes may not be quite even.
 const REST_FOR_SPREAD: Duration = Duration::from_secs(3600);
-/// A step may take seconds (big fragments), and is to be followed by a rest of its share.
-const LONGEST_REST: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

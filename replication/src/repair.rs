@@ -117,11 +117,7 @@ impl Repairer {
         clock: Arc<dyn Clock>,
     ) -> (Self, RepairHandle) {
         let handle = RepairHandle::default();
-        let mover = Mover {
-            metadata,
-            blobs,
-            store,
-        };
+        let mover = Mover::new(metadata, blobs, store);
         let repairer = Self {
             crew: Crew::new(mover, NAME, Kind::Repair),
             clock,

@@ -15,8 +15,8 @@ use holdfast_replication::DrainHandle;
 use holdfast_replication::worker::{Progress, WorkError, Worker};
 use holdfast_types::DriveId;
 
-use super::DriveSet;
-use crate::upkeep::{Leaving, NotDone};
+use super::set::DriveSet;
+use crate::orders::{Leaving, NotDone};
 
 /// The worker that does it.
 pub struct RetireDrives {
@@ -50,7 +50,7 @@ impl RetireDrives {
             .filter(|drive| !drive.state.readable())
             .map(|drive| (drive.id, before.get(&drive.id).copied().unwrap_or(now)))
             .collect();
-        let draining = self.drain.all();
+        let draining = self.drain.status();
         let lost = self.since.iter();
         lost.filter(|(_, since)| now.duration_since(**since) >= self.gone_after)
             .map(|(drive, _)| *drive)

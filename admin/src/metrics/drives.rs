@@ -3,8 +3,8 @@
 use holdfast_storage_node::{DriveStats, ScrubProgress};
 use holdfast_types::{Drive, DriveId, DriveState};
 
-use super::{Page, Row, counter, gauge, label, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, counter, gauge, label, seconds_since};
+use crate::state::Admin;
 
 const STATES: [Row<bool>; 1] = [gauge(
     "holdfast_drive_state",
@@ -184,7 +184,7 @@ pub(super) fn show(
         &SCRUBS,
         scrubs.map(|(drive, scrub)| (label("drive", drive), (scrub, now_ms))),
     );
-    let drains = admin.upkeep.drain.all().into_iter();
+    let drains = admin.upkeep.drain.status().into_iter();
     page.show_each(
         &DRAINS,
         drains.map(|(drive, one)| (label("drive", drive), one.left.bytes)),

@@ -41,11 +41,7 @@ impl MoveWorker {
     #[must_use]
     pub fn new(metadata: Metadata, blobs: Blobs, store: Arc<dyn FragmentStore>) -> Self {
         Self {
-            mover: Mover {
-                metadata,
-                blobs,
-                store,
-            },
+            mover: Mover::new(metadata, blobs, store),
             beside: None,
             last_task: None,
             rest: Duration::ZERO,

@@ -6,8 +6,10 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_types::{DriveState, Generation};
 
 use super::*;
+use crate::lost::LostDrives;
 use crate::repair::{RepairHandle, Repairer};
 use crate::testing::{HOUR_MS, World, rounds};
+use crate::worker::Worker;
 
 fn drainer(world: &World) -> (Drainer, DrainHandle) {
     Drainer::new(
@@ -90,10 +92,10 @@ async fn a_drive_is_emptied_by_copies_and_gets_nothing_new() {
     set_duty(&world, old, DriveDuty::Draining).await;
     let (mut drain, handle) = drainer(&world);
     rounds(&mut drain).await;
-    let status = handle.all().remove(&old).unwrap();
+    let status = handle.status().remove(&old).unwrap();
     assert!(status.is_drained(), "{status:?}");
     let told = told_draining(&world.metadata).await.unwrap();
-    assert_eq!(told, handle.all(), "what other processes show");
+    assert_eq!(told, handle.status(), "what other processes show");
     assert_eq!((status.first.fragments, status.left.fragments), (before, 0));
     assert_eq!(drain.advance().map(|a| a.done), Some(before * 25_000));
     assert_eq!(on(&world, old).await, 0);
@@ -133,19 +135,19 @@ async fn without_a_place_to_go_it_says_so_and_goes_on_when_there_is_one() {
     set_duty(&world, old, DriveDuty::Draining).await;
     let (mut drain, handle) = drainer(&world);
     rounds(&mut drain).await;
-    let status = handle.all().remove(&old).unwrap();
+    let status = handle.status().remove(&old).unwrap();
     assert!(!status.is_drained());
     assert!(status.obstacle.contains("no drive can take"), "{status:?}");
     assert_whole(&world).await;
     add_drive(&world);
     rounds(&mut drain).await;
-    assert!(handle.all().remove(&old).unwrap().is_drained());
+    assert!(handle.status().remove(&old).unwrap().is_drained());
     assert_whole(&world).await;
 
     set_duty(&world, old, DriveDuty::InUse).await;
     rounds(&mut drain).await;
     assert!(told_draining(&world.metadata).await.unwrap().is_empty());
-    assert!(handle.all().is_empty());
+    assert!(handle.status().is_empty());
 }
 
 #[tokio::test]
@@ -160,8 +162,47 @@ async fn a_drive_that_can_not_be_read_is_emptied_from_the_others() {
     world.store.set_state(old, DriveState::Missing, "pulled");
     let (mut drain, handle) = drainer(&world);
     rounds(&mut drain).await;
-    assert!(handle.all().remove(&old).unwrap().is_drained());
+    assert!(handle.status().remove(&old).unwrap().is_drained());
     assert_whole(&world).await;
+}
+
+#[tokio::test]
+async fn drain_and_repair_rebuild_each_fragment_of_a_lost_drive_once() {
+    // After two steps, the drain has jobs queued before the debts are reported.
+    for early_steps in [0, 2] {
+        let world = World::new().await;
+        for number in 0..12 {
+            world.put(&format!("film {number}")).await;
+        }
+        let old = world.drive(3);
+        add_drive(&world);
+        set_duty(&world, old, DriveDuty::Draining).await;
+        world.store.set_state(old, DriveState::Missing, "pulled");
+        let (mut drain, handle) = drainer(&world);
+        for _ in 0..early_steps {
+            drain.work().await.unwrap();
+        }
+        let left = on(&world, old).await;
+        assert!(left > 0);
+        let store = Arc::new(world.store.clone());
+        rounds(&mut LostDrives::new(world.metadata.clone(), store, AGAIN)).await;
+        world.store.take_reads();
+        rounds(&mut drain).await;
+        assert!(world.store.take_reads().is_empty());
+        assert!(!handle.status()[&old].is_drained());
+        assert_eq!(handle.status()[&old].obstacle, "");
+
+        world.clock.advance_ms(HOUR_MS);
+        rounds(&mut drain).await;
+        assert_eq!(handle.status()[&old].obstacle, REPAIR_STALLED);
+
+        let (mut repair, repaired) = repairer(&world);
+        rounds(&mut repair).await;
+        assert_eq!(repaired.status().repaired_fragments, left);
+        rounds(&mut drain).await;
+        assert!(handle.status()[&old].is_drained());
+        assert_whole(&world).await;
+    }
 }
 
 #[tokio::test]
@@ -183,7 +224,7 @@ async fn what_is_rotten_on_it_is_made_anew_elsewhere() {
     );
     rounds(&mut repairer(&world).0).await;
     rounds(&mut drain).await;
-    assert!(handle.all().remove(&old).unwrap().is_drained());
+    assert!(handle.status().remove(&old).unwrap().is_drained());
     assert_whole(&world).await;
 }
 
@@ -197,12 +238,12 @@ async fn a_drive_is_not_drained_onto_one_that_damages_its_writes() {
     set_duty(&world, old, DriveDuty::Draining).await;
     let (mut drain, handle) = drainer(&world);
     rounds(&mut drain).await;
-    let obstacle = handle.all().remove(&old).unwrap().obstacle;
+    let obstacle = handle.status().remove(&old).unwrap().obstacle;
     assert!(obstacle.contains(&format!("{new} failed")), "{obstacle}");
     assert_eq!((on(&world, old).await, world.fragments(blob).await), (1, 6));
     world.store.heal();
     rounds(&mut drain).await;
-    assert!(handle.all().remove(&old).unwrap().is_drained());
+    assert!(handle.status().remove(&old).unwrap().is_drained());
 }
 
 #[tokio::test]
@@ -244,7 +285,7 @@ async fn a_drive_is_not_drained_while_a_placement_cannot_be_read() {
     set_duty(&world, old, DriveDuty::Draining).await;
     let (mut drain, handle) = drainer(&world);
     rounds(&mut drain).await;
-    let status = handle.all().remove(&old).unwrap();
+    let status = handle.status().remove(&old).unwrap();
     assert_eq!((status.left.fragments, status.unreadable), (0, 1));
     assert!(status.first.fragments > 0 && !status.is_drained());
     assert!(status.obstacle.contains("are unreadable"), "{status:?}");
@@ -252,7 +293,7 @@ async fn a_drive_is_not_drained_while_a_placement_cannot_be_read() {
     world.set_layout(hidden, "4+2").await;
     assert_eq!(on(&world, old).await, 1);
     rounds(&mut drain).await;
-    assert!(handle.all().remove(&old).unwrap().is_drained());
+    assert!(handle.status().remove(&old).unwrap().is_drained());
     assert_eq!(on(&world, old).await, 0);
     assert_whole(&world).await;
 }

@@ -42,7 +42,13 @@ impl Run<'_> {
                 let copy = |&(index, to): &(FragmentIndex, DriveId)| {
                     step(&placed.blob, index, to, Action::Copy)
                 };
-                targets.iter().map(copy).collect()
+                // The repair rebuilds these. A second rebuild would read `k` fragments again.
+                let is_under_repair = |step: &Step| {
+                    step.from.is_some_and(|it| !self.state(it).readable())
+                        && placed.owed.iter().any(|debt| debt.index == step.index)
+                };
+                let steps = targets.iter().map(copy);
+                steps.filter(|it| !is_under_repair(it)).collect()
             }
             Kind::Move => return None,
         };

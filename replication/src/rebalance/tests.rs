@@ -10,6 +10,7 @@ use holdfast_types::{BlobLocation, Clock, Drive, FragmentId, FragmentIndex, Gene
 use super::*;
 use crate::repair::Repairer;
 use crate::testing::{World, rounds};
+use crate::worker::Worker;
 
 fn add_drive(world: &World) -> DriveId {
     let drive = Drive {
@@ -192,7 +193,7 @@ async fn it_rests_while_anything_is_owed() {
     let (mut rebalance, handle, mut repair) = rebalancer(&world, 1);
     // The repair has counted, and not repaired yet.
     while repair.work().await.unwrap() == Progress::Busy {
-        if rebalance.repair.status().as_of_ms > 0 {
+        if rebalance.planner.repair.status().as_of_ms > 0 {
             break;
         }
     }

@@ -4,17 +4,19 @@
 //! sealed), each block verified as it is read. Killed anywhere before the switch, the blob is where
 //! it was, and what was written is recorded as stray; after it, the old fragments are.
 
+use async_trait::async_trait;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use holdfast_erasure::{Blobs, GetError, PutError, PutSpec, Receipt};
 
+use holdfast_metadata::Metadata;
 use holdfast_metadata::reencode::{BeginMove, Begun, SwitchPlacement, Switched};
-use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::mutant::{self, Mutant};
-use holdfast_types::{BlobId, BlobLocation, FragmentIndex, Generation, Region, Scheme};
+use holdfast_types::{BlobId, BlobLocation, Generation, Placement, Region, Scheme};
 
 use super::target::describe;
-use crate::moves::{check_new, read_back_result};
+use crate::moves::{Targets, check_new, read_back_result};
+use crate::rewrite::{Debts, Drives, End, Result, Rewrite};
 
 /// What came of one blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,13 +44,8 @@ pub(super) struct Move<'a> {
 }
 
 impl Move<'_> {
-    pub(super) async fn run(
-        &self,
-        placed: &BlobLocation,
-        wanted: &Scheme,
-    ) -> Result<Outcome, MetadataError> {
-        let from = placed.placement.generation;
-        let mut spec = PutSpec::new(placed.blob, placed.len, wanted.clone());
+    pub(super) async fn run(&self, placed: &BlobLocation, wanted: &Scheme) -> Result<Outcome> {
+        let spec = PutSpec::new(placed.blob, placed.len, wanted.clone());
         let drives = match self.blobs.choose(&spec) {
             Ok(drives) => drives,
             Err(few) => return Ok(Outcome::Blocked(few.to_string())),
@@ -62,31 +59,7 @@ impl Move<'_> {
                 drives.len()
             )));
         }
-        let targets = (0..).map(FragmentIndex).zip(drives.iter().flatten());
-        let begin = BeginMove {
-            blob: placed.blob,
-            region: self.region.clone(),
-            from,
-            targets: targets.map(|(index, drive)| (index, *drive)).collect(),
-        };
-        let generation = match self.metadata.begin_move(begin).await? {
-            Begun::Generation(generation) => generation,
-            Begun::Gone => return self.refused(placed.blob, from).await,
-        };
-        spec.generation = generation;
-        let body = self
-            .blobs
-            .get(placed.clone(), 0..placed.len)
-            .map_err(Box::new);
-        let failure = match self.blobs.put_on(spec, &drives, body).await {
-            Ok(receipt) => match self.read_back(&receipt).await {
-                Ok(()) => return self.switch(placed, receipt).await,
-                Err(reason) => Outcome::Blocked(reason),
-            },
-            Err(error) => why(error),
-        };
-        self.metadata.abandon_move(placed.blob, generation).await?;
-        Ok(failure)
+        self.rewrite(placed, spec, &drives).await
     }
 
     /// Verifies the new generation. If that fails it is deleted at once, so that retries don't fill the drives. That is
@@ -111,43 +84,57 @@ impl Move<'_> {
         }
         result.map(drop)
     }
+}
 
-    /// The new generation is durable on its write quorum.
-    pub(super) async fn switch(
-        &self,
-        placed: &BlobLocation,
-        receipt: Receipt,
-    ) -> Result<Outcome, MetadataError> {
-        let from = placed.placement.generation;
-        if mutant::active(Mutant::RemoveBeforeSwitch) {
-            self.blobs.delete(placed.fragments()).await;
-        }
-        let (blob, generation) = (receipt.blob, receipt.placement.generation);
-        let written = receipt.placement.drives.iter().flatten().count() as u64;
-        let stored_bytes = written * receipt.placement.layout.fragment_len(receipt.len);
-        let switch = SwitchPlacement {
-            blob,
-            from,
-            to: receipt.placement,
-            debts: receipt
-                .debts
-                .into_iter()
-                .map(|debt| (debt.index, debt.drive))
-                .collect(),
-            job: self.job,
+#[async_trait]
+impl Rewrite<BlobLocation, Outcome> for Move<'_> {
+    async fn reserve(&self, old: &BlobLocation, targets: Targets) -> Result<Begun> {
+        let begin = BeginMove {
+            blob: old.blob,
+            region: self.region.clone(),
+            from: old.placement.generation,
+            targets,
         };
-        match self.metadata.switch_placement(switch).await? {
-            Switched::Made => Ok(Outcome::Moved { stored_bytes }),
-            Switched::Not => {
-                self.metadata.abandon_move(blob, generation).await?;
-                self.refused(blob, from).await
-            }
-        }
+        self.metadata.begin_move(begin).await
     }
 
-    /// Where the blob is as it was, it was a drive that was refused: it was removed, say.
-    async fn refused(&self, blob: BlobId, from: Generation) -> Result<Outcome, MetadataError> {
-        Ok(match self.metadata.placement(blob, from).await? {
+    async fn write(
+        &self,
+        old: &BlobLocation,
+        spec: PutSpec,
+        drives: &Drives,
+    ) -> Result<Receipt, Outcome> {
+        let body = self.blobs.get(old.clone(), 0..old.len).map_err(Box::new);
+        let receipt = self.blobs.put_on(spec, drives, body).await.map_err(why)?;
+        self.read_back(&receipt).await.map_err(Outcome::Blocked)?;
+        Ok(receipt)
+    }
+
+    async fn commit(&self, old: &BlobLocation, to: Placement, debts: Debts) -> Result<Switched> {
+        if mutant::active(Mutant::RemoveBeforeSwitch) {
+            self.blobs.delete(old.fragments()).await;
+        }
+        let switch = SwitchPlacement {
+            blob: old.blob,
+            from: old.placement.generation,
+            to,
+            debts,
+            job: self.job,
+        };
+        self.metadata.switch_placement(switch).await
+    }
+
+    async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        self.metadata.abandon_move(blob, generation).await
+    }
+
+    async fn outcome(&self, old: &BlobLocation, end: End) -> Result<Outcome> {
+        if let End::Committed { stored_bytes } = end {
+            return Ok(Outcome::Moved { stored_bytes });
+        }
+        // If the old generation is still current, a target drive was refused.
+        let current = self.metadata.placement(old.blob, old.placement.generation);
+        Ok(match current.await? {
             None => Outcome::Passed,
             Some(_) => Outcome::Blocked(
                 "a target drive was removed or the new fragments were discarded meanwhile"

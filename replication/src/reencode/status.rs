@@ -1,8 +1,8 @@
 //! What metrics see of the re-encode: counts of this process. How far a job is stands in its row.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
 use holdfast_metadata::reencode::JobProgress;
+
+use crate::status::StatusHandle;
 
 /// What this process has re-encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,16 +24,9 @@ pub struct ReencodeStatus {
 }
 
 /// The re-encode as others see it. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct ReencodeHandle(Arc<Mutex<ReencodeStatus>>);
+pub type ReencodeHandle = StatusHandle<ReencodeStatus>;
 
 impl ReencodeHandle {
-    /// How it is now.
-    #[must_use]
-    pub fn status(&self) -> ReencodeStatus {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn moved(&self, bytes: u64, stored_bytes: u64) {
         self.change(|status| {
             status.moved_blobs += 1;
@@ -56,9 +49,5 @@ impl ReencodeHandle {
             status.is_active = progress.is_some();
             status.remaining_bytes = remaining_bytes;
         });
-    }
-
-    fn change(&self, change: impl FnOnce(&mut ReencodeStatus)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }

@@ -18,6 +18,7 @@ use holdfast_types::{
 
 use super::*;
 use crate::repair::Repairer;
+use crate::rewrite::Rewrite as _;
 use crate::sweep::Sweeper;
 use crate::testing::{HOUR_MS, World};
 

@@ -4,14 +4,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use holdfast_erasure::{Blobs, PutError, PutSpec, Receipt};
+use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::reencode::{Begun, BlobOwners, Switched};
 use holdfast_metadata::regions::copying::OwedCopy;
 use holdfast_metadata::regions::demand::DEMAND_QUEUE;
 use holdfast_metadata::regions::{BeginCopy, SettleCopy};
-use holdfast_metadata::{Metadata, MetadataError};
-use holdfast_types::{BlobId, DriveId, FragmentIndex, Generation, Scheme};
+use holdfast_types::{BlobId, DriveId, Generation, Placement, Scheme};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -19,7 +20,9 @@ use super::batch::Batches;
 use super::lane::{LaneId, Slot};
 use super::source::{Source, out_of_reach};
 use super::throttle::Throttles;
+use crate::moves::Targets;
 use crate::reencode::target::{Policies, scheme_of};
+use crate::rewrite::{Debts, Drives, End, Result, Rewrite};
 
 /// A reservation lasts an hour at least.
 const RENEW_EVERY_MS: u64 = 10 * 60 * 1000;
@@ -55,7 +58,7 @@ pub(super) struct Copying {
 }
 
 impl Copying {
-    pub(super) async fn run(&self, owed: &OwedCopy) -> Result<Copied, MetadataError> {
+    pub(super) async fn run(&self, owed: &OwedCopy) -> Result<Copied> {
         if !owed.is_needed {
             return self.forget(owed).await;
         }
@@ -77,7 +80,10 @@ impl Copying {
         {
             return Ok(Copied::Not(out_of_reach(owed)));
         }
-        self.copy(owed, policy).await
+        match self.plan(owed, policy) {
+            Ok((spec, drives)) => self.rewrite(owed, spec, &drives).await,
+            Err(why) => Ok(Copied::Not(why)),
+        }
     }
 
     /// The handle for commands. Without the lease it is that of an old term, which is refused.
@@ -89,7 +95,7 @@ impl Copying {
             .clone()
     }
 
-    async fn forget(&self, owed: &OwedCopy) -> Result<Copied, MetadataError> {
+    async fn forget(&self, owed: &OwedCopy) -> Result<Copied> {
         self.batches
             .single(self.fenced().forget_owed(owed.blob))
             .await?;
@@ -122,47 +128,11 @@ impl Copying {
         })
     }
 
-    async fn copy(&self, owed: &OwedCopy, policy: &Policy) -> Result<Copied, MetadataError> {
-        let region = self.metadata.region();
-        let (mut spec, drives) = match self.plan(owed, policy) {
-            Ok(planned) => planned,
-            Err(why) => return Ok(Copied::Not(why)),
-        };
-        let targets = (0..).map(FragmentIndex).zip(&drives);
-        let begin = BeginCopy {
-            blob: owed.blob,
-            len: owed.len,
-            region: region.clone(),
-            targets: targets
-                .filter_map(|(index, drive)| Some((index, (*drive)?)))
-                .collect(),
-        };
-        spec.generation = match self.batches.begin(&self.fenced(), begin).await? {
-            Begun::Generation(generation) => generation,
-            Begun::Gone => return Ok(Copied::Needless),
-        };
-        let (blob, generation) = (owed.blob, spec.generation);
-        let written = tokio::select! {
-            written = self.transfer(owed, spec, &drives) => written,
-            never = self.keep_reserved(blob, generation) => match never {},
-        };
-        let copied = match written {
-            Ok(receipt) => self.settle(receipt).await?,
-            Err(failed) => failed,
-        };
-        if !matches!(copied, Copied::Whole { .. }) {
-            self.batches
-                .single(self.fenced().abandon_move(blob, generation))
-                .await?;
-        }
-        Ok(copied)
-    }
-
     async fn transfer(
         &self,
         owed: &OwedCopy,
         spec: PutSpec,
-        drives: &[Option<DriveId>],
+        drives: &Drives,
     ) -> Result<Receipt, Copied> {
         let _permit = tokio::select! {
             biased;
@@ -208,22 +178,44 @@ impl Copying {
             }
         }
     }
+}
 
-    /// The copy is durable on its write quorum.
-    async fn settle(&self, receipt: Receipt) -> Result<Copied, MetadataError> {
-        let (blob, bytes) = (receipt.blob, receipt.len);
-        let settle = SettleCopy {
-            blob,
-            to: receipt.placement,
-            debts: receipt
-                .debts
-                .into_iter()
-                .map(|debt| (debt.index, debt.drive))
-                .collect(),
+#[async_trait]
+impl Rewrite<OwedCopy, Copied> for Copying {
+    async fn reserve(&self, copy: &OwedCopy, targets: Targets) -> Result<Begun> {
+        let begin = BeginCopy {
+            blob: copy.blob,
+            len: copy.len,
+            region: self.metadata.region().clone(),
+            targets,
         };
-        Ok(match self.batches.settle(&self.fenced(), settle).await? {
-            Switched::Made => Copied::Whole { bytes },
-            Switched::Not => Copied::Discarded(
+        self.batches.begin(&self.fenced(), begin).await
+    }
+
+    async fn write(&self, copy: &OwedCopy, spec: PutSpec, to: &Drives) -> Result<Receipt, Copied> {
+        tokio::select! {
+            never = self.keep_reserved(spec.blob, spec.generation) => match never {},
+            written = self.transfer(copy, spec, to) => written,
+        }
+    }
+
+    async fn commit(&self, copy: &OwedCopy, to: Placement, debts: Debts) -> Result<Switched> {
+        let blob = copy.blob;
+        let settle = SettleCopy { blob, to, debts };
+        self.batches.settle(&self.fenced(), settle).await
+    }
+
+    async fn abandon(&self, blob: BlobId, generation: Generation) -> Result<()> {
+        self.batches
+            .single(self.fenced().abandon_move(blob, generation))
+            .await
+    }
+
+    async fn outcome(&self, copy: &OwedCopy, end: End) -> Result<Copied> {
+        Ok(match end {
+            End::Committed { .. } => Copied::Whole { bytes: copy.len },
+            End::NotReserved => Copied::Needless,
+            End::NotCommitted => Copied::Discarded(
                 "the blob was deleted, a target drive was removed, or the new fragments were \
                  discarded meanwhile"
                     .to_owned(),

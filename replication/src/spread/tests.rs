@@ -10,6 +10,7 @@ use crate::census::{Census, Misplaced};
 use crate::rebalance::{RebalanceHandle, Rebalancer};
 use crate::repair::Repairer;
 use crate::testing::{World, rounds};
+use crate::worker::Worker;
 
 /// A world, and the workers that say where its blobs lie.
 struct Field {
@@ -80,7 +81,13 @@ impl Field {
     async fn count(&mut self) -> Misplaced {
         ManualClock::advance_ms(&self.world.clock, 1);
         rounds(&mut self.census).await;
-        self.spreader.risk.borrow().as_ref().unwrap().misplaced
+        self.spreader
+            .planner
+            .risk
+            .borrow()
+            .as_ref()
+            .unwrap()
+            .misplaced
     }
 
     /// Counts, and spreads what was found; how many fragments moved.
@@ -172,8 +179,8 @@ async fn what_can_not_move_now_is_tried_again() {
         field.world.store.fault(drive.id, MemoryFault::Commit);
     }
     assert_eq!(field.spread().await, 0);
-    assert!(field.spreader.is_in_vain);
-    assert!(!field.spreader.obstacle.is_empty());
+    assert!(field.spreader.planner.is_in_vain);
+    assert!(!field.spreader.planner.obstacle.is_empty());
     rounds(&mut field.spreader).await;
     assert_eq!(field.handle.status().moved_fragments, 0, "one try a count");
     field.world.store.heal();

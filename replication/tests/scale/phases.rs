@@ -111,7 +111,12 @@ impl Store {
                 clock.clone(),
             );
             let (held, before) = (nodes.fragments_on(&[drive]), nodes.written());
-            let is_done = async || handle.all().get(&drive).is_some_and(|it| it.is_drained());
+            let is_done = async || {
+                handle
+                    .status()
+                    .get(&drive)
+                    .is_some_and(|it| it.is_drained())
+            };
             process.run_until(&mut drainer, is_done).await;
             assert_eq!(nodes.written() - before, held);
             held
