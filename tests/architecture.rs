@@ -1,13 +1,4 @@
-//! The five sentences of `docs/internals/architecture.md` about who imports whom, read out of the Cargo.toml
-//! files, so that an import that breaks one does not get in unnoticed.
-//!
-//! 1. The gateway never talks to a storage node: it hands bytes to `erasure`.
-//! 2. `erasure` never talks to metadata: it is given a layout and drives, and gives back a receipt.
-//! 3. Metadata never moves a byte above the inline threshold: it sees neither drives nor codecs.
-//! 4. A storage node does not know what an object is: it keeps fragments.
-//! 5. `replication` is the only other place that sees both metadata and bytes, and looks after the
-//!    drives of its own process; the gateway does not import it. `admin` may see all that it
-//!    administers, and only `console` and `src/` import it. `src/` joins them all, and nothing imports it.
+//! Checks the structure that `docs/internals/architecture.md` describes against the manifests and the sources.
 
 #![allow(
     clippy::unwrap_used,
@@ -17,120 +8,59 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Which rooms a room may import, tests left aside.
-const MAY_IMPORT: [(&str, &[&str]); 19] = [
-    ("holdfast-test-support", &[]),
-    ("holdfast-types", &[]),
-    ("holdfast-codec", &[]),
-    ("holdfast-digest", &["holdfast-types"]),
-    // Every crate may import this one.
-    ("holdfast-runtime", &[]),
-    ("holdfast-sealing", &[]),
-    ("holdfast-net", &[]),
-    ("holdfast-s3-client", &["holdfast-net"]),
-    ("holdfast-identity", &[]),
-    (
-        "holdfast-metadata",
-        &["holdfast-types", "holdfast-identity", "holdfast-sealing"],
-    ),
-    (
-        "holdfast-storage-node",
-        &["holdfast-types", "holdfast-digest"],
-    ),
-    ("holdfast-erasure", &["holdfast-types", "holdfast-codec"]),
-    (
-        "holdfast-remote",
-        &[
-            "holdfast-types",
-            "holdfast-digest",
-            "holdfast-net",
-            "holdfast-storage-node",
-        ],
-    ),
-    (
-        "holdfast-gateway",
-        &[
-            "holdfast-types",
-            "holdfast-identity",
-            "holdfast-net",
-            "holdfast-erasure",
-            "holdfast-metadata",
-            "holdfast-sealing",
-            "holdfast-digest",
-        ],
-    ),
-    (
-        "holdfast-replication",
-        &[
-            "holdfast-types",
-            "holdfast-digest",
-            "holdfast-net",
-            "holdfast-remote",
-            "holdfast-erasure",
-            "holdfast-metadata",
-            "holdfast-sealing",
-            "holdfast-storage-node",
-        ],
-    ),
-    (
-        "holdfast-links",
-        &[
-            "holdfast-gateway",
-            "holdfast-identity",
-            "holdfast-metadata",
-            "holdfast-net",
-            "holdfast-replication",
-            "holdfast-s3-client",
-            "holdfast-types",
-        ],
-    ),
-    (
-        "holdfast-admin",
-        &[
-            "holdfast-types",
-            "holdfast-identity",
-            "holdfast-sealing",
-            "holdfast-net",
-            "holdfast-metadata",
-            "holdfast-storage-node",
-            "holdfast-remote",
-            "holdfast-erasure",
-            "holdfast-gateway",
-            "holdfast-replication",
-            "holdfast-links",
-        ],
-    ),
-    (
-        "holdfast-console",
-        &[
-            "holdfast-identity",
-            "holdfast-net",
-            "holdfast-metadata",
-            "holdfast-gateway",
-            "holdfast-admin",
-        ],
-    ),
+/// Each crate, without `holdfast-`, and the crates that its product code may import besides `runtime`.
+/// An import must point to a later row.
+const MAY_IMPORT: &[(&str, &str)] = &[
     (
         "holdfast",
-        &[
-            "holdfast-console",
-            "holdfast-s3-client",
-            "holdfast-types",
-            "holdfast-identity",
-            "holdfast-codec",
-            "holdfast-sealing",
-            "holdfast-net",
-            "holdfast-metadata",
-            "holdfast-storage-node",
-            "holdfast-remote",
-            "holdfast-erasure",
-            "holdfast-gateway",
-            "holdfast-replication",
-            "holdfast-links",
-            "holdfast-admin",
-        ],
+        "admin admin-api admin-cli codec console erasure gateway iam identity links metadata \
+         model net remote replication s3 s3-client sealing storage-node types",
     ),
+    (
+        "console",
+        "admin admin-api gateway iam identity metadata model net s3",
+    ),
+    (
+        "admin",
+        "admin-api erasure gateway iam identity links metadata \
+         model net remote replication s3 sealing storage-node types",
+    ),
+    (
+        "links",
+        "gateway identity metadata model net replication s3 s3-client types",
+    ),
+    (
+        "replication",
+        "digest erasure metadata model net remote sealing storage-node types",
+    ),
+    (
+        "gateway",
+        "digest erasure iam identity metadata model net s3 sealing types",
+    ),
+    ("iam", "identity metadata model net sealing types"),
+    ("metadata", "identity model sealing types"),
+    // An edit in the metadata or the gateway rebuilds nothing from here on.
+    ("admin-cli", "admin-api identity model net s3-client types"),
+    ("admin-api", "identity model types"),
+    ("s3", "digest identity model net sealing types"),
+    ("erasure", "codec types"),
+    ("codec", ""),
+    ("remote", "digest net storage-node types"),
+    ("storage-node", "digest types"),
+    ("s3-client", "net"),
+    ("net", ""),
+    ("model", "types"),
+    ("identity", ""),
+    ("digest", "types"),
+    ("sealing", ""),
+    ("runtime", ""),
+    ("types", ""),
+    ("test-support", ""),
 ];
+
+fn short(package: &str) -> &str {
+    package.strip_prefix("holdfast-").unwrap_or(package)
+}
 
 fn manifest(folder: &Path) -> toml::Table {
     let file = folder.join("Cargo.toml");
@@ -159,7 +89,7 @@ fn packages() -> BTreeMap<String, toml::Table> {
         .collect()
 }
 
-/// The rooms that a package is built with: its dependencies and build dependencies, for every
+/// The crates that a package is built with: its dependencies and build dependencies, for every
 /// target, under whatever name they are imported.
 fn imports(manifest: &toml::Table) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
@@ -190,19 +120,45 @@ fn collect(table: &toml::Table, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn each_room_imports_only_what_it_may() {
+fn each_crate_imports_only_what_it_may() {
     let packages = packages();
     let known: BTreeSet<&str> = MAY_IMPORT.iter().map(|(name, _)| *name).collect();
-    let found: BTreeSet<&str> = packages.keys().map(String::as_str).collect();
-    assert_eq!(found, known, "a new room needs a line in this test");
-    for (name, may_import) in MAY_IMPORT {
-        for imported in imports(&packages[name]) {
+    let found: BTreeSet<&str> = packages.keys().map(|it| short(it)).collect();
+    assert_eq!(found, known, "a new crate needs a line in this test");
+    let row = |package: &str| {
+        MAY_IMPORT
+            .iter()
+            .position(|it| it.0 == short(package))
+            .unwrap()
+    };
+    for (name, manifest) in &packages {
+        for imported in imports(manifest) {
             assert!(
-                imported == "holdfast-runtime" || may_import.contains(&imported.as_str()),
-                "{name} imports {imported}, which docs/internals/architecture.md forbids"
+                row(&imported) > row(name),
+                "{name} imports {imported}, which is above it"
+            );
+            let mut allowed = MAY_IMPORT[row(name)].1.split(' ').chain(["runtime"]);
+            assert!(
+                allowed.any(|it| it == short(&imported)),
+                "{name} may not import {imported}"
             );
         }
     }
+}
+
+#[test]
+fn the_manual_lists_the_crates_in_the_order_of_their_imports() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap();
+    let section = page.split("\n## ").find(|it| it.starts_with("Crates"));
+    let listed: Vec<String> = (section.unwrap().lines())
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
+        .map(|folder| manifest(&root.join(folder.trim_end_matches("src/"))))
+        .map(|it| short(it["package"]["name"].as_str().unwrap()).to_owned())
+        .chain(["test-support".to_owned()])
+        .collect();
+    let expected: Vec<&str> = MAY_IMPORT.iter().map(|it| it.0).collect();
+    assert_eq!(listed, expected);
 }
 
 #[test]
@@ -283,4 +239,88 @@ fn only_the_versions_module_writes_versions_and_slices() {
     ] {
         assert!(writes_versions(&format!("let sql = \"{sql}\";")), "{sql}");
     }
+}
+
+/// The paths with `::` in Rust source. `a::{b, c}` gives `a::b` and `a::c`.
+fn paths_in(source: &str) -> Vec<String> {
+    let code = source.lines().filter(|it| !it.trim().starts_with("//"));
+    let (mut paths, mut prefixes, mut word) = (Vec::new(), Vec::<String>::new(), String::new());
+    for c in code.flat_map(|line| line.chars().chain([' '])) {
+        if c.is_alphanumeric() || "_:".contains(c) {
+            word.push(c);
+        } else if c == '{' && word.ends_with("::") {
+            prefixes.push(std::mem::take(&mut word));
+        } else {
+            paths.push(prefixes.concat() + &std::mem::take(&mut word));
+            prefixes.pop_if(|_| c == '}');
+        }
+    }
+    paths.retain(|it| it.contains("::") && !it.ends_with("::"));
+    paths
+}
+
+/// The module that `path` names or leads into, when it is written in the module `from`.
+fn module_of<'m>(path: &str, from: &str, modules: &'m BTreeMap<String, String>) -> &'m str {
+    let mut found = from.to_owned();
+    for segment in path.split("::") {
+        let next = match segment {
+            "self" => continue,
+            "crate" => "crate".to_owned(),
+            "super" => found.rsplit_once('/').unwrap().0.to_owned(),
+            child => format!("{found}/{child}"),
+        };
+        if !modules.contains_key(&next) {
+            break;
+        }
+        found = next;
+    }
+    modules.get_key_value(&found).unwrap().0
+}
+
+/// The imports between top-level modules that are part of a cycle of files. A key of `modules` is like `crate/a/b`.
+fn cyclic_imports(modules: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
+    let mut imports = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for (name, source) in modules {
+        let paths = paths_in(source).into_iter();
+        imports.insert(
+            name,
+            paths.map(|it| module_of(&it, name, modules)).collect(),
+        );
+    }
+    let mut cyclic = Vec::new();
+    for &to in imports.keys() {
+        let (mut seen, mut pending) = (BTreeSet::new(), vec![to]);
+        while let Some(from) = pending.pop() {
+            if imports[from].contains(to) && from.split('/').nth(1) != to.split('/').nth(1) {
+                cyclic.push((from, to));
+            }
+            pending.extend(imports[from].iter().copied().filter(|it| seen.insert(*it)));
+        }
+    }
+    cyclic
+}
+
+#[test]
+fn no_import_cycle_spans_two_modules_of_admin() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("admin/src");
+    let (mut paths, mut modules) = (vec![root.clone()], BTreeMap::new());
+    while let Some(path) = paths.pop() {
+        let name = format!("crate/{}", path.strip_prefix(&root).unwrap().display());
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|it| it.unwrap().path()));
+        } else if let Some(name) = name.strip_suffix(".rs").filter(|it| !it.contains("/tests")) {
+            let name = name.trim_end_matches("/mod").trim_end_matches("/lib");
+            let source = std::fs::read_to_string(&path).unwrap();
+            let product = source.split("mod tests {").next().unwrap();
+            modules.insert(name.to_owned(), product.to_owned());
+        }
+    }
+    assert_eq!(
+        cyclic_imports(&modules),
+        [],
+        "import from the file that defines an item, or move the item below both of its users"
+    );
+    let error = modules.get_mut("crate/error").unwrap();
+    error.push_str("use super::{state::{Admin}};");
+    assert!(cyclic_imports(&modules).contains(&("crate/error", "crate/state")));
 }
