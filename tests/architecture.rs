@@ -192,14 +192,15 @@ fn only_crates_of_pure_arithmetic_may_have_unsafe_code() {
 }
 
 /// The product files that may have SQL which writes versions or slices.
-const MAY_WRITE_VERSIONS: [&str; 5] = [
+const MAY_WRITE_VERSIONS: [&str; 6] = [
     "metadata/src/versions/rows.rs",
     "metadata/src/versions/slices.rs",
     // Migrations.
     "metadata/src/schema",
-    // A restore and a journal replay reproduce the rows of all tables.
+    // A restore, a journal replay and a move to another database reproduce the rows of all tables.
     "metadata/src/image/load.rs",
     "metadata/src/journal/redo.rs",
+    "metadata/src/transfer.rs",
 ];
 
 /// Whether the source has SQL that writes one of those tables, or a table whose name is a format argument.

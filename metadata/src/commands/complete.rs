@@ -28,6 +28,7 @@ use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
 use crate::sql::{Reads, Row, Statement, Tx, Writes, values};
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
+use crate::versions::slices;
 use crate::versions::write::{self, NewVersion};
 
 /// A part that is there: its number, its `uid` and its size.
@@ -324,21 +325,10 @@ impl CompleteUpload {
         now_ms: u64,
     ) -> [Statement<'w>; 4] {
         let upload = &self.upload;
+        let [object_parts, slices] = slices::join_parts(upload, uid);
         [
-            Statement::new(
-                "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
-                 SELECT $2, part_number, \
-                 CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size, size, checksum \
-                 FROM parts WHERE upload_id = $1",
-                values![upload, uid],
-            ),
-            Statement::new(
-                "UPDATE slices SET owner = $2, start = slices.start + placed.start, \
-                 part_number = placed.part_number FROM (SELECT uid, part_number, \
-                 CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size AS start \
-                 FROM parts WHERE upload_id = $1) AS placed WHERE slices.owner = placed.uid",
-                values![upload, uid],
-            ),
+            object_parts,
+            slices,
             Statement::new("DELETE FROM parts WHERE upload_id = $1", values![upload]),
             Statement::new(
                 "UPDATE uploads SET state = 'completed', since_ms = $2, outcome = $3 \

@@ -19,6 +19,7 @@ use crate::model::{OpId, Part};
 use crate::regions::tables::copies;
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::tables::layout_checks::{check_slices, has_class};
+use crate::versions::slices::{overlap, overlap_len, take_references};
 
 #[async_trait]
 impl Apply for CopyPart {
@@ -73,24 +74,6 @@ impl Apply for CopyPart {
     }
 }
 
-/// The slices of $1 that overlap the range from $2 to $3. They lie end to end: the one that holds the
-/// first byte is the last that begins at or before it.
-macro_rules! overlap {
-    () => {
-        "slices.owner = $1 AND slices.start < $3 AND slices.start + slices.len > $2 \
-         AND slices.start >= COALESCE((SELECT MAX(first.start) FROM slices AS first \
-         WHERE first.owner = $1 AND first.start <= $2), 0)"
-    };
-}
-
-/// How many bytes of the range a slice has.
-macro_rules! overlap_len {
-    () => {
-        "CASE WHEN slices.start + slices.len < $3 THEN slices.start + slices.len ELSE $3 END \
-         - CASE WHEN slices.start > $2 THEN slices.start ELSE $2 END"
-    };
-}
-
 /// How many slices of the range refer to live blobs, and their bytes in it; nothing if the source is
 /// gone. The caller shares the blobs' locks.
 fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
@@ -107,22 +90,6 @@ fn live_slices<'s>(source: &'s Uuid, range: &Range<u64>) -> Statement<'s> {
              OR EXISTS (SELECT 1 FROM history WHERE history.uid = $1 AND history.size >= $3)"
         ),
         values![source, range.start, range.end],
-    )
-}
-
-/// Makes the part refer to the bytes of `range` that `source` refers to.
-fn take_references<'s>(source: &'s Uuid, range: &Range<u64>, part: &'s Part) -> Statement<'s> {
-    Statement::new(
-        concat!(
-            "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
-             SELECT $4, CASE WHEN slices.start > $2 THEN slices.start - $2 ELSE 0 END, $5, \
-             slices.blob_id, slices.blob_offset \
-             + CASE WHEN slices.start > $2 THEN 0 ELSE $2 - slices.start END, ",
-            overlap_len!(),
-            " FROM slices WHERE ",
-            overlap!()
-        ),
-        values![source, range.start, range.end, &part.uid, part.part_number],
     )
 }
 

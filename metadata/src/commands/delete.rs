@@ -1,7 +1,6 @@
 //! DeleteObject: a marker appears, or a version goes.
 
 use async_trait::async_trait;
-use uuid::Uuid;
 
 use crate::command::{DeleteObject, DeleteOutcome};
 use crate::commands::Apply;
@@ -11,10 +10,11 @@ use crate::commands::open::{Keys, Open, Opened};
 use crate::commands::outcomes::Recorded;
 use crate::error::MetadataError;
 use crate::groups::GroupWrite;
-use crate::imports::overrides;
-use crate::model::{Attributes, ChangeCause, ChangeEvent, LockState, OpId, VersionId, Versioning};
+use crate::model::{Attributes, ChangeCause, ChangeEvent, OpId, VersionId, Versioning};
 use crate::sql::{Counts, Tx, Writes};
-use crate::versions::write::{self, NewVersion, Removal};
+use crate::versions::drop_bytes::Disposal;
+use crate::versions::write::{self, NewVersion};
+use crate::versions::{KeyChange, Kind};
 
 #[async_trait]
 impl Apply for DeleteObject {
@@ -107,16 +107,6 @@ impl Apply for Staged<DeleteObject> {
 }
 
 impl DeleteObject {
-    fn removal(&self) -> Removal<'_> {
-        Removal {
-            bypass: self.bypass,
-            logged: self.origin.logs(match self.origin.cause {
-                ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
-                ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
-            }),
-        }
-    }
-
     /// Removes the version that was found, if one was.
     async fn remove(
         &self,
@@ -124,10 +114,16 @@ impl DeleteObject {
         opened: &Opened,
         writes: Writes<'_>,
     ) -> Result<Counts, MetadataError> {
+        let logged = self.origin.logs(match self.origin.cause {
+            ChangeCause::Lifecycle => ChangeEvent::ExpireDelete,
+            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Delete,
+        });
         match &opened.existing {
             Some(existing) => {
                 let writing = opened.writing(&self.key)?;
-                write::remove(tx, writing, existing, self.removal(), writes).await
+                let kind = Kind::Remove(existing, self.bypass, logged);
+                let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
+                change.run(tx, writes).await
             }
             None => {
                 let (bucket, names_null) = (
@@ -139,9 +135,7 @@ impl DeleteObject {
                     && names_null
                 {
                     let writing = opened.writing(&self.key)?;
-                    let hidden =
-                        overrides::hide_at_source(&writing, self.removal().logged, tx.now_ms());
-                    tx.execute_all(&hidden).await?;
+                    KeyChange::apply(tx, writing, Kind::Hide(logged)).await?;
                 }
                 tx.execute_batch(&writes).await
             }
@@ -155,24 +149,12 @@ impl DeleteObject {
         opened: &Opened,
         writes: Writes<'_>,
     ) -> Result<(Counts, DeleteOutcome), MetadataError> {
-        let uid = Uuid::now_v7();
         let attributes = Attributes::default();
-        let marker = NewVersion {
-            uid,
-            version_id: write::new_version_id(opened.bucket.versioning, &uid),
-            is_marker: true,
-            size: 0,
-            etag: "",
-            of_parts: 0,
-            parts: None,
-            attributes: &attributes,
-            lock: LockState::default(),
-            is_owed: false,
-            logged: self.origin.logs(match self.origin.cause {
-                ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,
-                ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Marker,
-            }),
-        };
+        let logged = self.origin.logs(match self.origin.cause {
+            ChangeCause::Lifecycle => ChangeEvent::ExpireMarker,
+            ChangeCause::Request | ChangeCause::Form | ChangeCause::Copy => ChangeEvent::Marker,
+        });
+        let marker = NewVersion::marker(&opened.bucket, &attributes, logged);
         let (writing, current) = (opened.writing(&self.key)?, opened.existing.as_ref());
         let changed = write::replace(tx, writing, current, &marker, writes).await?;
         let outcome = DeleteOutcome {

@@ -6,12 +6,12 @@ use uuid::Uuid;
 
 use crate::command::{COMPLETED_UPLOAD_KEPT, OUTCOME_KEPT, UPLOAD_EXPIRY};
 use crate::commands::Apply;
-use crate::commands::lifecycle::Dating;
 use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
 use crate::model::BucketId;
 use crate::sql::{Dialect, Reads, Row, Statement, Tx, values};
 use crate::tables::{blobs, group_writes};
+use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::ROWS_AT_ONCE;
 
 /// Uploads that are aborted at a time: the sizes of all their parts are added up.

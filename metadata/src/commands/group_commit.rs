@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::commands::group_staging::shown_version_id;
-use crate::commands::lifecycle::Dating;
 use crate::commands::locks;
 use crate::commands::open::{BucketRead, KeyRead, Keys, Open};
 use crate::commands::outcomes::Recorded;
@@ -17,7 +16,6 @@ use crate::commands::release::{self, Place};
 use crate::commands::{Apply, condition, object_lock};
 use crate::error::MetadataError;
 use crate::groups::{CommitGroup, GroupState, GroupWrite};
-use crate::imports::overrides;
 use crate::model::{Bucket, Bypass, ChangeEvent, LockState, OpId, Origin, VersionId, Versioning};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{Owed, Policies};
@@ -26,9 +24,10 @@ use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::group_writes;
 use crate::tables::heads;
-use crate::versions::change::{Before, KeyChange};
+use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Disposal;
-use crate::versions::write::{self, Existing, NewVersion, Removal, Writing};
+use crate::versions::write::{self, Existing, NewVersion, Writing};
+use crate::versions::{Before, KeyChange, Kind};
 
 /// Keys whose statements are sent in one message.
 const KEYS_AT_ONCE: usize = 100;
@@ -138,14 +137,6 @@ impl<'c> Commit<'c> {
                 let change = self.change(tx, key, part_number);
                 match change.map_err(|cause| refused(key.writing.key, cause))? {
                     Some(change) => changes.push(change.after(cut)),
-                    None if self.bucket.mode.is_importing() => {
-                        let logged = self.origin.logs(ChangeEvent::Delete);
-                        statements.extend(overrides::hide_at_source(
-                            &key.writing,
-                            logged,
-                            tx.now_ms(),
-                        ));
-                    }
                     // Locking the unknown key gave it a head.
                     None => {
                         statements.push(heads::queue(self.bucket.id, key.writing.key, tx.now_ms()))
@@ -154,10 +145,8 @@ impl<'c> Commit<'c> {
                 statements.extend(key.owed.stored(&key.bytes, Turn::Written, tx.now_ms()));
             }
             for change in &changes {
-                growth.versions += change.growth.versions;
-                growth.bytes += change.growth.bytes;
-                growth.part_bytes += change.growth.part_bytes;
-                statements.extend(change.in_turn());
+                growth = growth.plus(change.growth());
+                statements.extend(change.in_turn(tx));
             }
             if !statements.is_empty() {
                 tx.fetch_in_turn(&statements).await?;
@@ -252,16 +241,15 @@ impl<'c> Commit<'c> {
             part_number,
         };
         let (current, null) = (key.current.as_ref(), key.null.as_ref());
-        if key.new.is_marker && self.bucket.versioning == Versioning::Unversioned {
-            let how = Removal {
-                bypass: Bypass::No,
-                logged: self.origin.logs(ChangeEvent::Delete),
-            };
-            let remove = |old| KeyChange::removing(tx, key.writing, old, how, disposal);
-            return current.map(remove).transpose();
-        }
-        let before = Before { current, null };
-        KeyChange::replacing(tx, key.writing, before, &key.new, &self.dating, disposal).map(Some)
+        let removes = key.new.is_marker && self.bucket.versioning == Versioning::Unversioned;
+        let deleted = self.origin.logs(ChangeEvent::Delete);
+        let kind = match current {
+            _ if !removes => Kind::Write(&key.new, Before { current, null }, &self.dating),
+            Some(old) => Kind::Remove(old, Bypass::No, deleted),
+            None if self.bucket.mode.is_importing() => Kind::Hide(deleted),
+            None => return Ok(None),
+        };
+        KeyChange::new(tx, key.writing, kind, disposal).map(Some)
     }
 }
 

@@ -3,11 +3,9 @@
 use async_trait::async_trait;
 
 use crate::command::Published;
-use crate::commands::lifecycle::Dating;
 use crate::commands::open::{BucketRead, Keys, Open, Opened};
 use crate::commands::outcomes::{self, Owner, Publishing};
 use crate::commands::publish::published;
-use crate::commands::quota::{self, Growth};
 use crate::commands::{Apply, locks, object_lock};
 use crate::error::MetadataError;
 use crate::foreign::{Arrival, Foreign, ForeignWrite, Provenance};
@@ -17,8 +15,10 @@ use crate::regions::tables::copies::{self, Policies};
 use crate::regions::{BytesOf, Turn};
 use crate::snapshots::forks::inherited_uid;
 use crate::sql::{Counts, Reads, Tx, Writes};
-use crate::tables::{heads, versions};
+use crate::tables::heads;
+use crate::versions::drop_bytes::Disposal;
 use crate::versions::write::{self, Existing, NewVersion, Writing};
+use crate::versions::{KeyChange, Kind, Position};
 use crate::{imports, links};
 
 type Result<T> = std::result::Result<T, MetadataError>;
@@ -224,41 +224,17 @@ impl Slot {
         new: &NewVersion<'_>,
         with: Writes<'_>,
     ) -> Result<Counts> {
-        let (sequence, replaced, since_ms) = match self {
+        let (sequence, position) = match self {
             Self::Logged => return write::replace(tx, writing, current, new, with).await,
-            Self::Current { sequence, replaced } => (*sequence, replaced.as_ref(), None),
-            Self::Noncurrent { sequence, since_ms } => (*sequence, None, Some(*since_ms)),
+            Self::Current { sequence, replaced } => {
+                (*sequence, Position::Current(replaced.as_ref()))
+            }
+            Self::Noncurrent { sequence, since_ms } => {
+                (*sequence, Position::NoncurrentSince(*since_ms))
+            }
         };
         writing.head.sequence = sequence;
-        let growth = Growth {
-            versions: (!new.is_marker).into(),
-            bytes: new.size.cast_signed(),
-            part_bytes: -new.of_parts.cast_signed(),
-        };
-        let bucket = writing.bucket;
-        quota::check(tx, bucket, growth).await?;
-        // The end of an import dates all its versions for lifecycle.
-        let has_lifecycle = bucket.lifecycle_generation != 0 && !bucket.mode.is_importing();
-        let attributes = new.sealed_attributes(&writing)?;
-        let mut writes = with;
-        writes.extend(
-            replaced
-                .map(|it| versions::make_noncurrent(&it.uid, writing.head.last_modified_ms, None)),
-        );
-        writes.push(match since_ms {
-            Some(since_ms) => versions::insert_noncurrent(new, &writing, &attributes, since_ms),
-            None => versions::insert(new, &writing, &attributes, None),
-        });
-        writes.extend(quota::write(bucket, growth));
-        let changed = tx.execute_batch(&writes).await?;
-        if has_lifecycle {
-            let mut due =
-                Dating::of(tx, bucket)
-                    .await?
-                    .one_more_noncurrent(tx, bucket.id, writing.key);
-            due.push(versions::advance_lifecycle_due(&new.uid, tx.trusted_ms()));
-            tx.fetch_in_turn(&due).await?;
-        }
-        Ok(changed)
+        let change = KeyChange::new(tx, writing, Kind::Adopt(new, position), Disposal::Now)?;
+        change.run(tx, with).await
     }
 }

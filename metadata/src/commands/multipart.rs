@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{CreateUpload, NewBlob, PutPart};
-use crate::commands::lifecycle::Dating;
 use crate::commands::locks::{self, Lock};
 use crate::commands::open::BucketRead;
 use crate::commands::outcomes::{self, Owner, Publishing};
@@ -18,6 +17,7 @@ use crate::model::{Bucket, BucketId, BucketLock, OpId, Part, Upload, UploadState
 use crate::regions::tables::copies;
 use crate::sql::{Counts, Reads, Row, Statement, Tx, Writes, values};
 use crate::storage_class::{self, is_aws_class};
+use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Dropped;
 
 /// Begins an upload with an id that is given, so that a lost reply leaves at most one.

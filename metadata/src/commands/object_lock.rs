@@ -13,14 +13,13 @@ use crate::commands::Apply;
 use crate::commands::buckets;
 use crate::commands::open::{Keys, Open, Opened};
 use crate::error::MetadataError;
-use crate::imports::overrides;
 use crate::model::{
-    Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Logged, Retention,
-    RetentionMode, VersionLock, VersionSelector, Versioning,
+    Bucket, BucketLock, Bypass, ChangeEvent, DefaultRetention, LockState, Retention, RetentionMode,
+    VersionLock, VersionSelector, Versioning,
 };
-use crate::sql::{Row, Statement, Tx, values};
-use crate::tables::versions::{set_legal_hold, set_retention};
+use crate::sql::{Row, Tx, values};
 use crate::versions::write::{Existing, Head};
+use crate::versions::{KeyChange, Kind, LockEdit};
 
 /// A version that may go: its lock was looked at, under its key's lock.
 pub(crate) struct Unlocked(Uuid);
@@ -153,9 +152,10 @@ impl Apply for PutRetention {
         if !existing.lock.may_retain(new, tx.trusted_ms(), self.bypass) {
             return Err(MetadataError::Locked);
         }
-        let update = set_retention(&existing.uid, new.copied());
+        let update = LockEdit::Retention(new.copied());
         let logged = self.origin.logs(ChangeEvent::PutRetention);
-        found.change(tx, &self.key, update, logged).await
+        let writing = found.opened.writing(&self.key)?;
+        KeyChange::apply(tx, writing, Kind::Lock(existing, update, logged)).await
     }
 }
 
@@ -173,9 +173,10 @@ impl Apply for PutLegalHold {
         if existing.lock == VersionLock::Unreadable {
             return Err(MetadataError::Locked);
         }
-        let update = set_legal_hold(&existing.uid, self.on);
+        let update = LockEdit::LegalHold(self.on);
         let logged = self.origin.logs(ChangeEvent::PutLegalHold);
-        found.change(tx, &self.key, update, logged).await
+        let writing = found.opened.writing(&self.key)?;
+        KeyChange::apply(tx, writing, Kind::Lock(existing, update, logged)).await
     }
 }
 
@@ -209,24 +210,5 @@ impl Found {
             .filter(|existing| !existing.is_marker)
             .ok_or_else(absent)?;
         Ok(Self { opened, existing })
-    }
-
-    /// Changes its lock by `update`, and logs that.
-    async fn change(
-        &self,
-        tx: &mut Tx<'_>,
-        key: &[u8],
-        update: Statement<'_>,
-        logged: Logged<'_>,
-    ) -> Result<(), MetadataError> {
-        let changed = self.existing.changed();
-        let change = changed.write(&self.opened.writing(key)?, logged);
-        let mut writes = vec![update, change];
-        writes.extend(overrides::of_update(
-            &self.opened.bucket,
-            &self.existing.uid,
-            tx.now_ms(),
-        ));
-        tx.execute_all(&writes).await
     }
 }

@@ -244,17 +244,10 @@ impl CopyObject {
             &Candidate::new(&self.key, &self.attributes, found.size),
         );
         let new = NewVersion {
-            uid,
-            version_id: write::new_version_id(bucket.versioning, &uid),
-            is_marker: false,
-            size: found.size,
-            etag: &found.etag,
-            of_parts: 0,
-            parts: found.parts,
             attributes: &self.attributes,
             lock,
             is_owed: !owed.to.is_empty(),
-            logged: self.origin.logs(ChangeEvent::Copy),
+            ..NewVersion::copy(bucket, uid, &found, &self.origin)
         };
         let taken = BytesOf::Version(*source);
         let classes = ClassChange::between(&found.attributes, &self.attributes);

@@ -24,6 +24,16 @@ pub(crate) struct Growth {
     pub(crate) part_bytes: i64,
 }
 
+impl Growth {
+    pub(crate) const fn plus(self, other: Self) -> Self {
+        Self {
+            versions: self.versions + other.versions,
+            bytes: self.bytes + other.bytes,
+            part_bytes: self.part_bytes + other.part_bytes,
+        }
+    }
+}
+
 /// Adds to the totals, if the bucket's quota holds with it.
 pub(crate) async fn count(
     tx: &mut Tx<'_>,

@@ -19,6 +19,7 @@ use crate::error::MetadataError;
 use crate::model::{Attributes, BucketId};
 use crate::sql::{Statement, Tx, values};
 use crate::versions::drop_bytes::{self, ROWS_AT_ONCE};
+use crate::versions::slices;
 
 /// Uploads that a step looks at.
 const LOOKED_AT: u64 = 16;
@@ -291,29 +292,12 @@ async fn drop_parts(
         return Ok(());
     };
     let (first, last) = (first.number, last.number);
-    let not_before_ms = tx.garbage_not_before_ms();
-    // A step before may have met the same blob of the same part in this millisecond.
-    tx.execute(
-        "INSERT INTO garbage (not_before_ms, blob_id, owner) \
-         SELECT DISTINCT $4, blob_id, owner FROM slices WHERE owner IN \
-         (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3) \
-         ON CONFLICT (not_before_ms, blob_id, owner) DO NOTHING",
-        values![upload, first, last, not_before_ms],
-    )
-    .await?;
-    tx.execute(
-        "DELETE FROM slices WHERE owner IN \
-         (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3)",
-        values![upload, first, last],
-    )
-    .await?;
+    let [garbage, slices, object_parts] =
+        slices::remove_parts(upload, first, last, tx.garbage_not_before_ms());
+    tx.execute_statement(&garbage).await?;
+    tx.execute_statement(&slices).await?;
     if parts.iter().any(|part| part.object_parts > 0) {
-        tx.execute(
-            "DELETE FROM object_parts WHERE owner IN \
-             (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3)",
-            values![upload, first, last],
-        )
-        .await?;
+        tx.execute_statement(&object_parts).await?;
     }
     tx.execute(
         "DELETE FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3",

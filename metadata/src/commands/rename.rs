@@ -8,12 +8,11 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::command::{ClientToken, ExpectedObject, RenameObject};
-use crate::commands::lifecycle::Dating;
 use crate::commands::locks;
 use crate::commands::open::{BucketRead, KeyRead, Keys, Open};
 use crate::commands::outcomes::Recorded;
 use crate::commands::publish::{Sharing, live_slices, read_source};
-use crate::commands::quota::{self, Growth};
+use crate::commands::quota;
 use crate::commands::{Apply, object_lock, outcomes};
 use crate::error::MetadataError;
 use crate::model::{
@@ -26,9 +25,10 @@ use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log;
 use crate::sql::{Fetched, Reads, RowsHandle, Statement, Tx, Writes, values};
 use crate::tables::layout_checks;
-use crate::versions::change::{Before, KeyChange};
+use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Disposal;
-use crate::versions::write::{self, Existing, Head, NewVersion, Removal, Writing};
+use crate::versions::write::{Existing, Head, NewVersion, Writing};
+use crate::versions::{Before, KeyChange, Kind};
 
 #[async_trait]
 impl Apply for RenameObject {
@@ -116,7 +116,7 @@ impl RenameObject {
         source: &Version,
         slices: u64,
     ) -> Result<(), MetadataError> {
-        let (uid, marker_uid) = (Uuid::now_v7(), Uuid::now_v7());
+        let uid = Uuid::now_v7();
         let object = Candidate::new(&self.key, &source.attributes, source.size);
         let owed = match tx.has_regions() {
             true => policies.owed(bucket, &object),
@@ -124,52 +124,24 @@ impl RenameObject {
         };
         let bytes = BytesOf::Version(source.uid);
         let renamed = NewVersion {
-            uid,
-            version_id: write::new_version_id(bucket.versioning, &uid),
-            is_marker: false,
-            size: source.size,
-            etag: &source.etag,
-            of_parts: 0,
-            parts: source.parts,
-            attributes: &source.attributes,
             lock: object_lock::of_new(bucket, to.head, &LockState::default())?,
             is_owed: source.size > 0 && !owed.to.is_empty(),
-            logged: self.origin.logs(ChangeEvent::Copy),
+            ..NewVersion::copy(bucket, uid, source, &self.origin)
         };
         let no_attributes = Attributes::default();
-        let marker = NewVersion {
-            uid: marker_uid,
-            version_id: write::new_version_id(bucket.versioning, &marker_uid),
-            is_marker: true,
-            size: 0,
-            etag: "",
-            of_parts: 0,
-            parts: None,
-            attributes: &no_attributes,
-            lock: LockState::default(),
-            is_owed: false,
-            logged: self.origin.logs(ChangeEvent::Marker),
-        };
+        let logged = self.origin.logs(ChangeEvent::Marker);
+        let marker = NewVersion::marker(bucket, &no_attributes, logged);
         let (dating, now) = (Dating::of(tx, bucket).await?, Disposal::Now);
-        let writing = to.writing(bucket, &self.key);
-        let creation = KeyChange::replacing(tx, writing, to.before(), &renamed, &dating, now)?;
-        let writing = from.writing(bucket, &self.source_key);
+        let creation = Kind::Write(&renamed, to.before(), &dating);
+        let creation = KeyChange::new(tx, to.writing(bucket, &self.key), creation, now)?;
         let deletion = match (&from.current, bucket.versioning) {
             (Some(current), Versioning::Unversioned) => {
-                let how = Removal {
-                    bypass: Bypass::No,
-                    logged: self.origin.logs(ChangeEvent::Delete),
-                };
-                KeyChange::removing(tx, writing, current, how, now)?
+                Kind::Remove(current, Bypass::No, self.origin.logs(ChangeEvent::Delete))
             }
-            _ => KeyChange::replacing(tx, writing, from.before(), &marker, &dating, now)?,
+            _ => Kind::Write(&marker, from.before(), &dating),
         };
-        let growth = Growth {
-            versions: creation.growth.versions + deletion.growth.versions,
-            bytes: creation.growth.bytes + deletion.growth.bytes,
-            part_bytes: 0,
-        };
-        quota::check(tx, bucket, growth).await?;
+        let deletion = KeyChange::new(tx, from.writing(bucket, &self.source_key), deletion, now)?;
+        quota::check(tx, bucket, creation.growth().plus(deletion.growth())).await?;
         let mut writes = Writes::new();
         let sharing = Sharing::add(&mut writes, &self.op, &self.source, &uid, tx.now_ms());
         let policy = policies.storing(bucket, &source.attributes);
@@ -178,8 +150,8 @@ impl RenameObject {
         }
         writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
         let cut = undo_log::read_newest(tx, bucket).await?;
-        let mut changed = creation.after(cut).run(tx, writes).await?;
-        deletion.after(cut).run(tx, Writes::new()).await?;
+        let mut changed = creation.after(cut).send(tx, writes).await?;
+        deletion.after(cut).send(tx, Writes::new()).await?;
         sharing.check(&mut changed, slices)
     }
 }

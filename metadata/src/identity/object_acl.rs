@@ -7,14 +7,12 @@ use async_trait::async_trait;
 use super::{SetObjectAcl, bucket_access};
 use crate::commands::{Apply, buckets, oldest_binary};
 use crate::error::MetadataError;
-use crate::imports::overrides;
-use crate::model::{Attributes, VersionSelector};
-use crate::queries::row_check::{self, Columns};
+use crate::model::VersionSelector;
 use crate::queries::versions;
 use crate::schema::OLDEST_WITH_IDENTITY;
-use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Tx, values};
-use crate::tables::versions::set_attributes;
+use crate::versions::write::{Writing, read_head};
+use crate::versions::{Edit, KeyChange, Kind};
 
 #[async_trait]
 impl Apply for SetObjectAcl {
@@ -33,11 +31,12 @@ impl Apply for SetObjectAcl {
         let bucket = bucket.ok_or(MetadataError::NoSuchBucket)?;
         bucket_access::check_object_acl(tx, self.bucket, &self.access.acl).await?;
         oldest_binary::require(tx, OLDEST_WITH_IDENTITY).await?;
-        let lock = "SELECT 1 FROM heads WHERE bucket_id = $1 AND key = $2 FOR UPDATE";
+        let lock = "SELECT last_sequence, last_modified_ms, last_transaction FROM heads \
+                    WHERE bucket_id = $1 AND key = $2 FOR UPDATE";
         let head = tx
             .fetch_one(lock, values![self.bucket.0, &self.key])
             .await?;
-        head.ok_or_else(absent)?;
+        let head = read_head(&head.ok_or_else(absent)?)?;
         // This verifies the row's checksum, so a damaged row does not get a valid one.
         let version = versions::version(tx, self.bucket, &self.key, &self.version).await?;
         if version.is_delete_marker {
@@ -46,16 +45,8 @@ impl Apply for SetObjectAcl {
         if self.expected.is_some_and(|uid| uid != version.uid) {
             return Err(MetadataError::SourceChanged);
         }
-        let attributes = Attributes {
-            access: Some(self.access.clone()),
-            ..version.attributes.clone()
-        };
-        let attributes = row_check::sealed(&Columns::from(&version), &attributes)?;
-        let uid = &version.uid;
-        let recorded = undo_log::record_version(&bucket, &self.key, Some(uid), AfterCut::Newest);
-        let mut writes = Vec::from_iter(recorded.filter(|_| version.is_current));
-        writes.push(set_attributes(uid, &attributes));
-        writes.extend(overrides::of_update(&bucket, uid, tx.now_ms()));
-        tx.execute_all(&writes).await
+        let (bucket, key) = (&bucket, &self.key);
+        let kind = Kind::Update(&version, Edit::Acl(&self.access));
+        KeyChange::apply(tx, Writing { bucket, key, head }, kind).await
     }
 }

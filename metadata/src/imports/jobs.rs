@@ -12,8 +12,9 @@ use crate::links::{Pair, differences};
 use crate::model::{Bucket, BucketId, Retention, RetentionMode};
 use crate::schema::OLDEST_WITH_DIFFERENCES;
 use crate::sql::{Row, Tx, values};
-use crate::tables::{heads, versions};
-use crate::versions::write;
+use crate::tables::heads;
+use crate::versions::write::{self, Writing};
+use crate::versions::{KeyChange, Kind, LockEdit};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -211,23 +212,24 @@ impl Apply for CleanUp {
 
     async fn apply(&self, tx: &mut Tx<'_>) -> Result<bool> {
         let id = self.0.bucket;
-        let finishes = buckets::lock_by_id(tx, id).await?.is_some()
-            && self.0.job.phase == ImportPhase::Locking;
+        let bucket = buckets::lock_by_id(tx, id).await?;
+        let finishing = bucket.filter(|_| self.0.job.phase == ImportPhase::Locking);
+        let finishes = finishing.is_some();
         update(tx, &self.0, self.0.revision).await?;
         let sql = "SELECT key, uid, until_ms FROM import_locks WHERE bucket_id = $1 ORDER BY key, uid LIMIT 50";
         let locks = tx.fetch(sql, values![id.0]).await?;
         for row in &locks {
             let (key, uid) = (row.bytes(0)?, row.uuid(1)?);
-            if finishes {
-                write::lock_key(tx, id, &key).await?;
+            if let Some(bucket) = &finishing {
+                let (key, head) = (&key, write::lock_key(tx, id, &key).await?);
                 let sql = "SELECT COALESCE(retain_until_ms, 0) FROM versions WHERE uid = $1";
                 if let Some(own) = tx.fetch_one(sql, values![&uid]).await? {
                     let retention = Retention {
                         mode: RetentionMode::Compliance,
                         until_ms: row.number(2)?.max(own.number(0)?),
                     };
-                    tx.execute_statement(&versions::set_retention(&uid, Some(retention)))
-                        .await?;
+                    let kind = Kind::SourceLock(&uid, LockEdit::Retention(Some(retention)));
+                    KeyChange::apply(tx, Writing { bucket, key, head }, kind).await?;
                 }
             }
             let sql = "DELETE FROM import_locks WHERE bucket_id = $1 AND key = $2 AND uid = $3";

@@ -1,7 +1,6 @@
 //! Which keys and versions of an importing bucket no longer come from the source.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
 
 use async_trait::async_trait;
 use uuid::Uuid;
@@ -10,12 +9,12 @@ use super::KeyState;
 use super::place::RESERVED_SEQUENCES;
 use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
-use crate::model::{Bucket, BucketId, Logged, VersionId};
+use crate::model::BucketId;
 use crate::queries::versions::{self, version_columns};
 use crate::regions::tables::intact::has_source;
 use crate::sql::{Column, ListSql, Statement, Tx, list, values};
 use crate::tables::heads;
-use crate::versions::write::{self, Changed, Writing};
+use crate::versions::write;
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -34,36 +33,11 @@ pub(crate) fn insert<'w>(
 }
 
 /// Overrides a version whose tags, ACL or lock a client changes, if it is an imported one. The caller holds the key's lock.
-pub(crate) fn of_update<'w>(bucket: &Bucket, uid: &'w Uuid, at_ms: u64) -> Option<Statement<'w>> {
+pub(crate) fn of_update(uid: &Uuid, at_ms: u64) -> Statement<'_> {
     let sql = "INSERT INTO import_overrides (bucket_id, key, version_id, at_ms) \
                SELECT bucket_id, key, version_id, $2 FROM versions WHERE uid = $1 AND sequence < $3 \
                ON CONFLICT (bucket_id, key, version_id) DO UPDATE SET at_ms = excluded.at_ms";
-    bucket
-        .mode
-        .is_importing()
-        .then(|| Statement::new(sql, values![uid, at_ms, RESERVED_SEQUENCES]))
-}
-
-/// Deletes an object without versioning that the import may still bring.
-pub(crate) fn hide_at_source<'w>(
-    writing: &Writing<'w>,
-    logged: Logged<'w>,
-    now_ms: u64,
-) -> [Statement<'w>; 3] {
-    static NULL: LazyLock<VersionId> = LazyLock::new(VersionId::null);
-    static UNKNOWN: LazyLock<Changed<'static>> = LazyLock::new(|| Changed {
-        version_id: &NULL,
-        size: 0,
-        etag: "",
-        removed_lock: None,
-        storage_class: None,
-    });
-    let Writing { bucket, key, head } = *writing;
-    [
-        insert(bucket.id, key, &NULL.0, head.last_modified_ms),
-        heads::queue(bucket.id, key, now_ms),
-        UNKNOWN.write(writing, logged),
-    ]
+    Statement::new(sql, values![uid, at_ms, RESERVED_SEQUENCES])
 }
 
 pub(crate) async fn exists(

@@ -10,13 +10,12 @@ use crate::commands::{Apply, buckets};
 use crate::error::MetadataError;
 use crate::foreign::ImportPlace;
 use crate::model::{
-    BucketLock, Bypass, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
+    BucketLock, LockState, RetentionMode, Version, VersionId, VersionSelector, Versioning,
 };
 use crate::queries::versions;
-use crate::sql::{Tx, Writes, values};
-use crate::versions::change::KeyChange;
-use crate::versions::drop_bytes::Disposal;
+use crate::sql::{Tx, values};
 use crate::versions::write::{self, Existing, Writing};
+use crate::versions::{KeyChange, Kind};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -143,10 +142,7 @@ pub(crate) async fn is_deferred(tx: &mut Tx<'_>, version: &Version) -> Result<bo
 /// Removes an outdated copy. Its lock is the source's: a lock that a client sets here comes with an override.
 async fn remove(tx: &mut Tx<'_>, writing: Writing<'_>, mut outdated: Existing) -> Result<()> {
     outdated.lock = Default::default();
-    KeyChange::unlogged_removal(tx, writing, &outdated, Bypass::No, Disposal::Now)?
-        .run(tx, Writes::new())
-        .await
-        .map(drop)
+    KeyChange::apply(tx, writing, Kind::Retract(&outdated)).await
 }
 
 /// Removes an imported version that the source has deleted, unless a client has changed it here.

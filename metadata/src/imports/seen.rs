@@ -15,18 +15,15 @@ use crate::error::MetadataError;
 use crate::foreign::{Arrival, Foreign, ImportPlace};
 use crate::links::mirror;
 use crate::model::{
-    Attributes, Bucket, BucketId, BucketLock, LockState, RetentionMode, Version, VersionId,
-    VersionLock, VersionSelector,
+    Bucket, BucketId, BucketLock, LockState, RetentionMode, Version, VersionId, VersionLock,
+    VersionSelector,
 };
-use crate::queries::row_check::{self, Columns};
 use crate::queries::versions;
-use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
-use crate::regions::{BytesOf, Turn};
 use crate::sql::{Tx, values};
 use crate::tables::heads;
-use crate::tables::versions::{set_attributes, set_legal_hold, set_retention};
 use crate::versions::write::{self, Writing};
+use crate::versions::{Edit, KeyChange, Kind, LockEdit};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -252,29 +249,15 @@ impl Apply for Relabel {
             .filter(|it| it.lock == self.own.lock && it.attributes.tags == self.own.attributes.tags)
             .ok_or(MetadataError::SourceChanged)?;
         super::earlier_tags::remember(tx, &own, &self.at_source).await?;
-        self.set_lock(tx, &Writing { bucket, key, head }).await?;
-        let attributes = Attributes {
-            tags: self.wanted.tags.clone(),
-            ..own.attributes.clone()
-        };
-        // The new tags may select further regions.
+        let writing = Writing { bucket, key, head };
+        self.set_lock(tx, &writing).await?;
         let policies = Policies::fetch(tx).await?;
-        let [before, mut owed] = [&own.attributes, &attributes]
-            .map(|it| policies.owed(bucket, &Candidate::new(key, it, own.size)));
-        owed.to
-            .retain(|to| before.to.iter().all(|it| it.region != to.region));
-        let (sealed, bytes) = (
-            row_check::sealed(&Columns::from(&own), &attributes)?,
-            BytesOf::Version(own.uid),
-        );
-        let mut writes = vec![set_attributes(&own.uid, &sealed)];
-        writes.extend(owed.stored(&bytes, Turn::Written, tx.now_ms()));
-        tx.execute_all(&writes).await?;
+        let edit = Edit::SourceTags(&self.wanted.tags, &policies);
+        KeyChange::apply(tx, writing, Kind::Update(&own, edit)).await?;
         if own.is_current {
             self.notify_mirror(tx, bucket).await?;
         } else if !overrides::exists(tx, bucket.id, key, &own.version_id.0).await? {
             // A new record would say that clients have seen it, and end a conflict without a choice.
-            let writing = Writing { bucket, key, head };
             return refresh(tx, &writing, &own.version_id, &self.at_source).await;
         }
         tx.execute(
@@ -313,8 +296,8 @@ impl Relabel {
             return Err(MetadataError::NoObjectLock);
         }
         if wanted.legal_hold != before.legal_hold {
-            tx.execute_statement(&set_legal_hold(uid, wanted.legal_hold == Some(true)))
-                .await?;
+            let edit = LockEdit::LegalHold(wanted.legal_hold == Some(true));
+            KeyChange::apply(tx, *writing, Kind::SourceLock(uid, edit)).await?;
         }
         let strict = |lock: LockState| {
             lock.retention
@@ -335,9 +318,8 @@ impl Relabel {
                 "a client has set COMPLIANCE retention here, which can't be shortened",
             ));
         };
-        tx.execute_statement(&set_retention(uid, retention))
-            .await
-            .map(drop)
+        let edit = LockEdit::Retention(retention);
+        KeyChange::apply(tx, *writing, Kind::SourceLock(uid, edit)).await
     }
 }
 

@@ -13,13 +13,12 @@ use crate::commands::insert_foreign::Slot;
 use crate::commands::oldest_binary;
 use crate::error::MetadataError;
 use crate::foreign::Foreign;
-use crate::model::{BucketId, ChangeEvent, Version, Versioning};
-use crate::queries::row_check::{self, Columns};
+use crate::model::{BucketId, Version, Versioning};
 use crate::queries::versions;
 use crate::schema::OLDEST_WITH_LINKS;
 use crate::sql::{Tx, values};
-use crate::tables;
 use crate::versions::write::{self, Writing};
+use crate::versions::{KeyChange, Kind};
 
 type Result<T> = std::result::Result<T, MetadataError>;
 
@@ -142,40 +141,14 @@ async fn check(tx: &mut Tx<'_>, writing: &Writing<'_>, replica: &Foreign) -> Res
 }
 
 /// Gives the versions above `floor` sequences above the head's. Each is logged again, without a notification.
-async fn move_up(tx: &mut Tx<'_>, writing: Writing<'_>, floor: u64) -> Result<()> {
-    let Writing { bucket, key, head } = writing;
-    let mut sequence = head.sequence;
-    for mut version in versions::all_newer(tx, bucket.id, key, floor).await? {
-        sequence += GAP;
-        version.sequence = sequence;
-        let sealed = row_check::sealed(&Columns::from(&version), &version.attributes)?;
-        tx.execute_statement(&tables::versions::set_sequence(
-            &version.uid,
-            sequence,
-            &sealed,
-        ))
-        .await?;
-        let event = if version.is_delete_marker {
-            ChangeEvent::Marker
-        } else {
-            ChangeEvent::Put
-        };
-        let sql = "INSERT INTO changes (transaction_id, bucket_id, key, sequence, kind, event, version_id, size, etag, at_ms, notification) \
-                   SELECT $2, bucket_id, key, sequence, $3, $4, version_id, size, etag, $5, 0 FROM versions WHERE uid = $1";
-        tx.execute(
-            sql,
-            values![
-                &version.uid,
-                head.transaction_id,
-                event.kind().text(),
-                event.text(),
-                head.last_modified_ms
-            ],
-        )
-        .await?;
+async fn move_up(tx: &mut Tx<'_>, mut writing: Writing<'_>, floor: u64) -> Result<()> {
+    let Writing { bucket, key, .. } = writing;
+    for version in versions::all_newer(tx, bucket.id, key, floor).await? {
+        writing.head.sequence += GAP;
+        KeyChange::apply(tx, writing, Kind::Reorder(&version)).await?;
     }
     let sql = "UPDATE heads SET last_sequence = $3 WHERE bucket_id = $1 AND key = $2";
-    tx.execute(sql, values![bucket.id.0, key, sequence])
+    tx.execute(sql, values![bucket.id.0, key, writing.head.sequence])
         .await
         .map(drop)
 }

@@ -1,10 +1,10 @@
 //! What lifecycle is to look at now, and how much of it waits.
 
-use crate::commands::lifecycle::rules_of;
 use crate::error::MetadataError;
 use crate::lifecycle::{DueLifecycle, LifecycleBacklog, LifecycleRules, LifecycleSubject};
 use crate::model::{Bucket, BucketId};
 use crate::sql::{Row, Tx, values};
+use crate::versions::dating::rules_of;
 use std::sync::Arc;
 
 /// The rules of a bucket.

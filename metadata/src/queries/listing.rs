@@ -4,9 +4,8 @@ use crate::error::MetadataError;
 use crate::model::{BucketId, ListEntry, ListPage, ListQuery, Version, VersionId};
 use crate::queries::folders;
 use crate::queries::scan::{Entry, Page, Position, Scan, Source};
-use crate::queries::versions::{read_listed, version_columns};
+use crate::queries::versions::{is_visible, read_listed, version_columns};
 use crate::sql::{Dialect, Row, Tx, values};
-use crate::tables::versions::is_visible;
 
 /// Current objects from a key on, on PostgreSQL. It looks nothing up by conditions that its index has for
 /// all its rows: with `key >=` alone it would read the index from the bucket's beginning. For the same reason

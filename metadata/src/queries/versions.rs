@@ -9,6 +9,14 @@ use crate::model::{Attributes, BucketId, ObjectPart, Version, VersionId, Version
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Row, Statement, Tx, values};
 
+/// Whether a row is its key's visible object. The index `versions_visible` holds these rows.
+macro_rules! is_visible {
+    () => {
+        "is_current = 1 AND is_marker = 0"
+    };
+}
+pub(crate) use is_visible;
+
 /// A subquery: the next `$limit` rows of `$table` in a bucket after a key and sequence, each key's newest first.
 /// With one condition for both parts, a page would read all earlier versions of its first key.
 macro_rules! versions_after {

@@ -10,9 +10,8 @@ use crate::error::MetadataError;
 use crate::model::Version;
 use crate::queries::listing::visible_from;
 use crate::queries::scan::{Scan, successor};
-use crate::queries::versions::version_columns;
+use crate::queries::versions::{is_visible, version_columns};
 use crate::sql::{Reads, Statement, Tx, values};
-use crate::tables::versions::is_visible;
 
 /// A key or a folder that the view may have.
 pub(super) struct Candidate {

@@ -14,22 +14,19 @@ use super::{Fork, ForkState, Point, cuts, listing, take};
 use crate::bucket_mode::BaseMode;
 use crate::command::{CreateBucket, DeleteObject, WriteCondition};
 use crate::commands::buckets::{self, DeleteBucket};
-use crate::commands::quota::{self, Growth};
 use crate::commands::{Apply, locks};
 use crate::error::MetadataError;
 use crate::identity::NewBucketAccess;
 use crate::identity::backup_objects::has_backups;
-use crate::model::{
-    Bucket, BucketId, Bypass, ChangeEvent, LockState, Logged, OpId, Origin, Version, VersionId,
-    VersionSelector,
-};
+use crate::model::{Bucket, BucketId, Bypass, OpId, Origin, Version, VersionSelector};
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::Policies;
 use crate::regions::{BytesOf, Turn};
-use crate::sql::{Row, Tx, values};
-use crate::tables::versions;
+use crate::sql::{Row, Tx, Writes, values};
+use crate::versions::drop_bytes::Disposal;
 use crate::versions::slices;
 use crate::versions::write::{self, NewVersion, Writing};
+use crate::versions::{KeyChange, Kind};
 
 /// Objects that one transaction copies or deletes.
 pub(crate) const OBJECTS_AT_ONCE: usize = 50;
@@ -215,41 +212,19 @@ async fn copy_in(
     object: &Version,
     policies: &Policies,
 ) -> Result<(), MetadataError> {
-    let new = NewVersion {
-        uid: inherited_uid(),
-        version_id: VersionId::null(),
-        is_marker: false,
-        size: object.size,
-        etag: &object.etag,
-        of_parts: 0,
-        parts: object.parts,
-        attributes: &object.attributes,
-        lock: LockState::default(),
-        is_owed: false,
-        logged: Logged {
-            event: ChangeEvent::Copy,
-            origin: None,
-        },
-    };
-    let attributes = new.sealed_attributes(&writing)?;
+    let origin = Origin::default();
+    let new = NewVersion::copy(writing.bucket, inherited_uid(), object, &origin);
     let candidate = Candidate::new(writing.key, &object.attributes, object.size);
     let owed = policies.owed(
         writing.bucket,
         &candidate.written_at(object.last_modified_ms),
     );
     let bytes = BytesOf::Version(object.uid);
-    let mut writes = Vec::from(slices::copy(&object.uid, &new.uid));
+    let mut writes = Writes::new();
+    writes.extend(slices::copy(&object.uid, &new.uid));
     writes.extend(owed.stored(&bytes, Turn::Older, tx.now_ms()));
-    writes.push(versions::insert(&new, &writing, &attributes, None));
-    writes.extend(quota::write(
-        writing.bucket,
-        Growth {
-            versions: 1,
-            bytes: object.size.cast_signed(),
-            part_bytes: 0,
-        },
-    ));
-    tx.execute_all(&writes).await
+    let change = KeyChange::new(tx, writing, Kind::Inherit(&new), Disposal::Now)?;
+    change.run(tx, writes).await.map(drop)
 }
 
 /// Starts to detach or to delete a fork.

@@ -7,7 +7,7 @@ use super::HistoryError;
 use crate::error::MetadataError;
 use crate::model::Bucket;
 use crate::sql::{Statement, Tx, values};
-use crate::versions::write::{Existing, NewVersion, Writing};
+use crate::versions::write::{NewVersion, Writing};
 
 /// The cut after which a write is.
 #[derive(Debug, Clone, Copy)]
@@ -33,23 +33,13 @@ pub(crate) async fn read_newest(
 }
 
 /// Records the key's state, unless it has changed since the cut. The statement must run under the key's lock, and
-/// before those that change `current`. `None` if the bucket has no history.
+/// before those that change the `visible` version. `None` if the bucket has no history.
 pub(crate) fn record<'w>(
     writing: &Writing<'w>,
-    current: Option<&'w Existing>,
-    cut: AfterCut,
-) -> Option<Statement<'w>> {
-    let visible = current.filter(|it| !it.is_marker).map(|it| &it.uid);
-    record_version(writing.bucket, writing.key, visible, cut)
-}
-
-/// The same by the uid of the key's visible version.
-pub(crate) fn record_version<'w>(
-    bucket: &Bucket,
-    key: &'w [u8],
     visible: Option<&'w Uuid>,
     cut: AfterCut,
 ) -> Option<Statement<'w>> {
+    let Writing { bucket, key, .. } = *writing;
     if !bucket.mode.has_history() {
         return None;
     }

@@ -11,9 +11,8 @@ use crate::error::MetadataError;
 use crate::model::{Bucket, BucketId, Version, VersionId, VersionLock};
 use crate::queries::buckets;
 use crate::queries::listing::visible_from;
-use crate::queries::versions::{self, version_columns};
+use crate::queries::versions::{self, is_visible, version_columns};
 use crate::sql::{Column, Dialect, ListSql, Reads, Row, RowsHandle, Statement, Tx, list, values};
-use crate::tables::versions::is_visible;
 
 /// The most layers: a bucket and four forks.
 pub(super) const MAX_LAYERS: usize = 5;

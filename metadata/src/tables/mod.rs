@@ -17,7 +17,6 @@ pub(crate) mod move_tasks;
 pub(crate) mod placements;
 pub(crate) mod reencode_regions;
 pub(crate) mod strays;
-pub(crate) mod versions;
 
 use holdfast_types::{BlobId, FragmentId, FragmentIndex, Generation, Region};
 

@@ -1,204 +1,183 @@
-//! The statements that add a version to a locked key or remove one, worked out before any is sent.
+//! A change of a locked key's versions, decided before any statement is sent.
 //!
-//! A single write sends them at once. An atomic group first works out the changes of all its keys, and then sends
-//! many in one message.
+//! A single write sends its statements at once. An atomic group first decides the changes of all its keys, and then
+//! sends many in one message.
 
-use crate::commands::lifecycle::Dating;
-use crate::commands::object_lock;
-use crate::commands::quota::{self, Growth};
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::dating::Dating;
+use super::drop_bytes::{Disposal, Dropped};
+use super::write::{Existing, NewVersion, Writing};
+use super::{effects, rows};
+use crate::commands::object_lock::{self, Unlocked};
 use crate::commands::release::Place;
+use crate::commands::{json, quota};
 use crate::error::MetadataError;
-use crate::imports::overrides;
-use crate::model::{Bypass, Logged, RemovedLock, Versioning};
-use crate::regions::tables::{copies, fallbacks};
+use crate::model::{Bucket, Bypass, Logged, RemovedLock, Retention, Version, Versioning};
+use crate::queries::row_check::{self, Columns};
+use crate::regions::tables::copies::{Owed, Policies};
+use crate::regions::{BytesOf, Turn};
 use crate::snapshots::undo_log::{self, AfterCut};
 use crate::sql::{Counts, Statement, Tx, Writes};
-use crate::tables::{heads, versions};
-use crate::versions::drop_bytes::{Disposal, Dropping};
-use crate::versions::write::{Changed, Existing, NewVersion, Removal, Writing};
+use crate::tables::layout_checks::ClassChange;
+use holdfast_identity::ObjectAccess;
+
+type Result<T> = std::result::Result<T, MetadataError>;
+
+/// What happens to the key. Reading a [`Version`] verifies its checksum, so a damaged row never gets a valid one.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind<'c> {
+    /// Adds the current version. Unless versioning is enabled, it replaces the null version.
+    Write(&'c NewVersion<'c>, Before<'c>, &'c Dating),
+    /// Removes a version, if its lock allows that. The next newest becomes current.
+    Remove(&'c Existing, Bypass, Logged<'c>),
+    /// An import removes its own outdated copy.
+    Retract(&'c Existing),
+    /// Deletes an unversioned object that only the source of an import has so far.
+    Hide(Logged<'c>),
+    /// Adds an imported version, or a replica beneath newer versions, at the head's sequence.
+    Adopt(&'c NewVersion<'c>, Position<'c>),
+    /// A fork gets its own row for an object of its base.
+    Inherit(&'c NewVersion<'c>),
+    /// Changes a version's attributes.
+    Update(&'c Version, Edit<'c>),
+    /// A client changes a version's lock.
+    Lock(&'c Existing, LockEdit, Logged<'c>),
+    /// An import gives a version the lock that it has at the source.
+    SourceLock(&'c Uuid, LockEdit),
+    /// Moves a version up to the head's sequence, so that a replica fits beneath it.
+    Reorder(&'c Version),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Edit<'c> {
+    Tags(&'c BTreeMap<String, String>, &'c Policies, Logged<'c>),
+    /// An import applies the tags of the source.
+    SourceTags(&'c BTreeMap<String, String>, &'c Policies),
+    /// A lifecycle transition.
+    Class(&'c str, &'c Policies),
+    Acl(&'c ObjectAccess),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum LockEdit {
+    Retention(Option<Retention>),
+    LegalHold(bool),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Position<'c> {
+    /// On top of the version that was current.
+    Current(Option<&'c Existing>),
+    NoncurrentSince(u64),
+}
 
 /// The versions of a key that a new one affects.
 #[derive(Clone, Copy)]
 pub(crate) struct Before<'c> {
     pub(crate) current: Option<&'c Existing>,
-    /// The null version, current or not. It is not looked at where versioning is enabled.
+    /// The null version, current or not. It is ignored where versioning is enabled.
     pub(crate) null: Option<&'c Existing>,
 }
 
-/// See the module.
-pub(crate) struct KeyChange<'c> {
-    /// What it adds to the bucket's totals. Checking the quota is up to the caller.
-    pub(crate) growth: Growth,
-    writing: Writing<'c>,
-    /// The version that was current, if the key's visible object may change. The undo log records it first.
-    recorded: Option<Option<&'c Existing>>,
-    cut: AfterCut,
-    /// Reads the slices of the version that goes, so it comes before `dropping`.
-    before: Option<Statement<'c>>,
-    dropping: Option<Dropping>,
-    /// What changes in the key's other versions.
-    updates: Vec<Statement<'c>>,
-    added: Option<Added<'c>>,
-    changed: Changed<'c>,
-    logged: Option<Logged<'c>>,
-    /// Statements that must see what the others have done.
-    afterwards: Vec<Statement<'c>>,
+impl<'c> Before<'c> {
+    /// The version that is removed.
+    pub(super) fn replaced(self, bucket: &Bucket) -> Option<&'c Existing> {
+        self.null
+            .filter(|_| bucket.versioning != Versioning::Enabled)
+    }
+
+    /// The version that becomes noncurrent.
+    pub(super) fn superseded(self, bucket: &Bucket) -> Option<&'c Existing> {
+        let replaced = self.replaced(bucket).map(|old| old.uid);
+        self.current.filter(|it| Some(it.uid) != replaced)
+    }
 }
 
-struct Added<'c> {
-    version: &'c NewVersion<'c>,
-    attributes: String,
-    due_ms: Option<u64>,
+/// An admitted change, with the values that its statements borrow.
+pub(crate) struct KeyChange<'c> {
+    pub(super) writing: Writing<'c>,
+    pub(super) kind: Kind<'c>,
+    pub(super) cut: AfterCut,
+    /// The new attributes with the row's checksum. Empty if the kind writes none.
+    pub(super) sealed: String,
+    /// A [`RemovedLock`] as JSON.
+    pub(super) removed_lock: Option<String>,
+    removed: Option<(Unlocked, Disposal)>,
+    classes: Option<(ClassChange, Uuid)>,
+    copies: Option<(Owed, BytesOf, Turn)>,
 }
 
 impl<'c> KeyChange<'c> {
-    /// Makes `new` the current version. Where the bucket keeps no versions, the null version makes room.
-    pub(crate) fn replacing(
+    /// Decides and runs a change that needs no other writes.
+    pub(crate) async fn apply(tx: &mut Tx<'_>, writing: Writing<'c>, kind: Kind<'c>) -> Result<()> {
+        let change = Self::new(tx, writing, kind, Disposal::Now)?;
+        change.run(tx, Writes::new()).await.map(drop)
+    }
+
+    /// Fails if object lock or the bucket's history forbids the change. `disposal` is for a version that it removes.
+    pub(crate) fn new(
         tx: &Tx<'_>,
         writing: Writing<'c>,
-        before: Before<'c>,
-        new: &'c NewVersion<'c>,
-        dating: &Dating,
-        disposal: Disposal,
-    ) -> Result<Self, MetadataError> {
-        let Writing { bucket, key, head } = writing;
-        undo_log::check_admitted(bucket, new)?;
-        let replaced = before
-            .null
-            .filter(|_| bucket.versioning != Versioning::Enabled);
-        let stays = before
-            .current
-            .filter(|it| replaced.is_none_or(|old| old.uid != it.uid));
-        let (mut dropping, mut updates, mut afterwards) = (None, Vec::new(), Vec::new());
-        if let Some(old) = replaced {
-            // An old version is no fallback for what takes its place: the one that was current stays.
-            let falls_back = new.is_owed && old.is_current && !old.is_marker;
-            let disposal = if falls_back {
-                Disposal::Fallback
-            } else {
-                disposal
-            };
-            let unlocked = object_lock::release_replaced(tx, bucket, old)?;
-            dropping = Some(Dropping::new(tx, unlocked, disposal.within(bucket)));
-            // Nor are its own fallbacks, which are older than the version that stays.
-            if (new.is_marker || !old.is_current) && tx.has_regions() {
-                updates.push(fallbacks::end(bucket.id, key));
+        kind: Kind<'c>,
+        mut disposal: Disposal,
+    ) -> Result<Self> {
+        let bucket = writing.bucket;
+        let (mut sealed, mut classes, mut copies) = (String::new(), None, None);
+        let (mut removed, mut removed_lock) = (None, None);
+        match kind {
+            Kind::Write(new, before, _) => {
+                undo_log::check_admitted(bucket, new)?;
+                if let Some(old) = before.replaced(bucket) {
+                    // A noncurrent version is no fallback, because the one that was current stays.
+                    if new.is_owed && old.is_current && !old.is_marker {
+                        disposal = Disposal::Fallback;
+                    }
+                    removed = Some(object_lock::release_replaced(tx, bucket, old)?);
+                    removed_lock = RemovedLock::of(&old.lock, Bypass::No);
+                }
+                sealed = new.sealed_attributes(&writing)?;
             }
+            Kind::Remove(old, bypass, _) => {
+                removed = Some(object_lock::release(tx, bucket, old, bypass)?);
+                removed_lock = RemovedLock::of(&old.lock, bypass);
+            }
+            Kind::Retract(old) => {
+                removed = Some(object_lock::release(tx, bucket, old, Bypass::No)?)
+            }
+            // These add nothing to the history, so its limit does not apply.
+            Kind::Adopt(new, _) | Kind::Inherit(new) => sealed = new.sealed_attributes(&writing)?,
+            Kind::Update(old, edit) => {
+                let mut new = old.attributes.clone();
+                match edit {
+                    Edit::Tags(tags, ..) | Edit::SourceTags(tags, _) => new.tags.clone_from(tags),
+                    Edit::Acl(access) => new.access = Some(access.clone()),
+                    Edit::Class(class, _) => {
+                        new.storage_class = Some(class.to_owned());
+                        classes = Some((ClassChange::between(&old.attributes, &new), old.uid));
+                    }
+                }
+                copies = effects::further_copies(bucket, old, &new, edit);
+                sealed = row_check::sealed(&Columns::from(old), &new)?;
+            }
+            Kind::Reorder(old) => {
+                let mut row = Columns::from(old);
+                row.sequence = writing.head.sequence;
+                sealed = row_check::sealed(&row, &old.attributes)?;
+            }
+            Kind::Hide(_) | Kind::Lock(..) | Kind::SourceLock(..) => {}
         }
-        let now_ms = head.last_modified_ms;
-        // Other stores order the key's versions by date, so no two may have the same.
-        if bucket.mode.has_routes {
-            updates.push(heads::advance_clock(bucket.id, key, now_ms));
-        }
-        if let Some(stays) = stays {
-            let due_ms = dating.of_replaced(key, stays, now_ms);
-            updates.push(versions::make_noncurrent(&stays.uid, now_ms, due_ms));
-            afterwards = dating.one_more_noncurrent(tx, bucket.id, key);
-        }
-        let removed = replaced.map_or((0, 0), |old| weight(old.is_marker, old.size));
-        let added = weight(new.is_marker, new.size);
-        let removed_lock = replaced.and_then(|old| RemovedLock::of(&old.lock, Bypass::No));
         Ok(Self {
-            growth: Growth {
-                versions: added.0 - removed.0,
-                bytes: added.1 - removed.1,
-                part_bytes: -new.of_parts.cast_signed(),
-            },
             writing,
-            recorded: Some(before.current),
+            kind,
             cut: AfterCut::Newest,
-            before: None,
-            dropping,
-            updates,
-            added: Some(Added {
-                version: new,
-                attributes: new.sealed_attributes(&writing)?,
-                due_ms: dating.of_new(key, new, now_ms, stays.is_none()),
-            }),
-            changed: Changed {
-                version_id: &new.version_id,
-                size: new.size,
-                etag: new.etag,
-                storage_class: None,
-                removed_lock: removed_lock
-                    .as_ref()
-                    .map(crate::commands::json)
-                    .transpose()?,
-            },
-            logged: Some(new.logged),
-            afterwards,
-        })
-    }
-
-    /// Removes one version for good, if its lock lets it go; the next newest becomes the current one.
-    pub(crate) fn removing(
-        tx: &Tx<'_>,
-        writing: Writing<'c>,
-        removed: &'c Existing,
-        how: Removal<'c>,
-        disposal: Disposal,
-    ) -> Result<Self, MetadataError> {
-        let mut change = Self::unlogged_removal(tx, writing, removed, how.bypass, disposal)?;
-        change.logged = Some(how.logged);
-        let Writing { bucket, key, head } = writing;
-        if bucket.mode.is_importing() {
-            change.updates.push(overrides::insert(
-                bucket.id,
-                key,
-                &removed.version_id.0,
-                head.last_modified_ms,
-            ));
-        }
-        Ok(change)
-    }
-
-    /// The same without a trace, for an import that takes back a version of its own.
-    pub(crate) fn unlogged_removal(
-        tx: &Tx<'_>,
-        writing: Writing<'c>,
-        removed: &'c Existing,
-        bypass: Bypass,
-        disposal: Disposal,
-    ) -> Result<Self, MetadataError> {
-        let Writing { bucket, key, .. } = writing;
-        let unlocked = object_lock::release(tx, bucket, removed, bypass)?;
-        let mut updates = Vec::new();
-        if removed.version_id.is_null() && tx.has_regions() {
-            updates.push(fallbacks::end(bucket.id, key));
-        }
-        // A key's last version is its current one.
-        if removed.is_current {
-            updates.push(heads::queue(bucket.id, key, tx.now_ms()));
-        }
-        // Where there never was versioning a key has one version.
-        if removed.is_current && bucket.versioning != Versioning::Unversioned {
-            updates.push(versions::promote_next(bucket.id, key, &removed.uid));
-        }
-        let gone = weight(removed.is_marker, removed.size);
-        let removed_lock = RemovedLock::of(&removed.lock, bypass);
-        Ok(Self {
-            growth: Growth {
-                versions: -gone.0,
-                bytes: -gone.1,
-                part_bytes: 0,
-            },
-            writing,
-            recorded: removed.is_current.then_some(Some(removed)),
-            cut: AfterCut::Newest,
-            before: (!removed.is_current && tx.has_regions())
-                .then(|| copies::pass_age_to_next_version(bucket.id, key, &removed.uid)),
-            dropping: Some(Dropping::new(tx, unlocked, disposal.within(bucket))),
-            updates,
-            added: None,
-            changed: Changed {
-                removed_lock: removed_lock
-                    .as_ref()
-                    .map(crate::commands::json)
-                    .transpose()?,
-                ..removed.changed()
-            },
-            logged: None,
-            afterwards: Vec::new(),
+            sealed,
+            removed_lock: removed_lock.as_ref().map(json).transpose()?,
+            removed: removed.map(|version| (version, disposal.within(bucket))),
+            classes,
+            copies,
         })
     }
 
@@ -207,65 +186,81 @@ impl<'c> KeyChange<'c> {
         Self { cut, ..self }
     }
 
-    /// Sends it behind the writes `with`; how many rows each of those has changed.
-    pub(crate) async fn run(
-        &self,
-        tx: &mut Tx<'_>,
-        with: Writes<'_>,
-    ) -> Result<Counts, MetadataError> {
-        let mut writes = with;
-        writes.extend(self.first_writes());
-        let dropping = self.dropping.as_ref();
-        let dropped = dropping.and_then(|dropping| dropping.add_to(&mut writes));
-        writes.extend(self.writes());
-        writes.extend(quota::write(self.writing.bucket, self.growth));
-        let mut changed = tx.execute_batch(&writes).await?;
-        if let Some(dropped) = dropped {
-            let place = Place::AtKey(self.writing.bucket.id, self.writing.key);
-            dropped.queue_rest(tx, &mut changed, place).await?;
+    /// Checks the quota and sends the change behind the writes `with`. Returns how many rows each of those changed.
+    pub(crate) async fn run(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
+        if self.is_limited_by_quota() {
+            quota::check(tx, self.writing.bucket, self.growth()).await?;
         }
-        tx.execute_all(&self.afterwards).await?;
+        let changed = self.send(tx, with).await?;
+        self.update_lifecycle(tx).await?;
         Ok(changed)
     }
 
-    /// Its statements for [`Tx::fetch_in_turn`], without the bucket's totals. Not with [`Disposal::Now`].
-    pub(crate) fn in_turn(&self) -> Vec<Statement<'_>> {
-        let before = Vec::from_iter(self.first_writes());
-        let dropping = self.dropping.iter().flat_map(Dropping::writes).collect();
-        [before, dropping, self.writes(), self.afterwards.clone()].concat()
-    }
-
-    fn first_writes(&self) -> impl Iterator<Item = Statement<'c>> {
-        let record = |current| undo_log::record(&self.writing, current, self.cut);
-        self.recorded
-            .and_then(record)
-            .into_iter()
-            .chain(self.before.clone())
-    }
-
-    fn writes(&self) -> Vec<Statement<'_>> {
-        let mut writes = self.updates.clone();
-        if let Some(added) = &self.added {
-            writes.push(versions::insert(
-                added.version,
-                &self.writing,
-                &added.attributes,
-                added.due_ms,
-            ));
+    /// [`Self::run`] for a caller that checks the quota for several changes together. The change must need no read for
+    /// lifecycle: it is a write, or a delete in an unversioned bucket.
+    pub(crate) async fn send(&self, tx: &mut Tx<'_>, with: Writes<'_>) -> Result<Counts> {
+        let (Writing { bucket, key, .. }, mut writes) = (self.writing, with);
+        writes.extend(self.first_writes(tx));
+        let not_before_ms = tx.garbage_not_before_ms();
+        let dropped = self.dropped_now();
+        let dropped = dropped.map(|uid| Dropped::add(&mut writes, uid, not_before_ms));
+        writes.extend(self.writes(tx));
+        writes.extend(quota::write(bucket, self.growth()));
+        let mut changed = tx.execute_batch(&writes).await?;
+        if let Some(dropped) = dropped {
+            let place = Place::AtKey(bucket.id, key);
+            dropped.queue_rest(tx, &mut changed, place).await?;
         }
-        writes.extend(
-            self.logged
-                .map(|logged| self.changed.write(&self.writing, logged)),
-        );
+        let last = self.last_writes(tx);
+        tx.execute_all(&last).await?;
+        Ok(changed)
+    }
+
+    /// The statements of [`Self::send`] for [`Tx::fetch_in_turn`], without the bucket's totals.
+    pub(crate) fn in_turn(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        assert!(self.dropped_now().is_none(), "the slices must be queued");
+        [self.first_writes(tx), self.writes(tx), self.last_writes(tx)].concat()
+    }
+
+    fn dropped_now(&self) -> Option<&Uuid> {
+        let (version, disposal) = self.removed.as_ref()?;
+        (*disposal == Disposal::Now).then_some(version.uid())
+    }
+
+    /// The statements that read the old version's row or slices.
+    fn first_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let mut writes = Vec::from_iter(self.undo_log());
+        writes.extend(self.pending_copies(tx));
+        if let Some((version, disposal)) = &self.removed {
+            writes.extend(disposal.hand_over(version.uid(), tx.now_ms()));
+        }
         writes
     }
-}
 
-/// How a version counts in the totals: versions and bytes. Markers don't.
-const fn weight(is_marker: bool, size: u64) -> (i64, i64) {
-    if is_marker {
-        (0, 0)
-    } else {
-        (1, size.cast_signed())
+    fn writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let mut writes = Vec::new();
+        writes.extend(self.removed.as_ref().map(|(old, _)| rows::delete(old)));
+        writes.extend(self.end_fallbacks(tx));
+        self.add_rows(tx, &mut writes);
+        writes.extend(self.import_override(tx));
+        writes.extend(self.change_log());
+        if let Some((classes, uid)) = &self.classes {
+            writes.extend(classes.check_blobs_of(uid));
+        }
+        if let Some((owed, bytes, turn)) = &self.copies {
+            writes.extend(owed.stored(bytes, *turn, tx.now_ms()));
+        }
+        writes
+    }
+
+    /// The statements that must see the new version.
+    fn last_writes(&self, tx: &Tx<'_>) -> Vec<Statement<'_>> {
+        let Writing { bucket, key, .. } = self.writing;
+        match self.kind {
+            Kind::Write(_, before, dating) if before.superseded(bucket).is_some() => {
+                dating.one_more_noncurrent(tx, bucket.id, key)
+            }
+            _ => Vec::new(),
+        }
     }
 }

@@ -10,9 +10,11 @@ use uuid::Uuid;
 
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, Standing, Subject};
-use crate::model::{Bucket, BucketId};
+use crate::model::{Bucket, BucketId, Version};
 use crate::sql::{Statement, Tx, values};
-use crate::tables::versions::{advance_lifecycle_due_of_nth, set_lifecycle_due};
+use crate::versions::rows::{
+    advance_lifecycle_due, advance_lifecycle_due_of_nth, set_lifecycle_due,
+};
 use crate::versions::write::{Existing, NewVersion};
 
 /// The rules of a bucket; `None` where it has none. They are the bucket's own as long as its row is
@@ -156,7 +158,7 @@ impl Dating {
         &self,
         tx: &mut Tx<'_>,
         key: &[u8],
-        tagged: &Existing,
+        tagged: &Version,
         tags: &BTreeMap<String, String>,
     ) -> Result<(), MetadataError> {
         if !self
@@ -206,4 +208,9 @@ pub(crate) async fn date(
     due_ms: Option<u64>,
 ) -> Result<(), MetadataError> {
     tx.execute_all(&[set_lifecycle_due(uid, due_ms)]).await
+}
+
+/// The same, unless its date is earlier already. This needs no lock on the key.
+pub(crate) async fn advance(tx: &mut Tx<'_>, uid: &Uuid, due_ms: u64) -> Result<(), MetadataError> {
+    tx.execute_all(&[advance_lifecycle_due(uid, due_ms)]).await
 }

@@ -12,14 +12,12 @@
 use holdfast_types::mutant::{self, Mutant};
 use uuid::Uuid;
 
-use crate::commands::object_lock::Unlocked;
 use crate::commands::release::{self, Place};
 use crate::error::MetadataError;
 use crate::model::Bucket;
 use crate::regions::tables::fallbacks;
 use crate::snapshots::kept;
 use crate::sql::{CountHandle, Counts, Statement, Tx, Writes};
-use crate::tables::versions;
 use crate::versions::slices;
 
 /// References that one transaction removes of one owner: some 50 ms of SQLite's writer.
@@ -69,7 +67,7 @@ pub(crate) enum Disposal {
 
 impl Disposal {
     /// In a bucket with history, the worker decides when bytes go. It also does when a fallback ends.
-    pub(crate) fn within(self, bucket: &Bucket) -> Self {
+    pub(super) fn within(self, bucket: &Bucket) -> Self {
         let is_kept = bucket.mode.has_history() && !mutant::active(Mutant::FreeSnapshotBytes);
         if is_kept && self != Self::Fallback {
             Self::Kept
@@ -77,56 +75,18 @@ impl Disposal {
             self
         }
     }
-}
 
-/// A version that nothing locks and that goes, with its slices and parts. Nothing else removes one.
-pub(crate) struct Dropping {
-    version: Unlocked,
-    now_ms: u64,
-    not_before_ms: u64,
-    disposal: Disposal,
-}
-
-impl Dropping {
-    /// Of a version whose bytes may leave their drives after the grace.
-    pub(crate) const fn new(tx: &Tx<'_>, version: Unlocked, disposal: Disposal) -> Self {
-        Self {
-            version,
-            now_ms: tx.now_ms(),
-            not_before_ms: tx.garbage_not_before_ms(),
-            disposal,
-        }
-    }
-
-    /// The statements that remove it.
-    pub(crate) fn writes(&self) -> Vec<Statement<'_>> {
-        let uid = self.version.uid();
-        let mut writes = match &self.disposal {
-            Disposal::Now => drop_all_writes(uid, self.not_before_ms).into(),
-            Disposal::Queued {
+    /// Passes the version's slices to their next holder, if they have one.
+    pub(super) fn hand_over<'w>(&'w self, uid: &'w Uuid, now_ms: u64) -> Option<Statement<'w>> {
+        match self {
+            Self::Now => None,
+            Self::Queued {
                 upload,
                 part_number,
-            } => vec![release::queued_part(upload, *part_number, uid, self.now_ms)],
-            Disposal::Kept => vec![kept::keep_version(uid)],
-            Disposal::Fallback => vec![fallbacks::keep(uid, self.now_ms)],
-        };
-        writes.push(self.deletion());
-        writes
-    }
-
-    /// Adds those statements to a batch. Returns the writes that may leave rows behind.
-    pub(crate) fn add_to<'w>(&'w self, writes: &mut Writes<'w>) -> Option<Dropped> {
-        if self.disposal != Disposal::Now {
-            writes.extend(self.writes());
-            return None;
+            } => Some(release::queued_part(upload, *part_number, uid, now_ms)),
+            Self::Kept => Some(kept::keep_version(uid)),
+            Self::Fallback => Some(fallbacks::keep(uid, now_ms)),
         }
-        let dropped = Dropped::add(writes, self.version.uid(), self.not_before_ms);
-        writes.push(self.deletion());
-        Some(dropped)
-    }
-
-    fn deletion(&self) -> Statement<'_> {
-        versions::delete(self.version.uid())
     }
 }
 

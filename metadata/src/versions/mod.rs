@@ -1,7 +1,16 @@
-//! Changes of versions.
+//! The only writes of the tables `versions`, `slices` and `object_parts`.
+//!
+//! A command locks a key ([`write`](mod@write)) and describes its change as a [`Kind`]. [`KeyChange`] turns that into
+//! statements, and `effects.rs` decides what else each kind changes. The statements on `versions` are private, so no
+//! command can skip an effect. Two things need no `KeyChange`: the lifecycle date, which only schedules a check
+//! ([`dating`]), and [`slices`], which also belong to parts, fallbacks and history.
 
-pub(crate) mod change;
+mod change;
 pub(crate) mod dating;
 pub(crate) mod drop_bytes;
+mod effects;
+mod rows;
 pub(crate) mod slices;
 pub(crate) mod write;
+
+pub(crate) use change::{Before, Edit, KeyChange, Kind, LockEdit, Position};

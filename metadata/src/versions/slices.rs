@@ -1,11 +1,14 @@
-//! Writes to `slices` and `object_parts` that concern a whole owner.
+//! All writes to `slices` and `object_parts`.
 //!
 //! A slice is a reference to a blob. A writer that adds one shares the blob's lock or publishes the blob; one that
-//! removes one leaves a row in `garbage`. The statements on parts of uploads are with their commands.
+//! removes one leaves a row in `garbage`.
+
+use std::ops::Range;
 
 use holdfast_types::BlobId;
 use uuid::Uuid;
 
+use crate::model::Part;
 use crate::sql::{Statement, values};
 
 /// Makes the first `len` bytes of a blob the only slice of `owner`.
@@ -45,7 +48,7 @@ pub(crate) fn reassign<'w>(from: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
 }
 
 /// Inserts garbage rows for the owner's last `most` slices, removes those slices, and removes its last `most` parts.
-pub(crate) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
+pub(super) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [Statement<'_>; 3] {
     // The step before may have been in the same millisecond and have met the same blob.
     let garbage = Statement::new(
         "INSERT INTO garbage (not_before_ms, blob_id, owner) \
@@ -67,5 +70,83 @@ pub(crate) fn remove_last(owner: &Uuid, most: u64, not_before_ms: u64) -> [State
          ORDER BY cut.part_number DESC LIMIT 1 OFFSET $2), 0)",
         values![owner, most - 1],
     );
+    [garbage, slices, parts]
+}
+
+/// The slices of $1 that overlap the range from $2 to $3. They lie end to end: the one that holds the
+/// first byte is the last that begins at or before it.
+macro_rules! overlap {
+    () => {
+        "slices.owner = $1 AND slices.start < $3 AND slices.start + slices.len > $2 \
+         AND slices.start >= COALESCE((SELECT MAX(first.start) FROM slices AS first \
+         WHERE first.owner = $1 AND first.start <= $2), 0)"
+    };
+}
+
+/// How many bytes of the range a slice has.
+macro_rules! overlap_len {
+    () => {
+        "CASE WHEN slices.start + slices.len < $3 THEN slices.start + slices.len ELSE $3 END \
+         - CASE WHEN slices.start > $2 THEN slices.start ELSE $2 END"
+    };
+}
+pub(crate) use {overlap, overlap_len};
+
+/// Makes the part refer to the bytes of `range` that `source` refers to.
+pub(crate) fn take_references<'s>(
+    source: &'s Uuid,
+    range: &Range<u64>,
+    part: &'s Part,
+) -> Statement<'s> {
+    Statement::new(
+        concat!(
+            "INSERT INTO slices (owner, start, part_number, blob_id, blob_offset, len) \
+             SELECT $4, CASE WHEN slices.start > $2 THEN slices.start - $2 ELSE 0 END, $5, \
+             slices.blob_id, slices.blob_offset \
+             + CASE WHEN slices.start > $2 THEN 0 ELSE $2 - slices.start END, ",
+            overlap_len!(),
+            " FROM slices WHERE ",
+            overlap!()
+        ),
+        values![source, range.start, range.end, &part.uid, part.part_number],
+    )
+}
+
+/// Records the parts of an upload as those of `to`, and moves their slices there.
+pub(crate) fn join_parts<'w>(upload: &'w Uuid, to: &'w Uuid) -> [Statement<'w>; 2] {
+    [
+        "INSERT INTO object_parts (owner, part_number, start, size, checksum) \
+         SELECT $2, part_number, \
+         CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size, size, checksum \
+         FROM parts WHERE upload_id = $1",
+        "UPDATE slices SET owner = $2, start = slices.start + placed.start, \
+         part_number = placed.part_number FROM (SELECT uid, part_number, \
+         CAST(SUM(size) OVER (ORDER BY part_number) AS BIGINT) - size AS start \
+         FROM parts WHERE upload_id = $1) AS placed WHERE slices.owner = placed.uid",
+    ]
+    .map(|sql| Statement::new(sql, values![upload, to]))
+}
+
+/// Like [`remove_last`], for all rows of an upload's parts `first..=last`.
+pub(crate) fn remove_parts(
+    upload: &Uuid,
+    first: u32,
+    last: u32,
+    not_before_ms: u64,
+) -> [Statement<'_>; 3] {
+    let garbage = Statement::new(
+        "INSERT INTO garbage (not_before_ms, blob_id, owner) \
+         SELECT DISTINCT $4, blob_id, owner FROM slices WHERE owner IN \
+         (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3) \
+         ON CONFLICT (not_before_ms, blob_id, owner) DO NOTHING",
+        values![upload, first, last, not_before_ms],
+    );
+    let [slices, parts] = [
+        "DELETE FROM slices WHERE owner IN \
+         (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3)",
+        "DELETE FROM object_parts WHERE owner IN \
+         (SELECT uid FROM parts WHERE upload_id = $1 AND part_number BETWEEN $2 AND $3)",
+    ]
+    .map(|sql| Statement::new(sql, values![upload, first, last]));
     [garbage, slices, parts]
 }

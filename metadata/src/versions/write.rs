@@ -6,20 +6,19 @@
 
 use uuid::Uuid;
 
-use crate::commands::lifecycle::Dating;
 use crate::commands::locks::transaction_id;
 use crate::commands::object_lock;
-use crate::commands::quota;
 use crate::error::MetadataError;
 use crate::model::{
-    Attributes, Bucket, BucketId, Bypass, LockState, Logged, Origin, VersionId, VersionLock,
-    Versioning,
+    Attributes, Bucket, BucketId, ChangeEvent, LockState, Logged, Origin, Version, VersionId,
+    VersionLock, Versioning,
 };
 use crate::queries::row_check::{self, Columns};
 use crate::sql::{Counts, Row, Statement, Tx, Writes, values};
 use crate::tables::heads::first_sequence;
-use crate::versions::change::{Before, KeyChange};
+use crate::versions::dating::Dating;
 use crate::versions::drop_bytes::Disposal;
+use crate::versions::{Before, KeyChange, Kind};
 
 /// What a key's lock gives to the write that holds it.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +28,7 @@ pub(crate) struct Head {
     /// Under which transaction the change log has the change: see the schema.
     pub(crate) transaction_id: u64,
     /// The time of the change. A foreign version has another Last-Modified.
-    changed_ms: u64,
+    pub(super) changed_ms: u64,
 }
 
 /// A version that is there, as far as a write must know it.
@@ -193,14 +192,53 @@ pub(crate) async fn replace(
         current,
         null: null.as_ref(),
     };
-    let change = KeyChange::replacing(tx, writing, before, new, &dating, Disposal::Now)?;
-    quota::check(tx, bucket, change.growth).await?;
+    let kind = Kind::Write(new, before, &dating);
+    let change = KeyChange::new(tx, writing, kind, Disposal::Now)?;
     change.run(tx, with).await
 }
 
-impl NewVersion<'_> {
+impl<'v> NewVersion<'v> {
+    pub(crate) fn marker(bucket: &Bucket, attributes: &'v Attributes, logged: Logged<'v>) -> Self {
+        let uid = Uuid::now_v7();
+        Self {
+            uid,
+            version_id: new_version_id(bucket.versioning, &uid),
+            is_marker: true,
+            size: 0,
+            etag: "",
+            of_parts: 0,
+            parts: None,
+            attributes,
+            lock: LockState::default(),
+            is_owed: false,
+            logged,
+        }
+    }
+
+    /// An unlocked version with the content and attributes of `source`.
+    pub(crate) fn copy(
+        bucket: &Bucket,
+        uid: Uuid,
+        source: &'v Version,
+        origin: &'v Origin,
+    ) -> Self {
+        Self {
+            uid,
+            version_id: new_version_id(bucket.versioning, &uid),
+            is_marker: false,
+            size: source.size,
+            etag: &source.etag,
+            of_parts: 0,
+            parts: source.parts,
+            attributes: &source.attributes,
+            lock: LockState::default(),
+            is_owed: false,
+            logged: origin.logs(ChangeEvent::Copy),
+        }
+    }
+
     /// Its attributes as its row has them.
-    pub(crate) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String, MetadataError> {
+    pub(super) fn sealed_attributes(&self, writing: &Writing<'_>) -> Result<String, MetadataError> {
         let row = Columns {
             uid: &self.uid,
             bucket: writing.bucket.id,
@@ -215,42 +253,6 @@ impl NewVersion<'_> {
         };
         row_check::sealed(&row, self.attributes)
     }
-}
-
-/// How a version is removed.
-pub(crate) struct Removal<'r> {
-    /// What may be bypassed of its lock.
-    pub(crate) bypass: Bypass,
-    /// What the change log says of it.
-    pub(crate) logged: Logged<'r>,
-}
-
-/// Removes one version for good, if its lock lets it go; the next newest becomes the current one.
-/// `with` is as for [`replace`].
-pub(crate) async fn remove(
-    tx: &mut Tx<'_>,
-    writing: Writing<'_>,
-    removed: &Existing,
-    how: Removal<'_>,
-    with: Writes<'_>,
-) -> Result<Counts, MetadataError> {
-    let Writing { bucket, key, .. } = writing;
-    let change = KeyChange::removing(tx, writing, removed, how, Disposal::Now)?;
-    let changed = change.run(tx, with).await?;
-    let dating = Dating::of(tx, bucket).await?;
-    dating.one_less(tx, bucket.id, key, removed).await?;
-    Ok(changed)
-}
-
-/// The version that a row of the change log is about.
-pub(crate) struct Changed<'v> {
-    pub(crate) version_id: &'v VersionId,
-    pub(crate) size: u64,
-    pub(crate) etag: &'v str,
-    /// Of the version that was removed or replaced: a `RemovedLock` as JSON.
-    pub(crate) removed_lock: Option<String>,
-    /// Only of a transition.
-    pub(crate) storage_class: Option<&'v str>,
 }
 
 impl Existing {
@@ -268,49 +270,8 @@ impl Existing {
         })
     }
 
-    /// This version in the change log.
-    pub(crate) fn changed(&self) -> Changed<'_> {
-        Changed {
-            version_id: &self.version_id,
-            size: self.size,
-            etag: &self.etag,
-            removed_lock: None,
-            storage_class: None,
-        }
-    }
-}
-
-impl Changed<'_> {
-    /// The change log's row of what this transaction does to the version.
-    pub(crate) fn write<'w>(&'w self, writing: &Writing<'w>, logged: Logged<'w>) -> Statement<'w> {
-        let Writing { bucket, key, head } = *writing;
-        let asked = |field: fn(&Origin) -> &Option<String>| {
-            logged.origin.and_then(|origin| field(origin).as_deref())
-        };
-        // The bucket is locked: what it wants to be told of can't be replaced before this commits.
-        Statement::new(
-            "INSERT INTO changes (transaction_id, bucket_id, key, sequence, kind, event, \
-             version_id, size, etag, principal, source_address, request_id, at_ms, removed_lock, \
-             storage_class, notification) \
-             VALUES ($13, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $14, $15, \
-             COALESCE((SELECT notification FROM buckets WHERE bucket_id = $1), 0))",
-            values![
-                bucket.id.0,
-                key,
-                head.sequence,
-                logged.event.kind().text(),
-                logged.event.text(),
-                &self.version_id.0,
-                self.size,
-                self.etag,
-                asked(|origin| &origin.principal),
-                asked(|origin| &origin.source_address),
-                asked(|origin| &origin.request_id),
-                head.changed_ms,
-                head.transaction_id,
-                self.removed_lock.as_deref(),
-                self.storage_class
-            ],
-        )
+    /// Its uid, unless it is a delete marker.
+    pub(super) fn object_uid(&self) -> Option<&Uuid> {
+        (!self.is_marker).then_some(&self.uid)
     }
 }

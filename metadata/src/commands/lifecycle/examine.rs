@@ -8,21 +8,20 @@
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use super::transition::transition;
 use crate::commands::Apply;
 use crate::commands::{buckets, locks, release};
 use crate::error::MetadataError;
 use crate::foreign::Provenance;
 use crate::lifecycle::{LifecycleTurn, Standing, Subject, Verdict};
 use crate::links::status::is_unsent;
-use crate::model::{
-    Attributes, BucketId, Bypass, ChangeEvent, LockState, Logged, VersionId, Versioning,
-};
+use crate::model::{Attributes, BucketId, Bypass, ChangeEvent, Logged, VersionId, Versioning};
 use crate::queries::versions;
+use crate::regions::tables::copies::Policies;
 use crate::snapshots::forks::is_inherited;
 use crate::sql::{Statement, Tx, Writes, values};
 use crate::versions::dating::{date, rules_of};
-use crate::versions::write::{self, Existing, NewVersion, Removal, Writing};
+use crate::versions::write::{self, Existing, NewVersion, Writing};
+use crate::versions::{Edit, KeyChange, Kind};
 
 /// Looks at a version.
 pub(crate) struct ExamineVersion {
@@ -103,7 +102,11 @@ impl Apply for ExamineVersion {
         let Some(class) = next_class else {
             return Ok(turn);
         };
-        transition(tx, writing, existing, class).await?;
+        let version = versions::of_uid(tx, &self.uid).await?;
+        let version = version.ok_or(MetadataError::NoSuchVersion)?;
+        let policies = Policies::fetch(tx).await?;
+        let edit = Edit::Class(class, &policies);
+        KeyChange::apply(tx, writing, Kind::Update(&version, edit)).await?;
         Ok(LifecycleTurn::Transitioned)
     }
 }
@@ -197,14 +200,11 @@ impl ExamineVersion {
         if writing.bucket.mode.has_routes && is_unsent(tx, &self.uid).await? {
             return Err(MetadataError::Locked);
         }
-        let how = Removal {
-            bypass: Bypass::No,
-            logged: Logged {
-                event: ChangeEvent::ExpireDelete,
-                origin: None,
-            },
+        let logged = Logged {
+            event: ChangeEvent::ExpireDelete,
+            origin: None,
         };
-        write::remove(tx, writing, existing, how, Writes::new()).await?;
+        KeyChange::apply(tx, writing, Kind::Remove(existing, Bypass::No, logged)).await?;
         Ok(match (existing.is_current, existing.is_marker) {
             (true, false) => LifecycleTurn::Expired,
             (true, true) => LifecycleTurn::MarkerRemoved,
@@ -225,29 +225,17 @@ async fn put_marker(
     writing: Writing<'_>,
     current: &Existing,
 ) -> Result<(), MetadataError> {
-    let uid = Uuid::now_v7();
     // Only where replicas can be, because older releases may share the other buckets.
     let is_linked = writing.bucket.mode.has_routes || is_inherited(&current.uid);
     let attributes = Attributes {
         provenance: is_linked.then_some(Provenance::Lifecycle),
         ..Attributes::default()
     };
-    let marker = NewVersion {
-        uid,
-        version_id: write::new_version_id(writing.bucket.versioning, &uid),
-        is_marker: true,
-        size: 0,
-        etag: "",
-        of_parts: 0,
-        parts: None,
-        attributes: &attributes,
-        lock: LockState::default(),
-        is_owed: false,
-        logged: Logged {
-            event: ChangeEvent::ExpireMarker,
-            origin: None,
-        },
+    let logged = Logged {
+        event: ChangeEvent::ExpireMarker,
+        origin: None,
     };
+    let marker = NewVersion::marker(writing.bucket, &attributes, logged);
     write::replace(tx, writing, Some(current), &marker, Writes::new()).await?;
     Ok(())
 }

@@ -9,7 +9,4 @@
 
 pub(crate) mod examine;
 pub(crate) mod rules;
-mod transition;
 pub(crate) mod walk;
-
-pub(crate) use crate::versions::dating::{Dating, rules_of};

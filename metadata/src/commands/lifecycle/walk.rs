@@ -8,13 +8,12 @@ use async_trait::async_trait;
 
 use crate::commands::Apply;
 use crate::commands::buckets;
-use crate::commands::lifecycle::rules_of;
 use crate::error::MetadataError;
 use crate::lifecycle::{LifecycleDay, LifecycleRules, LifecycleWalk, Standing, Subject};
 use crate::model::BucketId;
 use crate::queries::uploads::open_uploads_after;
 use crate::sql::{Row, Tx, values};
-use crate::tables::versions::advance_lifecycle_due;
+use crate::versions::dating::{self, rules_of};
 
 /// Walks one page of the bucket that has been walked least; `None` if no bucket is to be walked.
 pub(crate) struct WalkLifecycle {
@@ -98,8 +97,7 @@ impl WalkLifecycle {
             let next_key = rows.get(index + 1).map(|next| next.bytes(1)).transpose()?;
             let alone = next_key.as_ref() != Some(&key);
             if let Some(due_ms) = look_at(rules, row, &key, alone, day)? {
-                tx.execute_all(&[advance_lifecycle_due(&row.uuid(0)?, due_ms)])
-                    .await?;
+                dating::advance(tx, &row.uuid(0)?, due_ms).await?;
             }
             walked += 1;
             end = Some((key, row.number(2)?));

@@ -8,7 +8,7 @@ use crate::commands::release::Place;
 use crate::commands::{Apply, locks};
 use crate::error::MetadataError;
 use crate::links::mirror;
-use crate::model::{BucketId, ChangeEvent, LockState, Origin};
+use crate::model::{BucketId, Origin};
 use crate::queries::versions;
 use crate::regions::destinations::Candidate;
 use crate::regions::tables::copies::{self, Policies};
@@ -116,19 +116,7 @@ impl Apply for FallBack {
             .await?;
         let (bucket, uid) = (&opened.bucket, Uuid::now_v7());
         let origin = Origin::default();
-        let new = NewVersion {
-            uid,
-            version_id: write::new_version_id(bucket.versioning, &uid),
-            is_marker: false,
-            size: found.size,
-            etag: &found.etag,
-            of_parts: 0,
-            parts: found.parts,
-            attributes: &found.attributes,
-            lock: LockState::default(),
-            is_owed: false,
-            logged: origin.logs(ChangeEvent::Copy),
-        };
+        let new = NewVersion::copy(bucket, uid, &found, &origin);
         let object = Candidate::new(&self.key, &found.attributes, found.size);
         let owed = Policies::fetch(tx).await?.owed(bucket, &object);
         let taken = BytesOf::Version(found.uid);

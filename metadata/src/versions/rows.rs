@@ -1,24 +1,15 @@
-//! All writes to `versions`, and the definition of a visible object.
-//!
-//! A writer holds the key's lock, except for the lifecycle date, which only schedules a check. Only
-//! `versions/change.rs` adds and removes versions for clients.
+//! All writes to `versions`. A writer holds the key's lock, except for the lifecycle date.
 
 use uuid::Uuid;
 
-use crate::model::{BucketId, Retention};
+use crate::commands::object_lock::Unlocked;
+use crate::model::BucketId;
 use crate::sql::{Statement, values};
+use crate::versions::LockEdit;
 use crate::versions::write::{NewVersion, Writing};
 
-/// Whether a row is its key's visible object. The index `versions_visible` holds these rows.
-macro_rules! is_visible {
-    () => {
-        "is_current = 1 AND is_marker = 0"
-    };
-}
-pub(crate) use is_visible;
-
 /// Inserts a current version, once no other version of its key is current. `attributes` has the row's checksum.
-pub(crate) fn insert<'w>(
+pub(super) fn insert<'w>(
     version: &'w NewVersion<'w>,
     writing: &Writing<'w>,
     attributes: &'w String,
@@ -63,7 +54,7 @@ fn insertion<'w>(
 }
 
 /// Inserts a foreign version beneath others.
-pub(crate) fn insert_noncurrent<'w>(
+pub(super) fn insert_noncurrent<'w>(
     version: &'w NewVersion<'w>,
     writing: &Writing<'w>,
     attributes: &'w String,
@@ -76,16 +67,16 @@ pub(crate) fn insert_noncurrent<'w>(
 }
 
 /// `sealed` has the row's checksum.
-pub(crate) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
+pub(super) fn set_sequence<'w>(uid: &'w Uuid, sequence: u64, sealed: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET sequence = $2, attributes = $3 WHERE uid = $1";
     Statement::new(sql, values![uid, sequence, sealed])
 }
 
-pub(crate) fn delete(uid: &Uuid) -> Statement<'_> {
-    Statement::new("DELETE FROM versions WHERE uid = $1", values![uid])
+pub(super) fn delete(old: &Unlocked) -> Statement<'_> {
+    Statement::new("DELETE FROM versions WHERE uid = $1", values![old.uid()])
 }
 
-pub(crate) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) -> Statement<'_> {
+pub(super) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) -> Statement<'_> {
     Statement::new(
         "UPDATE versions SET is_current = 0, noncurrent_since_ms = $2, lifecycle_due_ms = $3 \
          WHERE uid = $1",
@@ -94,7 +85,7 @@ pub(crate) fn make_noncurrent(uid: &Uuid, since_ms: u64, due_ms: Option<u64>) ->
 }
 
 /// Makes the key's newest version other than `removed` current.
-pub(crate) fn promote_next<'w>(
+pub(super) fn promote_next<'w>(
     bucket: BucketId,
     key: &'w [u8],
     removed: &'w Uuid,
@@ -110,34 +101,31 @@ pub(crate) fn promote_next<'w>(
 }
 
 /// `sealed` has the row's checksum.
-pub(crate) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
+pub(super) fn set_attributes<'w>(uid: &'w Uuid, sealed: &'w str) -> Statement<'w> {
     let sql = "UPDATE versions SET attributes = $2 WHERE uid = $1";
     Statement::new(sql, values![uid, sealed])
 }
 
-pub(crate) fn set_retention(uid: &Uuid, retention: Option<Retention>) -> Statement<'_> {
-    Statement::new(
-        "UPDATE versions SET lock_mode = $2, retain_until_ms = $3 WHERE uid = $1",
-        values![
-            uid,
-            retention.map(|it| it.mode.text()),
-            retention.map(|it| it.until_ms)
-        ],
-    )
+pub(super) fn set_lock(uid: &Uuid, edit: LockEdit) -> Statement<'_> {
+    match edit {
+        LockEdit::Retention(new) => Statement::new(
+            "UPDATE versions SET lock_mode = $2, retain_until_ms = $3 WHERE uid = $1",
+            values![uid, new.map(|it| it.mode.text()), new.map(|it| it.until_ms)],
+        ),
+        LockEdit::LegalHold(is_on) => Statement::new(
+            "UPDATE versions SET legal_hold = $2 WHERE uid = $1",
+            values![uid, is_on],
+        ),
+    }
 }
 
-pub(crate) fn set_legal_hold(uid: &Uuid, is_on: bool) -> Statement<'_> {
-    let sql = "UPDATE versions SET legal_hold = $2 WHERE uid = $1";
-    Statement::new(sql, values![uid, is_on])
-}
-
-pub(crate) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_> {
+pub(super) fn set_lifecycle_due(uid: &Uuid, due_ms: Option<u64>) -> Statement<'_> {
     let sql = "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1";
     Statement::new(sql, values![uid, due_ms])
 }
 
 /// Sets the lifecycle date unless it is earlier already.
-pub(crate) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
+pub(super) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
     Statement::new(
         "UPDATE versions SET lifecycle_due_ms = $2 WHERE uid = $1 \
          AND (lifecycle_due_ms IS NULL OR lifecycle_due_ms > $2)",
@@ -146,7 +134,7 @@ pub(crate) fn advance_lifecycle_due(uid: &Uuid, due_ms: u64) -> Statement<'_> {
 }
 
 /// The same for the version that has `newer` newer ones.
-pub(crate) fn advance_lifecycle_due_of_nth(
+pub(super) fn advance_lifecycle_due_of_nth(
     bucket: BucketId,
     key: &[u8],
     newer: u64,
