@@ -1,10 +1,11 @@
 //! The data path's one door: what all puts, gets and rebuilds of a process share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use holdfast_codec::Codec;
 use holdfast_types::{Drive, DriveId, FragmentStore, ZoneTraffic};
+use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};

@@ -50,7 +50,7 @@ pub(crate) use keeper::Keeper;
 
 pub(crate) use record::Record;
 pub use recover::{Permission, RecoverError, Recovered, Recovery, recover, set_aside, setting_of};
-pub(crate) use recover::{put_in_place, remove_database};
+pub(crate) use recover::{create_unsynced, put_in_place, remove_database};
 pub(crate) use redo::redo;
 pub(crate) use status::JournalBoard;
 pub use status::{JournalState, JournalStatus};

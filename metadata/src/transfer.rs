@@ -16,8 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use holdfast_types::ClusterId;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, PgConnection};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use uuid::Uuid;
 
 use self::chunks::Chunks;
@@ -26,7 +25,7 @@ use crate::engine::sole_server::refuse_users;
 use crate::error::{MetadataError, OpenError};
 use crate::handle::Metadata;
 use crate::image::{ImageError, ImageReader, Target, load_counting, schema_of_postgres};
-use crate::journal::{Position, put_in_place, remove_database};
+use crate::journal::{Position, create_unsynced, put_in_place, remove_database};
 use crate::schema;
 
 /// What is moved.
@@ -196,19 +195,9 @@ pub fn into_sqlite<'a>(
     transfer: &'a Transfer,
 ) -> BoxFuture<'a, Result<Copied, TransferError>> {
     Box::pin(async move {
-        let mut fresh = database.as_os_str().to_owned();
-        fresh.push(".moving");
-        let fresh = PathBuf::from(fresh);
+        let fresh = database.with_added_extension("moving");
         remove_database(&fresh)?;
-        let mut connection = SqliteConnectOptions::new()
-            .filename(&fresh)
-            .create_if_missing(true)
-            // Nothing of it counts before it is whole and synced.
-            .journal_mode(SqliteJournalMode::Memory)
-            .synchronous(SqliteSynchronous::Off)
-            .disable_statement_logging()
-            .connect()
-            .await?;
+        let mut connection = create_unsynced(&fresh).await?;
         schema::migrate_sqlite(&mut connection).await?;
         let (image, chunks) = read(from, transfer).await?;
         let position = Position {

@@ -7,14 +7,16 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_types::ClusterId;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
+use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _, SqliteConnection};
 use uuid::Uuid;
 
 use crate::engine::postgres::Hosts;
 use crate::error::OpenError;
 use crate::image::{ImageError, ImageInfo, ImageReader, Target, load};
-use crate::journal::{Position, Shelf, newest_epoch, put_in_place, remove_database};
+use crate::journal::{
+    Position, Shelf, create_unsynced, newest_epoch, put_in_place, remove_database,
+};
 use crate::marks::{Claim, EPOCH_ROW};
 use crate::schema;
 
@@ -181,19 +183,9 @@ async fn into_sqlite(
     now_ms: u64,
 ) -> Result<Restored, RestoreError> {
     let above = above.max(epoch_of(&database).await);
-    let mut fresh = database.as_os_str().to_owned();
-    fresh.push(".restoring");
-    let fresh = PathBuf::from(fresh);
+    let fresh = database.with_added_extension("restoring");
     remove_database(&fresh)?;
-    let mut connection = SqliteConnectOptions::new()
-        .filename(&fresh)
-        .create_if_missing(true)
-        // Nothing of it counts before it is whole and synced.
-        .journal_mode(SqliteJournalMode::Memory)
-        .synchronous(SqliteSynchronous::Off)
-        .disable_statement_logging()
-        .connect()
-        .await?;
+    let mut connection = create_unsynced(&fresh).await?;
     let (group, version) = (image.header().group, image.header().schema.version);
     schema::migrate_sqlite_to(&mut connection, version).await?;
     let mut transaction = connection.begin().await?;

@@ -362,7 +362,7 @@ impl Files {
 
     /// Lets another process have the file.
     fn unlock(&self) {
-        let lock = self.lock.lock();
+        let mut lock = self.lock.lock();
         if let Some(file) = lock.take() {
             // Closing is not enough: a child process that is being started has the file open too.
             let _left_to_the_close = file.unlock();

@@ -497,15 +497,7 @@ async fn make(survey: &Survey, chain: &Chain, fresh: &Path) -> Result<Made, Reco
             let image = tokio::task::spawn_blocking(move || open_image(&*shelf, &name))
                 .await
                 .map_err(io::Error::other)??;
-            let mut connection = SqliteConnectOptions::new()
-                .filename(fresh)
-                .create_if_missing(true)
-                // Nothing of it counts before it is whole and synced.
-                .journal_mode(SqliteJournalMode::Memory)
-                .synchronous(SqliteSynchronous::Off)
-                .disable_statement_logging()
-                .connect()
-                .await?;
+            let mut connection = create_unsynced(fresh).await?;
             schema::migrate_sqlite_to(&mut connection, image.header().schema.version).await?;
             let mut transaction = connection.begin().await?;
             let info = load(image, Target::Sqlite(&mut transaction)).await?;
@@ -537,6 +529,18 @@ fn beside(database: &Path, ending: &str) -> PathBuf {
 
 /// What SQLite keeps beside a database, and the database.
 const FILES: [&str; 4] = ["-wal", "-shm", "-journal", ""];
+
+/// Creates a database that is durable only after [`put_in_place`].
+pub(crate) async fn create_unsynced(fresh: &Path) -> sqlx::Result<SqliteConnection> {
+    SqliteConnectOptions::new()
+        .filename(fresh)
+        .create_if_missing(true)
+        .journal_mode(SqliteJournalMode::Memory)
+        .synchronous(SqliteSynchronous::Off)
+        .disable_statement_logging()
+        .connect()
+        .await
+}
 
 /// Removes a database and what SQLite keeps beside it.
 pub(crate) fn remove_database(database: &Path) -> io::Result<()> {

@@ -3,9 +3,10 @@
 //! Ids and chance are fixed, so each run is the same.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use holdfast_types::{DriveState, FailureDomain, Pool};
+use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 

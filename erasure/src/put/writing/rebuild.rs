@@ -58,7 +58,7 @@ impl Writing<'_> {
         let free: Vec<&Drive> = drives.iter().filter(is_free).collect();
         let missing = (0..self.fragments.len()).filter(|&index| !kept.contains(index));
         let missing: Vec<usize> = missing.collect();
-        let mut rng = shared.rng.lock().expect("choosing does not panic");
+        let mut rng = shared.rng.lock();
         let mut choose = |drives: &[&Drive], among: &[usize]| weighted(drives, among, &mut *rng);
         [Order::ByZone, Order::ByNode]
             .into_iter()

@@ -18,4 +18,5 @@ mod tests;
 mod trailer;
 
 pub use digest::BodyHasher;
+pub(crate) use reader::broken;
 pub use reader::{object_body, read_small};

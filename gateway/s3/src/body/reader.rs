@@ -224,7 +224,7 @@ impl Decoder {
     }
 }
 
-fn broken(error: BodyError) -> S3Error {
+pub(crate) fn broken(error: BodyError) -> S3Error {
     let code = match &error {
         BodyError::TooSlow { .. } => ErrorCode::RequestTimeout,
         BodyError::Broken(_) => ErrorCode::IncompleteBody,

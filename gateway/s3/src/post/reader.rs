@@ -10,6 +10,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 
 use super::malformed;
+use crate::body::broken;
 use crate::error::{ErrorCode, S3Error};
 
 /// The most bytes of a form before its file: AWS's 20 KiB of fields, and what frames them.
@@ -261,14 +262,6 @@ impl FormReader {
         self.buffer.extend_from_slice(&data);
         Ok(())
     }
-}
-
-fn broken(error: BodyError) -> S3Error {
-    let code = match &error {
-        BodyError::TooSlow { .. } => ErrorCode::RequestTimeout,
-        BodyError::Broken(_) => ErrorCode::IncompleteBody,
-    };
-    S3Error::new(code).because(error).closing()
 }
 
 fn too_long() -> S3Error {

@@ -235,7 +235,7 @@ fn number(head: &Parts, name: &str) -> Result<Option<u64>, Failure> {
     }
 }
 
-fn failed(error: impl ToString) -> Failure {
+pub(super) fn failed(error: impl ToString) -> Failure {
     Failure::Io {
         message: error.to_string(),
         os: None,

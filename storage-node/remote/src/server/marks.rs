@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
+use super::fences::failed;
 use crate::message::Failure;
 
 /// The header with the epoch of the sender's database.
@@ -128,13 +129,6 @@ impl Marks {
         {
             *epoch = Some(mark.epoch);
         }
-    }
-}
-
-fn failed(error: std::io::Error) -> Failure {
-    Failure::Io {
-        message: error.to_string(),
-        os: None,
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::{FAILURES, Link};
 use crate::client::sent::Sent;
-use crate::client::{AskError, RemoteStore, read};
+use crate::client::{AskError, RemoteStore};
 use crate::message::{Failure, PROTOCOL};
 use crate::server::AdvanceMark;
 
@@ -137,7 +137,7 @@ impl MarkStore for NodeMarks {
     }
 
     fn use_epoch(&self, epoch: Epoch) {
-        for link in read(&self.0.shared.links).values() {
+        for link in self.0.shared.links.read().values() {
             link.use_epoch(epoch);
         }
     }
