@@ -138,7 +138,7 @@ async fn a_node_that_was_away_is_asked_again_before_its_drives_are_missed() {
     assert_eq!(store.drives()[0].state, DriveState::NotResponding);
     assert!(store.drives()[0].reason.contains("node n1"));
     assert!(store.may_be_lost(drive));
-    let mut members = Members::clone(&read(&store.shared.members));
+    let mut members = Members::clone(&store.shared.members.read());
     members.reached_by_others.insert("n1".to_owned());
     store.set_members(members);
     assert!(!store.may_be_lost(drive), "another process reaches it");
@@ -156,7 +156,7 @@ async fn the_drives_of_a_region_are_one_list_until_the_next_check() {
     let folder = TempDir::new().unwrap();
     let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
     let store = joined(&[&node], ClusterId::generate()).await;
-    let mut members = Members::clone(&read(&store.shared.members));
+    let mut members = Members::clone(&store.shared.members.read());
     let local = store.in_region(members.drives[0].region.clone());
     let before = local.known_drives();
     assert!(Arc::ptr_eq(&before, &local.known_drives()));
@@ -265,7 +265,7 @@ async fn new_members_are_seen_when_somebody_wants_to_know() {
     let folder = TempDir::new().unwrap();
     let node = Served::start("n1", folder.path(), "127.0.0.1:0").await;
     let store = joined(&[&node], ClusterId::generate()).await;
-    let whole = Members::clone(&read(&store.shared.members));
+    let whole = Members::clone(&store.shared.members.read());
     let drive = whole.drives[0].id;
     let state = || {
         store
@@ -448,7 +448,7 @@ async fn round_trips_are_measured_where_there_are_several_regions() {
     let store = joined(&[&node], ClusterId::generate()).await;
     let [local, west] = ["local", "west"].map(|name| Region::parse(name).unwrap());
     assert_eq!((store.region_count(), store.round_trip(&local)), (1, None));
-    let mut members = Members::clone(&read(&store.shared.members));
+    let mut members = Members::clone(&store.shared.members.read());
     members.drives.push(Drive {
         id: DriveId::generate(),
         region: west.clone(),

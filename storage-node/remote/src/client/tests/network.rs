@@ -190,7 +190,7 @@ impl Lab {
         let direct = joined(&[&node], ClusterId::generate()).await;
         let (proxy, address) = Proxy::before(&node).await;
         let through = RemoteStore::new(PeerIdentity::loopback_only());
-        let mut members = Members::clone(&read(&direct.shared.members));
+        let mut members = Members::clone(&direct.shared.members.read());
         members.nodes[0].address = address.to_string().parse().unwrap();
         through.set_members(members);
         let began = Instant::now();
