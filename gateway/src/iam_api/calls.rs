@@ -15,10 +15,9 @@ use super::xml::{self, Output};
 
 /// Makes one call of IAM.
 pub(super) async fn iam(session: &Session, action: &str, form: &Form) -> Result<Output, Fault> {
-    let session = &Session {
-        request_tags: request_tags(action, form)?,
-        ..session.clone()
-    };
+    let session = &session
+        .clone()
+        .with_request_tags(request_tags(action, form)?);
     match Request::new(session, form, action).route() {
         Some(call) => Ok(call.await?),
         None => absent::call(session, action, form).await,

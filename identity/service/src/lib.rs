@@ -142,6 +142,13 @@ pub struct Session {
 }
 
 impl Session {
+    /// Sets the tags that the call adds or, without a value, removes. Policies see them as condition keys.
+    #[must_use]
+    pub fn with_request_tags(mut self, tags: Vec<(String, Option<String>)>) -> Self {
+        self.request_tags = tags;
+        self
+    }
+
     /// The identity that makes the calls.
     #[must_use]
     pub fn caller(&self) -> &Identity {

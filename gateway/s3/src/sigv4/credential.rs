@@ -19,7 +19,8 @@ impl SecretKey {
 
     /// The secret that the share link `id` is signed with. Releases that would not check whether the link was revoked
     /// don't derive it, so they refuse the link.
-    pub(crate) fn for_share(&self, id: &str) -> Self {
+    #[must_use]
+    pub fn for_share(&self, id: &str) -> Self {
         Self(format!("{}\nshare {id}", self.0))
     }
 
