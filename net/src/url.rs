@@ -86,21 +86,10 @@ impl HttpUrl {
 
     /// The target of a `Location` in the response from this address.
     pub(crate) fn join(&self, location: &str) -> Result<Self, UrlError> {
-        let location = location.split('#').next().unwrap_or_default();
-        let (scheme, authority) = (if self.is_tls { "https" } else { "http" }, &self.authority);
-        let path = self.path_and_query.split('?').next().unwrap_or_default();
-        let folder = path.rsplit_once('/').unwrap_or_default().0;
-        let has_scheme = location
-            .split(['/', '?'])
-            .next()
-            .is_some_and(|it| it.contains(':'));
-        Self::parse(&match location.as_bytes() {
-            _ if has_scheme => location.to_owned(),
-            [b'/', b'/', ..] => format!("{scheme}:{location}"),
-            [b'/', ..] => format!("{scheme}://{authority}{location}"),
-            [b'?', ..] => format!("{scheme}://{authority}{path}{location}"),
-            _ => format!("{scheme}://{authority}{folder}/{location}"),
-        })
+        let target = url::Url::parse(&self.text).and_then(|base| base.join(location));
+        let mut target = target.map_err(|_| UrlError("it is not a URL"))?;
+        target.set_fragment(None);
+        Self::parse(target.as_str())
     }
 
     /// As it was given.

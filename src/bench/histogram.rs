@@ -1,63 +1,47 @@
-//! Latencies in log-linear buckets: any percentile within 1 %, in a few KiB, and mergeable.
-//!
-//! Below 128 µs every microsecond has its bucket; above, each doubling is cut into 64, as in
-//! HdrHistogram (Gil Tene), whose range settings we do not need.
+//! Latencies: percentiles within 1 %, with the exact minimum, mean and maximum.
 
 /// Counts of durations in microseconds.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Histogram {
-    /// As long as the largest value needs.
-    counts: Vec<u64>,
-    count: u64,
+    counts: hdrhistogram::Histogram<u64>,
     sum_us: u64,
     min_us: u64,
     max_us: u64,
 }
 
+impl Default for Histogram {
+    fn default() -> Self {
+        Self {
+            counts: hdrhistogram::Histogram::new(2).expect("two digits are supported"),
+            sum_us: 0,
+            min_us: u64::MAX,
+            max_us: 0,
+        }
+    }
+}
+
 impl Histogram {
     pub(crate) fn record(&mut self, value_us: u64) {
-        let bucket = bucket_of(value_us);
-        if self.counts.len() <= bucket {
-            self.counts.resize(bucket + 1, 0);
-        }
-        self.counts[bucket] += 1;
-        self.min_us = if self.count == 0 {
-            value_us
-        } else {
-            self.min_us.min(value_us)
-        };
+        self.counts += value_us;
+        self.min_us = self.min_us.min(value_us);
         self.max_us = self.max_us.max(value_us);
-        self.count += 1;
         self.sum_us = self.sum_us.saturating_add(value_us);
     }
 
     /// Adds all of `other`'s counts.
     pub(crate) fn merge(&mut self, other: &Self) {
-        if other.count == 0 {
-            return;
-        }
-        if self.counts.len() < other.counts.len() {
-            self.counts.resize(other.counts.len(), 0);
-        }
-        for (mine, theirs) in self.counts.iter_mut().zip(&other.counts) {
-            *mine += theirs;
-        }
-        self.min_us = if self.count == 0 {
-            other.min_us
-        } else {
-            self.min_us.min(other.min_us)
-        };
+        self.counts += &other.counts;
+        self.min_us = self.min_us.min(other.min_us);
         self.max_us = self.max_us.max(other.max_us);
-        self.count += other.count;
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.count
+        self.counts.len()
     }
 
     pub(crate) fn min_us(&self) -> u64 {
-        self.min_us
+        self.min_us.min(self.max_us)
     }
 
     pub(crate) fn max_us(&self) -> u64 {
@@ -65,72 +49,19 @@ impl Histogram {
     }
 
     pub(crate) fn mean_us(&self) -> u64 {
-        self.sum_us.checked_div(self.count).unwrap_or(0)
+        self.sum_us.checked_div(self.count()).unwrap_or(0)
     }
 
-    /// The value that a share of `per_mille` thousandths of all values do not exceed: the upper
-    /// end of its bucket, and never more than the largest value. 0 if there is none.
-    pub(crate) fn percentile_us(&self, per_mille: u64) -> u64 {
-        let rank = (self.count * per_mille).div_ceil(1000).max(1);
-        let mut seen = 0;
-        for (bucket, &count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= rank {
-                return upper_end_of(bucket).min(self.max_us);
-            }
-        }
-        self.max_us
+    /// The value that `per_mille` thousandths of all values do not exceed. 0 if there is none.
+    pub(crate) fn percentile_us(&self, per_mille: u32) -> u64 {
+        let quantile = f64::from(per_mille) / 1000.0;
+        self.counts.value_at_quantile(quantile).min(self.max_us)
     }
 }
-
-fn bucket_of(value_us: u64) -> usize {
-    if value_us < FIRST_EXACT {
-        return value_us as usize;
-    }
-    // The doubling that the value lies in; FIRST_EXACT itself is in doubling 1.
-    let doubling = (value_us / FIRST_EXACT).ilog2() + 1;
-    let within = (value_us >> doubling) - HALF;
-    FIRST_EXACT as usize + (doubling as usize - 1) * HALF as usize + within as usize
-}
-
-fn upper_end_of(bucket: usize) -> u64 {
-    let bucket = bucket as u64;
-    if bucket < FIRST_EXACT {
-        return bucket;
-    }
-    let doubling = (bucket - FIRST_EXACT) / HALF + 1;
-    let within = (bucket - FIRST_EXACT) % HALF;
-    let width = 1_u128 << doubling;
-    let end = (u128::from(HALF + within) + 1) * width - 1;
-    u64::try_from(end).unwrap_or(u64::MAX)
-}
-
-/// Values below have a bucket each.
-const FIRST_EXACT: u64 = 128;
-/// Buckets to a doubling.
-const HALF: u64 = FIRST_EXACT / 2;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn buckets_lie_side_by_side_and_are_narrow() {
-        let mut before = None;
-        for value in (0..100_000).chain((17..63).map(|bit| (1_u64 << bit) - 1)) {
-            let bucket = bucket_of(value);
-            let end = upper_end_of(bucket);
-            assert!(end >= value, "{value} lies in its bucket");
-            assert!(end - value <= value / 64, "{value} is told as {end}");
-            assert!(before.is_none_or(|before| before <= bucket));
-            before = Some(bucket);
-            if value < 1 << 62 {
-                assert_eq!(bucket_of(end), bucket, "{end}");
-                assert_eq!(bucket_of(end + 1), bucket + 1, "{end} ends it");
-            }
-        }
-        assert_eq!(upper_end_of(bucket_of(u64::MAX)), u64::MAX);
-    }
 
     #[test]
     fn percentiles_are_those_of_the_sorted_values() {

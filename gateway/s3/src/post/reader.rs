@@ -1,4 +1,7 @@
 //! Reads `multipart/form-data` as it arrives: fields whole and bounded, the file as a stream.
+//!
+//! The crate `multer` does not fit: it buffers all input that is ready, and hides the offset of the file, from which
+//! the upload's size is bounded before its first byte is stored.
 
 use std::pin::Pin;
 
