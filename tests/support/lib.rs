@@ -6,6 +6,7 @@ pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod digest;
+pub mod drives;
 pub mod findings;
 pub mod form;
 pub mod http;

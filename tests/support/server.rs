@@ -202,6 +202,12 @@ impl Server {
         self
     }
 
+    /// Sets or replaces a variable, from the next start on.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.environment.retain(|(known, _)| known != name);
+        self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
     /// With a configuration file of this text, from the next start on.
     pub fn with_config(self, text: &str) -> Self {
         let file = self.folder.join("holdfast.toml");

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::model::faults::data_files;
 use crate::support::client::Call;
+use crate::support::drives::data_files;
 use crate::support::lab::eventually;
 use crate::support::server::Server;
 

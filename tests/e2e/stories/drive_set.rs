@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::model::faults::{data_files, destroy};
 use crate::support::client::{Call, Client};
+use crate::support::drives::{data_files, destroy};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

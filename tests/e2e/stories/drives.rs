@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::model::faults::{CONFIG, damage, data_files, destroy, replace, write_in_place};
 use crate::support::client::{Call, Client};
+use crate::support::drives::{CONFIG, damage, data_files, destroy, replace, write_in_place};
 use crate::support::findings::await_findings;
 use crate::support::random::Random;
 use crate::support::server::Server;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::model::faults::destroy;
 use crate::support::client::Client;
+use crate::support::drives::destroy;
 use crate::support::random::Random;
 use crate::support::server::Server;
 

@@ -20,7 +20,7 @@ mod lifecycle;
 mod locks;
 mod manual;
 mod memory;
-mod model;
+mod operations;
 mod postgres;
 mod power_cut;
 mod rates;

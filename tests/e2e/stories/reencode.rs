@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::model::faults::data_files;
 use crate::support::client::{Call, Client};
 use crate::support::digest::multipart_etag;
+use crate::support::drives::data_files;
 use crate::support::random::Random;
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary};
 use crate::support::xml::Element;

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::model::faults::write_in_place;
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_hex;
+use crate::support::drives::write_in_place;
 use crate::support::random::Random;
 use crate::support::server::Server;
 

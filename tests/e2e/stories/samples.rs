@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use super::model::faults::{data_files, write_in_place};
+use crate::support::drives::{data_files, write_in_place};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::model::faults::{data_files, write_in_place};
 use crate::support::client::Client;
+use crate::support::drives::{data_files, write_in_place};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

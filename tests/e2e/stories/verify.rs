@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use super::model::faults::{data_files, write_in_place};
 use crate::support::client::{Call, Client};
+use crate::support::drives::{data_files, write_in_place};
 use crate::support::random::Random;
 use crate::support::server::{Server, binary};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::load::Load;
 use super::{CONFIG, DEADLINE, mend, seeds};
-use crate::stories::model::faults::{ROOMY, damage, empty, fill, mount, remount};
+use crate::support::drives::{ROOMY, damage, empty, fill, mount, remount};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

@@ -4,9 +4,9 @@
 use serde_json::Value;
 
 use super::{DEADLINE, mend, seeds, start};
-use crate::stories::model::faults::damage;
 use crate::support::admin;
 use crate::support::cluster::Role;
+use crate::support::drives::damage;
 use crate::support::findings::await_findings;
 use crate::support::lab::{eventually, try_admin};
 use crate::support::random::Random;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use super::load::Load;
 use super::{DEADLINE, seeds, start};
-use crate::stories::model;
+
 use crate::support::client::{Call, Client, Payload};
 use crate::support::cluster::{Process, ZONES};
 use crate::support::findings::await_findings;
@@ -127,15 +127,6 @@ fn end_uploads(client: &Client, begun: Vec<Begun>) {
         let answer = http::read_response(&mut BufReader::new(&upload.stream), "PUT").unwrap();
         assert_eq!(answer.status, 200, "{}", answer.shown());
         assert!(client.get(BUCKET, &upload.key).body == upload.body);
-    }
-}
-
-#[test]
-fn f19_every_kind_of_request_works_without_a_zone() {
-    for seed in seeds() {
-        let zone = ZONES[(seed % 3) as usize];
-        println!("seed {seed}: the model without zone {zone}");
-        model::run_without_zone(seed, zone);
     }
 }
 

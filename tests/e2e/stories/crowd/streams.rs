@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::stories::model::faults::data_files;
 use crate::support::client::{Call, Client, Payload};
 use crate::support::digest::md5_hex;
+use crate::support::drives::data_files;
 use crate::support::http::{connect, read_response};
 use crate::support::random::Random;
 use crate::support::server::Server;

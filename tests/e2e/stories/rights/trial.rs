@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::table::{Given, Row};
 use super::{Stage, allow, allow_both_services, deny, with};
-use crate::stories::model::operations::name_of;
+use crate::stories::operations::name_of;
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_base64;
 use crate::support::http::Response;

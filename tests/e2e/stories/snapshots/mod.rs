@@ -1,28 +1,25 @@
 //! Snapshots, moments, restores, forks and the change feed on the real binary: `tests/run snapshots`.
 //!
-//! [`model`] keeps a full copy of every snapshot and fork, and [`faults`] compares it with the store after each event
-//! that moves or frees bytes. [`rights`] and [`retention`] test the refusals. Regions are in `cluster::wan::snapshots`.
+//! The reference model (`tests/model`) compares their contents.
+//! [`rights`] and [`retention`] test the refusals. Regions are in `cluster::wan::snapshots`.
 //!
 //! Most requests go to the admin API directly, because a process for each would dominate the CPU time.
 
-mod crash;
-mod faults;
-mod model;
 mod retention;
 mod rights;
-mod state;
-mod writes;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::support::client::{Call, Client};
 use crate::support::digest::md5_base64;
 use crate::support::http::Response;
 use crate::support::lab::eventually;
 use crate::support::server::{ACCESS_KEY, SECRET_KEY};
+use crate::support::xml::Element;
 
 /// The bucket name under which `bucket` is read at `point`.
 pub(crate) fn alias(bucket: &str, point: &str) -> String {
@@ -79,11 +76,6 @@ impl Admin {
         let snapshots = page["snapshots"].as_array().unwrap().iter();
         snapshots.map(|it| text(&it["name"])).collect()
     }
-
-    fn try_create_snapshot(&self, buckets: &[String], name: &str) -> io::Result<Response> {
-        let request = json!({"buckets": buckets, "name": name});
-        self.try_send("POST", "snapshots", &request)
-    }
 }
 
 fn text(value: &Value) -> String {
@@ -110,4 +102,18 @@ fn with_body(call: Call, body: &[u8]) -> Call {
 fn assert_error(response: &Response, status: u16, code: &str) {
     let found = (response.status, response.code());
     assert_eq!(found, (status, code), "{}", response.shown());
+}
+
+/// The ETag of each key below `prefix`, from one page.
+fn etags(client: &Client, bucket: &str, prefix: &str) -> BTreeMap<String, String> {
+    let call = on_bucket("GET", bucket).query("prefix", prefix);
+    let page = Element::parse(&client.expect(200, &call).body);
+    assert_eq!(page.text_of("IsTruncated"), "false");
+    let entry = |it: &Element| {
+        (
+            it.text_of("Key").to_owned(),
+            it.text_of("ETag").trim_matches('"').to_owned(),
+        )
+    };
+    page.all("Contents").map(entry).collect()
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::state::etags;
+use super::etags;
 use super::{Admin, alias, assert_error, create_snapshot, delete_snapshot, on_bucket};
 use crate::support::client::{Call, Client};
 use crate::support::digest::{aws_time, md5_hex};

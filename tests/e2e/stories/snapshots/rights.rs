@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_s3::route::{Level, OPERATIONS, Verb};
 use serde_json::{Value, json};
 
-use super::state::etags;
+use super::etags;
 use super::{Admin, alias, assert_error, create_snapshot, on_bucket, with_body};
 use crate::stories::hostile::routes::request_of;
 use crate::support::client::{Call, Client};

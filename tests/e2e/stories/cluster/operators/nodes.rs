@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use crate::stories::cluster::{DEADLINE, start};
 use crate::stories::hanging::Disk;
-use crate::stories::model::faults::destroy;
 use crate::support::client::Call;
 use crate::support::cluster::{Process, Role};
+use crate::support::drives::destroy;
 use crate::support::http;
 use crate::support::random::Random;
 use crate::support::server::Server;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::stories::cluster::{DEADLINE, start};
 use crate::stories::full_disk::SmallDisk;
-use crate::stories::model::faults::data_files;
 use crate::support::client::{Call, Client};
+use crate::support::drives::data_files;
 use crate::support::http::{self, Response};
 use crate::support::random::Random;
 use crate::support::server::{ACCESS_KEY, SECRET_KEY, Server, binary, free_address};

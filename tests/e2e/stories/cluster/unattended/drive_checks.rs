@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::stories::model::faults::{data_files, write_in_place};
+use crate::support::drives::{data_files, write_in_place};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use crate::stories::cluster::DEADLINE;
 use crate::stories::full_disk::SmallDisk;
-use crate::stories::model::faults::{data_files, write_in_place};
 use crate::support::client::Call;
+use crate::support::drives::{data_files, write_in_place};
 use crate::support::random::Random;
 use crate::support::server::Server;
 

@@ -1,0 +1,261 @@
+//! Drive faults in the middle of a run. Two drives, the victims, vanish and come back stale, rot,
+//! are wiped and replaced by command, change places, fill up and become read-only, and the process
+//! is killed; more than two would be more than 4+2 promises to survive. In the end all of it is
+//! mended, and redundancy must become full again.
+//!
+//! A fault is not done before the server knows how the one before it ended.
+
+use std::fs;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::run::Run;
+use crate::support::drives::{ROOMY, damage, empty, fill, mount, remount, replace};
+use crate::support::random::Random;
+use crate::support::server::Server;
+
+const DRIVES: usize = 6;
+const DEADLINE: Duration = Duration::from_secs(120);
+/// How a victim is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Good,
+    Away,
+    /// Emptied, and not yet replaced.
+    Wiped,
+    Full,
+    ReadOnly,
+}
+
+/// A drive that faults happen to.
+#[derive(Debug)]
+struct Victim {
+    drive: usize,
+    health: Health,
+    /// It is a file system of its own, which can be filled and made read-only, but not moved.
+    is_mount: bool,
+    folder: PathBuf,
+}
+
+/// The victims and how they are.
+#[derive(Debug)]
+pub(crate) struct Faults {
+    victims: [Victim; 2],
+    /// Damaged bytes may not have been found yet, so a write may lose a drive to them at any time.
+    damaged: bool,
+    /// How many there were.
+    done: u64,
+}
+
+impl Faults {
+    /// Draws the victims. To be called before the server's first start.
+    pub(crate) fn prepare(server: &Server, random: &mut Random) -> Self {
+        let first = random.below(6) as usize;
+        let second = (first + 1 + random.below(5) as usize) % 6;
+        let with_mount = random.percent(50);
+        let victim = |number: usize, is_mount: bool| {
+            let folder = server.drive(number + 1);
+            Victim {
+                drive: number + 1,
+                health: Health::Good,
+                is_mount: is_mount && mount(&folder),
+                folder,
+            }
+        };
+        Self {
+            victims: [victim(first, false), victim(second, with_mount)],
+            damaged: false,
+            done: 0,
+        }
+    }
+
+    /// Whether anything is wrong, so that a write may be refused.
+    pub(crate) fn any(&self) -> bool {
+        let mut victims = self.victims.iter();
+        self.damaged || victims.any(|victim| victim.health != Health::Good)
+    }
+
+    pub(crate) fn is_victim(&self, folder: &Path) -> bool {
+        self.victims
+            .iter()
+            .any(|it| it.folder.file_name() == folder.file_name())
+    }
+
+    /// Does something to a victim.
+    pub(crate) fn change(&mut self, run: &mut Run) {
+        let which = run.random.below(2) as usize;
+        let choice = run.random.below(12);
+        let Victim {
+            drive,
+            health,
+            is_mount,
+            ref folder,
+        } = self.victims[which];
+        let folder = folder.clone();
+        match (health, choice) {
+            (Health::Good, 0..4) if !is_mount => {
+                run.note(format!("drive {drive} vanishes"));
+                let away = away(&folder);
+                fs::create_dir_all(away.parent().expect("it is in a folder"))
+                    .and_then(|()| fs::rename(&folder, away))
+                    .expect("a folder can be moved");
+                self.victims[which].health = Health::Away;
+                self.done += 1;
+            }
+            (Health::Good, 0..3) => {
+                run.note(format!("drive {drive} is full"));
+                fill(&folder);
+                self.victims[which].health = Health::Full;
+                self.done += 1;
+            }
+            (Health::Good, 3) => {
+                run.note(format!("drive {drive} becomes read-only"));
+                // Files that are open for writing would refuse it.
+                run.server.kill();
+                remount(&folder, "ro");
+                run.server.restart_degraded();
+                self.victims[which].health = Health::ReadOnly;
+                self.done += 1;
+            }
+            (Health::Good, 4..7) => {
+                run.note(format!("drive {drive} is damaged"));
+                self.damaged = true;
+                self.done += 1;
+                damage(&folder, &mut run.random);
+            }
+            (Health::Good, 7) => {
+                run.note(format!("drive {drive} is wiped"));
+                empty(&folder);
+                self.victims[which].health = Health::Wiped;
+                self.done += 1;
+            }
+            (Health::Good, 8 | 9) => self.swap(run),
+            (Health::Good, _) => {}
+            (_, 10 | 11) => {
+                run.note("killed while a drive is ill");
+                self.done += 1;
+                run.server.kill();
+                run.server.restart_degraded();
+                self.await_known(run);
+            }
+            (_, 0..6) => {
+                run.note(format!("drive {drive} is mended ({health:?})"));
+                self.mend(run, which);
+            }
+            _ => {}
+        }
+    }
+
+    /// The victims change places, if both are well and can.
+    fn swap(&mut self, run: &mut Run) {
+        let [one, other] = &self.victims;
+        let may = |victim: &Victim| victim.health == Health::Good && !victim.is_mount;
+        if !may(one) || !may(other) {
+            return;
+        }
+        let (first, second) = (&one.folder, &other.folder);
+        run.note(format!("drives {} and {} swap", one.drive, other.drive));
+        self.done += 1;
+        let before = [id_at(&run.server, first), id_at(&run.server, second)];
+        let aside = first.with_extension("aside");
+        fs::rename(first, &aside).expect("a folder can be renamed");
+        fs::rename(second, first).expect("a folder can be renamed");
+        fs::rename(&aside, second).expect("a folder can be renamed");
+        let what = "drives that changed places are found";
+        run.server.wait_until(what, DEADLINE, |server| {
+            let after = [id_at(server, second), id_at(server, first)];
+            before.iter().all(Option::is_some) && after == before
+        });
+        self.await_known(run);
+    }
+
+    /// Ends what is wrong with a victim, as far as an operator does it.
+    fn mend(&mut self, run: &mut Run, which: usize) {
+        let victim = &mut self.victims[which];
+        let folder = &victim.folder;
+        match victim.health {
+            Health::Good => return,
+            Health::Away => restore(folder),
+            Health::Full => remount(folder, ROOMY),
+            Health::ReadOnly => {
+                run.server.kill();
+                remount(folder, "rw");
+                run.server.restart_degraded();
+            }
+            Health::Wiped => replace(&mut run.server, folder),
+        }
+        victim.health = Health::Good;
+        self.await_known(run);
+    }
+
+    /// Waits until the server knows which drives are there.
+    fn await_known(&self, run: &mut Run) {
+        let ill = self.victims.iter().filter(|v| v.health != Health::Good);
+        let well = DRIVES - ill.count();
+        let what = "drives that are back are known";
+        run.server.wait_until(what, DEADLINE, |server| {
+            let view = server.admin_json(&["drive", "list"]);
+            let drives = view["drives"].as_array().expect("drives are listed");
+            drives.iter().filter(|d| d["state"] == "online").count() >= well
+        });
+        if !self.any() {
+            // Nothing excuses a refusal now.
+            let what = "writes are taken again";
+            run.server.wait_until(what, DEADLINE, |server| {
+                let ready = server.admin_get("/readyz?writes");
+                ready.is_ok_and(|answer| answer.status == 200)
+            });
+        }
+    }
+
+    /// Mends everything, after which the workers must bring redundancy back.
+    pub(crate) fn heal(&mut self, run: &mut Run) {
+        for which in 0..self.victims.len() {
+            self.mend(run, which);
+        }
+        self.await_known(run);
+        run.server.wait_until_every_byte_is_whole(DEADLINE);
+        self.damaged = false;
+        run.note(format!("{} faults repaired", self.done));
+    }
+}
+
+impl Drop for Faults {
+    fn drop(&mut self) {
+        for victim in self.victims.iter().filter(|victim| victim.is_mount) {
+            let umount = Command::new("umount")
+                .arg("-l")
+                .arg(&victim.folder)
+                .status();
+            umount.ok();
+        }
+    }
+}
+
+/// The id of the drive that is in `folder`, if the server knows of one.
+fn id_at(server: &Server, folder: &Path) -> Option<String> {
+    let path = fs::canonicalize(folder).ok()?;
+    let view = server.admin_json(&["drive", "list"]);
+    let drives = view["drives"].as_array().expect("drives are listed");
+    let found = drives
+        .iter()
+        .find(|drive| drive["path"].as_str() == path.to_str() && drive["state"] == "online");
+    Some(found?["id"].as_str()?.to_owned())
+}
+
+/// Where a drive's folder is while it is away: not among the drives, where a start would find it.
+fn away(folder: &Path) -> PathBuf {
+    let drive = folder.file_name().expect("a drive's folder has a name");
+    let test = folder.ancestors().nth(3).expect("it is in a data folder");
+    test.join("away").join(drive)
+}
+
+/// Puts a folder back; what a server may have made in its place meanwhile must be empty.
+fn restore(folder: &Path) {
+    if folder.exists() {
+        fs::remove_dir(folder).expect("nobody writes where a drive is missing");
+    }
+    fs::rename(away(folder), folder).expect("a folder can be renamed");
+}

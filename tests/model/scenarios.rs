@@ -1,0 +1,106 @@
+//! Fixed sequences of the model's steps: cases that a few seeds might miss, and faults that seeds have found.
+
+use std::sync::Arc;
+
+use crate::features::restores::Scope;
+use crate::plan::Feature::{self, Encryption, Groups, Kms, Locks, Multipart};
+use crate::plan::Plan;
+use crate::reference::{Bucket, Versioning};
+use crate::requests::with_md5;
+use crate::run::{LOCKED, Run};
+use crate::s3::expiry::Rules;
+use crate::s3::wishes::Wish;
+use crate::shrink::attempt;
+use crate::support::client::Call;
+
+const PLAIN: &str = "plain";
+const VERSIONED: &str = "versioned";
+
+/// Runs `script` on six drives.
+fn scenario(features: &[Feature], script: impl FnOnce(&mut Run)) {
+    let plan = Plan {
+        features: features.iter().copied().collect(),
+        ..Plan::draw(0, 2000)
+    };
+    if let Err(failure) = attempt(&plan, script) {
+        panic!("{failure}");
+    }
+}
+
+fn put(run: &mut Run, bucket: &str, key: &str, len: usize) {
+    let body = Arc::new(run.random.bytes(len));
+    let response = run.expect(200, &with_md5(Call::object("PUT", bucket, key), &*body));
+    run.put_was_done((bucket, key), &Wish::default(), body, None, &response);
+}
+
+#[test]
+fn history_survives_all_that_moves_or_frees_bytes() {
+    scenario(&[Encryption, Groups, Kms, Locks, Multipart], |run| {
+        run.set_versioning(VERSIONED, Versioning::Enabled);
+        restores_and_forks(run);
+        run.kill_under_load();
+        for bucket in [PLAIN, VERSIONED] {
+            put(run, bucket, "b/1", 80_000);
+            put(run, bucket, "a/b", 80_000);
+            run.take_snapshot(bucket);
+            run.transition_in(bucket);
+            run.start_expiry(bucket.to_owned(), Rules::expiring("b/"));
+            run.settle();
+        }
+        run.compare_everything();
+        reencode_everything(run);
+        run.rotate_keys();
+        run.roll_back();
+        // New snapshots must sort after the restored ones.
+        run.take_snapshot(PLAIN);
+        run.traffic(Some(PLAIN), 10);
+        run.compare_everything();
+        run.verify_every_byte();
+        run.delete_history();
+        run.finish();
+    });
+}
+
+fn restores_and_forks(run: &mut Run) {
+    for bucket in [PLAIN, VERSIONED, LOCKED] {
+        run.traffic(Some(bucket), 25);
+        put(run, bucket, "a/b", 600_000);
+    }
+    // Only the fork holds the large object, since its snapshot is deleted at once.
+    let base = run.take_snapshot(PLAIN);
+    run.purge(PLAIN, "a/b");
+    let fork = run.create_fork(&base);
+    run.delete_snapshot(&base);
+    for bucket in [PLAIN, VERSIONED, LOCKED, &fork] {
+        let snapshot = run.take_snapshot(bucket);
+        // The snapshot keeps a version that is deleted by its id.
+        run.purge(bucket, "a/b");
+        run.traffic(Some(bucket), 15);
+        run.compare_diff(&snapshot, bucket);
+        let undo = run.restore_snapshot(&snapshot, Scope::default());
+        run.compare_view(bucket);
+        run.restore_snapshot(&undo, Scope::default());
+    }
+    let snapshot = run.take_snapshot(&fork);
+    let second = run.create_fork(&snapshot);
+    run.traffic(Some(&second), 10);
+    run.detach(&fork);
+    run.compare_everything();
+}
+
+/// Moves every blob to a new layout, also those that only history holds.
+fn reencode_everything(run: &mut Run) {
+    let buckets = run.buckets_where(Bucket::is_writable);
+    buckets
+        .iter()
+        .for_each(|it| run.abort_unfinished_writes(it));
+    run.start_reencodes("3+2", &buckets);
+    assert!(buckets.iter().map(|it| run.await_reencode(it)).sum::<u64>() > 0);
+    // Only 3+2 has five fragments, and the old placements go after the grace period.
+    run.poll(|run| {
+        let counts = run.verify(run.server.admin, "quick")["report"]["looked"].take();
+        (counts["fragments"].as_u64().unwrap() % 5 == 0)
+            .then_some(())
+            .ok_or(counts.to_string())
+    });
+}
