@@ -47,7 +47,7 @@ async fn serve(manner: Manner) -> Server {
 async fn talk(stream: TcpStream, manner: Manner, requests: Arc<Mutex<Vec<String>>>) {
     let mut stream = BufReader::new(stream);
     while let Some(request) = read_request(&mut stream).await {
-        requests.lock().unwrap().push(request);
+        requests.lock().push(request);
         let sent = match manner {
             Manner::Says(text) | Manner::SaysAndCloses(text) => {
                 stream.write_all(text.as_bytes()).await
@@ -120,7 +120,7 @@ async fn what_is_posted_arrives_and_the_connection_is_used_again() {
             .await;
         assert_eq!(reply.unwrap().status, 200);
     }
-    let requests = server.requests.lock().unwrap().clone();
+    let requests = server.requests.lock().clone();
     assert_eq!(requests.len(), 3);
     assert!(requests[0].starts_with("POST /hook?a=b HTTP/1.1\r\n"));
     assert!(requests[0].contains(&format!("host: 127.0.0.1:{}\r\n", server.port)));

@@ -29,7 +29,7 @@ struct Memory {
 #[async_trait]
 impl MarkStore for MemoryMarks {
     async fn read(&self, drive: DriveId) -> io::Result<Option<Mark>> {
-        let memory = self.0.lock().unwrap();
+        let memory = self.0.lock();
         if memory.is_older_release {
             return Err(io::ErrorKind::Unsupported.into());
         }
@@ -37,7 +37,7 @@ impl MarkStore for MemoryMarks {
     }
 
     async fn advance(&self, drive: DriveId, from: Option<Mark>, to: Mark) -> io::Result<()> {
-        let mut memory = self.0.lock().unwrap();
+        let mut memory = self.0.lock();
         if memory.loses_requests || memory.marks.get(&drive).copied() != from {
             return Err(io::Error::other("not written"));
         }
@@ -63,7 +63,7 @@ impl MarkStore for MemoryMarks {
     }
 
     fn session(&self, _: DriveId) -> Option<u64> {
-        Some(self.0.lock().unwrap().session)
+        Some(self.0.lock().session)
     }
 }
 
@@ -104,7 +104,7 @@ impl Marked {
     }
 
     fn change(&self, change: impl FnOnce(&mut Memory)) {
-        change(&mut self.store.0.lock().unwrap());
+        change(&mut self.store.0.lock());
     }
 
     /// As a later state of this database, or a copy of it, does.
