@@ -10,10 +10,23 @@ const LOOK: &str = "SELECT current_setting('server_version_num'), current_settin
      current_setting('full_page_writes'), current_setting('synchronous_commit'), \
      current_setting('server_encoding'), current_setting('synchronous_standby_names'), \
      CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT), \
-     COALESCE(current_setting('holdfast.single_site', true), '')";
+     COALESCE(current_setting('holdfast.single_site', true), ''), \
+     COALESCE(current_setting('holdfast.server', true), '')";
 
 /// What a server said when it was asked, in the order of [`LOOK`].
-pub(super) struct Look((String, String, String, String, String, String, i64, String));
+pub(super) struct Look(
+    (
+        String,
+        String,
+        String,
+        String,
+        String,
+        String,
+        i64,
+        String,
+        String,
+    ),
+);
 
 impl Look {
     pub(super) async fn at(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
@@ -33,6 +46,11 @@ impl Look {
     /// `holdfast.single_site`.
     pub(super) fn single_site(&self) -> Option<&str> {
         Some(self.0.7.as_str()).filter(|it| !it.is_empty())
+    }
+
+    /// Whether `holdfast.single_site` names this very server. `cluster init` puts its name into `holdfast.server`.
+    pub(super) fn has_taken_over(&self) -> bool {
+        self.single_site() == Some(self.0.8.as_str())
     }
 
     /// Why commits may be lost, if they may; with `needs_standby` the leader can die at any time, and a

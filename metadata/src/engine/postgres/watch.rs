@@ -82,7 +82,7 @@ impl Watch {
             if self.may_end() {
                 return;
             }
-            match self.hosts.find().await {
+            match self.hosts.find(|it| self.seen.away(&it.to_string())).await {
                 Ok(leader) => found = Some(leader),
                 Err(error) => {
                     self.report(&error);
