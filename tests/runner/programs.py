@@ -38,6 +38,8 @@ def find() -> dict[str, Program]:
     programs = {}
     for package in metadata["packages"]:
         crate, folder = package["name"].removeprefix("holdfast-"), Path(package["manifest_path"]).parent
+        # The program `model` is tests/model.
+        crate = "metadata/model" if crate == "model" else crate
         for target in (it for it in package["targets"] if it["test"]):
             kind = target["kind"][0]
             name = crate if kind == "lib" else f"{crate}/{target['name']}".removeprefix("holdfast/")
