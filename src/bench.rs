@@ -22,11 +22,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::ValueEnum;
+use holdfast_admin_cli::{first_line, out};
 use holdfast_s3_client::Key;
 use http::{Method, StatusCode};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::timeout;
 
+pub(crate) use self::args::BenchArgs;
 use self::args::{Mix, Workload};
 use self::connection::{Addressing, Call, Connection, Endpoint, Failure, PayloadSigning};
 use self::content::Pattern;
@@ -34,11 +36,9 @@ use self::load::{Counters, Load, Outcome, Until};
 use self::objects::{Chooser, Objects};
 use self::report::{Report, Run};
 use self::server_process::Watch;
-use crate::admin::{first_line, key_from_data, out};
+use crate::admin::key_from_data;
 use crate::block_on;
 use crate::start::{ACCESS_KEY, SECRET_KEY, process};
-
-pub(crate) use self::args::{BenchArgs, size};
 
 /// Runs one bench; fails if any operation failed.
 pub(crate) fn run(args: BenchArgs) -> anyhow::Result<()> {

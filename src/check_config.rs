@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::https::{Expiry, Https};
+use holdfast_admin_cli::out;
 use holdfast_metadata::DatabaseServer;
 
-use crate::admin::out;
 use crate::config::{Config, Role, settings_in};
 use crate::start::{Asked, check_plan};
 
@@ -95,9 +95,13 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<Report> {
 /// Reads the pair as a start does, so a key that does not match is found. Returns a warning if it expires soon.
 fn check_tls(config: &Config) -> anyhow::Result<Option<String>> {
     let served = Https::load(config.tls.files().ok().flatten(), &config.cluster.data)?.report();
-    let Some(expiry) =
-        served.and_then(|it| Expiry::of(it.begins_ms, it.ends_ms, crate::dates::now_ms()))
-    else {
+    let Some(expiry) = served.and_then(|it| {
+        Expiry::of(
+            it.begins_ms,
+            it.ends_ms,
+            holdfast_admin_cli::dates::now_ms(),
+        )
+    }) else {
         return Ok(None);
     };
     let problem = format!("the HTTPS certificate {}: replace it", expiry.text);

@@ -11,14 +11,10 @@ use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser};
 use clap::{Args, Command as Line, CommandFactory, FromArgMatches, Parser, Subcommand};
+use holdfast_admin_cli::command::{StoreCommand, TopicCommand};
 use holdfast_types::{Layout, Region};
 
-use crate::admin::{
-    AdminVerifyArgs, ApplyArgs, BucketCommand, CertsArgs, ClockArgs, DriveCommand, ForkCommand,
-    HistoryCommand, HttpsCommand, IamArgs, KeyRateArgs, MetadataCommand, NodeCommand,
-    PolicyCommand, RegionCommand, RepairCommand, ReplicationCommand, SnapshotCommand,
-    WebhookCommand, WorkerCommand,
-};
+use crate::admin::{CertsArgs, MetadataCommand};
 use crate::bench::BenchArgs;
 use crate::check_config::CheckConfigArgs;
 use crate::cluster::ClusterCommand;
@@ -330,168 +326,15 @@ pub(crate) struct ConnectionArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AdminCommand {
-    /// Make the store match a cluster file: regions, nodes, policies, buckets, limits, users.
-    Apply(ApplyArgs),
-    /// Print the cluster file of the running store, without secrets.
-    Export,
-    /// Show a verdict, each problem with its next step, and the state of every part of the store.
-    Status(crate::admin::StatusArgs),
-    /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
-    Ready(ReadyArgs),
-    /// Check a running store for damage, and queue bad fragments for repair.
-    Verify(AdminVerifyArgs),
+    #[command(flatten)]
+    Store(StoreCommand),
     /// Back up, restore, move and reconcile the metadata.
     #[command(subcommand)]
     Metadata(MetadataCommand),
-    /// Show whether the server's clock is trusted, or confirm that it is correct.
-    Clock(ClockArgs),
-    /// Show or replace the HTTPS certificate.
-    #[command(subcommand)]
-    Https(HttpsCommand),
-    /// Manage storage nodes, the machines that hold a cluster's drives.
-    #[command(subcommand)]
-    Node(NodeCommand),
-    /// Manage regions: sites with their own drives and gateways that share one namespace.
-    #[command(subcommand)]
-    Region(RegionCommand),
-    /// Inspect and control replication between regions.
-    #[command(subcommand)]
-    Replication(ReplicationCommand),
-    /// List, add, drain and remove drives.
-    #[command(subcommand)]
-    Drive(DriveCommand),
-    /// List, pause and throttle background work.
-    #[command(subcommand)]
-    Worker(WorkerCommand),
-    /// Show pending repairs, or start a repair pass.
-    #[command(subcommand)]
-    Repair(RepairCommand),
-    /// Manage buckets and their policies, quotas and limits.
-    #[command(subcommand)]
-    Bucket(BucketCommand),
-    /// Take, compare, restore and schedule snapshots of buckets.
-    #[command(subcommand)]
-    Snapshot(SnapshotCommand),
-    /// Manage a bucket's history window, size limit and change feed.
-    #[command(subcommand)]
-    History(HistoryCommand),
-    /// Manage forks: writable buckets that start as a past state of another bucket.
-    #[command(subcommand)]
-    Fork(ForkCommand),
-    /// Manage storage policies: the layout of objects and their copies in other regions.
-    #[command(subcommand)]
-    Policy(PolicyCommand),
-    /// Manage accounts, users, groups, roles, their policies and keys; explain why a request is denied.
-    Iam(IamArgs),
-    /// Move buckets in from another S3 store, and users and keys from a MinIO.
-    #[command(subcommand)]
-    Import(crate::admin::ImportCommand),
-    /// Replicate buckets to other S3 services.
-    #[command(subcommand)]
-    Link(crate::admin::LinkCommand),
-    /// Show the requests of all gateways as they happen.
-    Trace(crate::admin::TraceArgs),
-    /// Manage access keys.
-    #[command(subcommand)]
-    Key(KeyCommand),
-    /// Check the webhook that gets the findings.
-    #[command(subcommand)]
-    Alert(AlertCommand),
-    /// Manage webhooks, which receive bucket events.
-    #[command(subcommand)]
-    Webhook(WebhookCommand),
-    /// Manage the master keys that protect the keys of encrypted objects.
-    #[command(subcommand)]
-    MasterKey(MasterKeyCommand),
+    #[command(flatten)]
+    Topic(TopicCommand),
     /// Create the certificates and keys that authenticate a cluster's processes. Needs no server.
     Certs(CertsArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ReadyArgs {
-    /// Require that writes work too. By default, reads are enough.
-    #[arg(long)]
-    pub(crate) writes: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum AlertCommand {
-    /// Have the server post a test message.
-    Test,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum KeyCommand {
-    /// Create a key or import a key pair. Prints the secret once.
-    Create(KeyCreateArgs),
-    /// List the keys. Secrets are never shown.
-    List,
-    /// Set a key's rate limits. A limit that you omit is removed.
-    RateLimit(KeyRateArgs),
-    /// Delete a key. Requests signed with it are refused from then on.
-    Delete(KeyDeleteArgs),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum MasterKeyCommand {
-    /// List the master keys and how many data keys each wraps. The keys themselves are never shown.
-    List,
-    /// Create a new master key and rewrap existing data keys with it in the background. Back up the
-    /// key file afterwards. In a cluster, this prints the steps to follow.
-    Rotate,
-    /// Remove an old master key that no longer wraps any data key.
-    Retire(MasterKeyRetireArgs),
-    /// Encrypt the secrets of access keys after a cluster's upgrade. Releases before 0.6.0 no longer start
-    /// afterwards.
-    EncryptSecrets,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MasterKeyRetireArgs {
-    /// The master key's id, as `list` shows it.
-    #[arg(value_name = "ID")]
-    pub(crate) id: String,
-    /// Declare the key permanently lost. All objects encrypted under it stay unreadable.
-    #[arg(long)]
-    pub(crate) lost: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct KeyCreateArgs {
-    /// Import this access key instead of generating one.
-    #[arg(long, value_name = "KEY")]
-    pub(crate) access_key: Option<String>,
-    /// The secret of the imported key. Other users of this machine can see it while the command
-    /// runs: prefer --secret-key-file.
-    #[arg(
-        long,
-        value_name = "SECRET",
-        requires = "access_key",
-        conflicts_with = "secret_key_file"
-    )]
-    pub(crate) secret_key: Option<String>,
-    /// A file whose first line is the secret of the imported key; `-` is standard input.
-    #[arg(long, value_name = "FILE", requires = "access_key")]
-    pub(crate) secret_key_file: Option<PathBuf>,
-    /// What the key is for.
-    #[arg(long, value_name = "TEXT", default_value = "")]
-    pub(crate) description: String,
-    /// Limit the key to S3: it can't use the admin API, so it can't create other keys.
-    #[arg(long)]
-    pub(crate) s3_only: bool,
-    /// Limit the key to reading and listing. Implies --s3-only.
-    #[arg(long)]
-    pub(crate) read_only: bool,
-    /// Limit the key to this bucket. Implies --s3-only. May be given several times.
-    #[arg(long, value_name = "NAME")]
-    pub(crate) bucket: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct KeyDeleteArgs {
-    /// The access key.
-    #[arg(value_name = "KEY")]
-    pub(crate) access_key: String,
 }
 
 #[cfg(test)]
@@ -574,6 +417,27 @@ mod tests {
             assert!(args.connection.json, "{line}");
             let endpoint = args.connection.endpoint.as_deref();
             assert_eq!(endpoint, Some("http://h:1"), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_destination_is_not_the_signing_region() {
+        for (line, signing) in [
+            ("snapshot create films v1 --region west", None),
+            ("snapshot copy films v1 --region west", None),
+            ("bucket confine films --region west", None),
+            ("snapshot schedule films --every 1h --region west", None),
+            (
+                "--region east snapshot copy films v1 --region west",
+                Some("east"),
+            ),
+        ] {
+            let words = ["holdfast", "admin"].into_iter().chain(line.split(' '));
+            let Command::Admin(args) = Cli::try_parse_from(words).unwrap().command else {
+                panic!("{line}");
+            };
+            assert_eq!(args.connection.region.as_deref(), signing, "{line}");
+            assert!(format!("{:?}", args.command).contains(r#"regions: ["west"]"#));
         }
     }
 }

@@ -8,7 +8,7 @@ mod alerts;
 mod audit;
 mod edge;
 mod kms;
-mod listener;
+pub(crate) mod listener;
 mod metadata;
 mod outbound;
 mod peers;
@@ -17,13 +17,13 @@ mod units;
 mod usage;
 
 use std::ffi::OsString;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use holdfast_admin::{MetricsReaders, check_token_file};
+use holdfast_admin_cli::invalid::{Invalid, position};
 use holdfast_net::server::{Limits, Network};
 use holdfast_replication::WorkerConfig;
 use holdfast_storage_node::StoreConfig;
@@ -43,8 +43,6 @@ pub(crate) use self::usage::{Role, settings_in};
 
 /// Where everything is kept when nothing else is said.
 pub(crate) const DEFAULT_DATA: &str = "./holdfast-data";
-/// The region of a Holdfast that was not told another.
-pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -223,26 +221,6 @@ const MIN_MEMORY_BUDGET_BYTES: u64 = 16 << 20;
 
 /// Below the first a client's next request would often find its connection closed.
 const IDLE_TIMEOUT_SECONDS: RangeInclusive<u64> = 5..=86_400;
-
-/// Why a file can't be used.
-#[derive(Debug)]
-pub(crate) struct Invalid {
-    /// Line and column, from 1; `None` where the whole file is meant.
-    pub(crate) at: Option<(usize, usize)>,
-    /// What is wrong.
-    pub(crate) reason: String,
-}
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.at {
-            Some((line, column)) => write!(f, "line {line}, column {column}: {}", self.reason),
-            None => f.write_str(&self.reason),
-        }
-    }
-}
-
-impl std::error::Error for Invalid {}
 
 impl Config {
     /// The configuration of a server that starts. Logs the file's warnings, and what the role ignores of the file and
@@ -521,14 +499,6 @@ fn span_of(text: &str, path: [&str; 2]) -> Option<Range<usize>> {
     let document = toml::de::DeTable::parse(text).ok()?;
     let section = document.get_ref().get(path[0])?.get_ref().as_table()?;
     section.get(path[1]).map(toml::Spanned::span)
-}
-
-/// Line and column, from 1, of a byte offset.
-pub(crate) fn position(text: &str, offset: usize) -> (usize, usize) {
-    let before = text.get(..offset).unwrap_or(text);
-    let line = before.matches('\n').count() + 1;
-    let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-    (line, before[line_start..].chars().count() + 1)
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
+use holdfast_admin_cli::out;
 
-use crate::admin::out;
 use crate::cli::Cli;
 
 #[derive(Debug, Args)]

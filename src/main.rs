@@ -10,16 +10,12 @@ mod check_config;
 mod cli;
 mod cluster;
 mod config;
-mod dates;
-mod endpoint;
 mod generate;
 mod host;
 mod logging;
-mod progress;
 mod roles;
 mod serve;
 mod start;
-mod units;
 mod verify;
 
 use std::pin::Pin;

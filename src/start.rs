@@ -15,7 +15,7 @@ mod machine_clock;
 mod machine_memory;
 mod marker;
 mod original;
-mod prepare;
+pub(crate) mod prepare;
 pub(crate) mod process;
 pub(crate) mod relocation;
 pub(crate) mod root_key;

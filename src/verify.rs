@@ -2,24 +2,23 @@
 //!
 //! A store that is being served is verified by `holdfast admin verify`; what both print is here.
 
-mod show;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Args;
+use holdfast_admin_cli::progress::Progress;
+use holdfast_admin_cli::verify::show::position;
+use holdfast_admin_cli::verify::{DepthArgs, tell};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_replication::WorkerConfig;
-use holdfast_replication::verify::{Depth, Report, Verifier, Watch};
+use holdfast_replication::verify::{Report, Verifier, Watch};
 use holdfast_types::FragmentStore;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::show::position;
 use crate::block_on;
 use crate::config::{Config, METADATA_URL, MetadataConfig};
-use crate::progress::Progress;
 use crate::start::journal::kept_on;
 use crate::start::look;
 
@@ -44,27 +43,6 @@ pub(crate) struct VerifyArgs {
     /// Print the report as JSON.
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-/// The depth of a verification. By default it checks all metadata rows and every fragment's header.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct DepthArgs {
-    /// Check only the metadata rows and that each fragment exists.
-    #[arg(long, conflicts_with = "deep")]
-    pub(crate) quick: bool,
-    /// Also read all data: check every block of every fragment, and every object's hash.
-    #[arg(long)]
-    pub(crate) deep: bool,
-}
-
-impl DepthArgs {
-    pub(crate) const fn depth(self) -> Depth {
-        match (self.quick, self.deep) {
-            (true, _) => Depth::Quick,
-            (_, true) => Depth::Deep,
-            _ => Depth::Headers,
-        }
-    }
 }
 
 /// Verifies the store of a data folder; fails if something is broken.
@@ -118,20 +96,6 @@ async fn verify(args: &VerifyArgs) -> anyhow::Result<Report> {
     opened.metadata.close().await;
     drop(opened.data);
     Ok(report?)
-}
-
-/// Prints the report; fails if something is broken.
-pub(crate) fn tell(report: &Report, json: bool) -> anyhow::Result<()> {
-    if json {
-        crate::admin::out(&format!("{}\n", serde_json::to_string(report)?))?;
-    } else {
-        crate::admin::out(&show::report(report))?;
-    }
-    match report.broken.total() {
-        0 => Ok(()),
-        1 => bail!("verification found 1 broken item"),
-        broken => bail!("verification found {broken} broken items"),
-    }
 }
 
 fn show_progress(watch: Watch, json: bool) -> Progress {

@@ -3,15 +3,16 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use holdfast_admin_api::api;
+use holdfast_admin_api::route::Route;
 use holdfast_gateway::audit::Trail;
 use holdfast_identity::{Conditions, Identity, Lookup, builtin, covers, evaluate_identity};
 use holdfast_net::server::Scheme;
 
-use crate::api;
 use crate::error::AdminError;
 use crate::open::Openness;
 use crate::origin::Origin;
-use crate::route::{Checked, Route};
 
 /// Admin actions apply to the whole store.
 const RESOURCE: &str = "*";
@@ -111,4 +112,13 @@ fn authorize_caller(route: &Route, caller: &Caller) -> Result<(), AdminError> {
 pub(crate) fn has_all_rights(identity: &Identity) -> bool {
     let everything = builtin::find("AdministratorAccess");
     everything.is_some_and(|everything| covers(identity, &everything.document).is_ok())
+}
+
+/// What was verified before the request was routed.
+#[derive(Clone)]
+pub(crate) struct Checked {
+    pub(crate) body: Bytes,
+    pub(crate) openness: Openness,
+    /// `None` only for a probe that needs no signature.
+    pub(crate) caller: Option<Caller>,
 }

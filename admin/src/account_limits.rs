@@ -1,48 +1,22 @@
 //! The quota and the rate limit of an account.
 
+use holdfast_admin_api::account_limits::AccountLimitsView;
+use holdfast_admin_api::api;
 use holdfast_identity::AccountId;
 use holdfast_metadata::identity::AccountRecord;
 use holdfast_metadata::model::{AccountUsage, RateLimited};
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::quotas::QuotaView;
-use crate::rate_limits::RateLimitView;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::quotas::{parse_quota, quota_view};
+use crate::rate_limits::rate_limit_view;
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows the quota, rate limit and usage of an account, given by name or id.
-    GetAccountLimits(account): GET "/admin/v1/accounts/{account}/limits",
-        () => AccountLimitsView, show;
-    /// Replaces the quota of an account.
-    SetAccountQuota(account): PUT "/admin/v1/accounts/{account}/quota",
-        QuotaView => AccountLimitsView, set_quota;
-    /// Replaces the rate limit of an account.
-    SetAccountRateLimit(account): PUT "/admin/v1/accounts/{account}/rate-limit",
-        RateLimitView => AccountLimitsView, set_rate_limit;
-}
-
-/// The limits of an account, and its use of them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountLimitsView {
-    /// The account's name.
-    pub name: String,
-    /// The account's id.
-    pub id: String,
-    /// The quota of all its buckets together.
-    pub quota: QuotaView,
-    /// The bytes that count against the quota.
-    pub counted_bytes: u64,
-    /// The objects that count against the quota.
-    pub counted_objects: u64,
-    /// The rate limit of all its keys together.
-    pub rate_limit: RateLimitView,
-    /// How many requests the rate limit has refused in this process.
-    pub rate_refused: u64,
+    GetAccountLimits => show,
+    SetAccountQuota => set_quota,
+    SetAccountRateLimit => set_rate_limit,
 }
 
 async fn show(catalog: &Catalog, call: &Call<api::GetAccountLimits>) -> Reply<AccountLimitsView> {
@@ -53,7 +27,7 @@ async fn set_quota(
     catalog: &Catalog,
     call: &Call<api::SetAccountQuota>,
 ) -> Reply<AccountLimitsView> {
-    let quota = call.body()?.validate()?;
+    let quota = parse_quota(call.body()?)?;
     let account = find(catalog, &call.params.account).await?;
     catalog
         .metadata
@@ -95,10 +69,10 @@ async fn view(catalog: &Catalog, account: AccountRecord) -> Reply<AccountLimitsV
     Ok(AccountLimitsView {
         name: account.name,
         id,
-        quota: quota.into(),
+        quota: quota_view(quota),
         counted_bytes: used.bytes,
         counted_objects: used.versions,
-        rate_limit: rate.limit.into(),
+        rate_limit: rate_limit_view(rate.limit),
         rate_refused: rate.refused,
     })
 }

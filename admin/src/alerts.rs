@@ -5,9 +5,10 @@
 //! `reporter` runs the rounds, with or without the database. Delivery is at least once.
 
 mod hidden;
-mod ledger;
-mod message;
+pub(crate) mod ledger;
+pub(crate) mod message;
 mod reporter;
+pub(crate) mod routes;
 mod tracker;
 
 use std::path::PathBuf;
@@ -15,22 +16,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_net::Poster;
-use http::StatusCode;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::ledger::{Failure, recorded_failure};
-pub(crate) use self::message::Webhook;
+use self::message::Webhook;
 use self::reporter::{Reporter, Source};
-use crate::endpoint::endpoints;
-use crate::error::AdminError;
-use crate::route::{Call, DoneView, Reply, done};
-use crate::{Admin, GatewayFront, api};
-
-endpoints! {
-    /// Posts a test message to the responding worker's alert webhook.
-    TestAlerts: POST "/admin/v1/alerts/test",
-        () => DoneView, test;
-}
+use crate::front::GatewayFront;
+use crate::state::Admin;
 
 /// The settings of a process's alerts.
 pub struct AlertSettings {
@@ -88,28 +79,5 @@ impl Alerts {
     pub fn watch_gateway(&self, front: &Arc<GatewayFront>) {
         self.source
             .get_or_init(|| Source::Gateway(Arc::clone(front)));
-    }
-}
-
-async fn test(admin: &Admin, _: &Call<api::TestAlerts>) -> Reply<DoneView> {
-    let webhook = admin.findings.webhook.get().ok_or_else(|| {
-        AdminError::invalid(
-            "the server has no alert webhook: set `[alerts] webhook` or HOLDFAST_ALERTS_WEBHOOK and restart it, \
-             or use `holdfast cluster init --alert-webhook URL`",
-        )
-    })?;
-    match webhook.post(&admin.facts.cluster.to_string(), &[]).await {
-        Ok(()) => done(format!(
-            "the webhook accepted a test message from {}",
-            webhook.host
-        )),
-        Err(refusal) => Err(AdminError::new(
-            StatusCode::BAD_GATEWAY,
-            "BadGateway",
-            format!(
-                "{}. Check the webhook's URL and the network to it",
-                refusal.cause
-            ),
-        )),
     }
 }

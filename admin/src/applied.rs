@@ -1,45 +1,22 @@
 //! What `holdfast admin apply` brought about last: by this it knows a change that somebody made by hand
 //! since then, and leaves it. The store only keeps it, and does not go by it.
 
-use std::collections::BTreeMap;
+use holdfast_admin_api::api;
+use holdfast_admin_api::applied::{AppliedChange, AppliedView};
 
-use serde::{Deserialize, Serialize};
-
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows what `holdfast admin apply` last set.
-    GetApplied: GET "/admin/v1/applied",
-        () => AppliedView, show;
-    /// Records what `holdfast admin apply` has set.
-    ChangeApplied: PATCH "/admin/v1/applied",
-        AppliedChange => AppliedView, change;
+    GetApplied => show,
+    ChangeApplied => change,
 }
 
 const SETTING: &str = "applied";
 /// A thousand nodes and ten thousand buckets are below. It is one value in the metadata.
 const MAX_BYTES: usize = 1 << 20;
-
-/// `GET /admin/v1/applied`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AppliedView {
-    /// The applied values by setting, such as `bucket/films/policy`.
-    pub applied: BTreeMap<String, String>,
-}
-
-/// The body of `PATCH /admin/v1/applied`: other entries are not changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct AppliedChange {
-    /// The new values; `null` removes an entry.
-    pub applied: BTreeMap<String, Option<String>>,
-}
 
 async fn show(catalog: &Catalog, _: &Call<api::GetApplied>) -> Reply<AppliedView> {
     catalog.applied().await

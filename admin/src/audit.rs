@@ -2,104 +2,21 @@
 //!
 //! A process knows only its own events. A gateway adds those of the other gateways and the workers (see `front`).
 
-use std::collections::BTreeSet;
-
+use holdfast_admin_api::api;
+use holdfast_admin_api::audit::{FoundEventView, TraceView, advanced, process_of};
+use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_gateway::audit::{AuditEvent, AuditService};
 use holdfast_s3::name::BucketName;
-use serde::{Deserialize, Serialize};
 
 use crate::access::Caller;
-use crate::endpoint::{Endpoint as _, endpoints};
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Returns the events of the requests since `cursor`. Repeat it within ten seconds to follow them.
-    TraceRequests(; cursor, bucket, key, access_key, status): GET "/admin/v1/trace",
-        () => TraceView, trace;
-    /// Finds the event of a request among the recent refusals, and near the end of the audit files.
-    FindAuditEvent(request): GET "/admin/v1/audit/{request}",
-        () => FoundEventView, find;
-}
-
-/// A cursor keeps the positions of so many processes.
-const MAX_POSITIONS: usize = 256;
-
-/// One page of live requests.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct TraceView {
-    /// The events that the filters select. `docs/audit.md` describes their fields.
-    #[cfg_attr(test, schemars(with = "Vec<crate::api::JsonObject>"))]
-    pub events: Vec<AuditEvent>,
-    /// The value of `cursor` for the next page.
-    pub cursor: String,
-    /// Whether the next page has events already.
-    pub has_more: bool,
-    /// The events that were dropped before they were fetched, whether the filters select them or not.
-    pub missed: u64,
-    /// An id for each process that is included.
-    pub sources: BTreeSet<String>,
-    /// The number of running processes that did not respond.
-    pub missing_processes: u64,
-}
-
-/// The result of a search for a request.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct FoundEventView {
-    /// Its event; `null` if no process has it.
-    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
-    pub event: Option<AuditEvent>,
-    /// The number of running processes that did not respond.
-    pub missing_processes: u64,
-}
-
-impl TraceView {
-    /// Adds the page of another process. One that is included already was reached under another's address.
-    pub(crate) fn add(&mut self, other: Option<Self>) {
-        let Some(other) = other.filter(|it| it.sources.is_disjoint(&self.sources)) else {
-            self.missing_processes += 1;
-            return;
-        };
-        self.cursor = advanced(
-            &self.cursor,
-            other.cursor.split('.').next().unwrap_or_default(),
-        );
-        self.events.extend(other.events);
-        self.events.sort_by(|a, b| a.time.cmp(&b.time));
-        self.has_more |= other.has_more;
-        self.missed += other.missed;
-        self.sources.extend(other.sources);
-    }
-}
-
-impl FoundEventView {
-    pub(crate) fn add(&mut self, other: Option<Self>) {
-        match other {
-            Some(other) => self.event = self.event.take().or(other.event),
-            None => self.missing_processes += 1,
-        }
-    }
-}
-
-/// The cursor with one process's new position in front. The others stay, so a process that misses a page resumes.
-fn advanced(cursor: &str, position: &str) -> String {
-    let others = cursor
-        .split('.')
-        .filter(|it| !it.is_empty() && process_of(it) != process_of(position));
-    let all: Vec<&str> = [position]
-        .into_iter()
-        .chain(others)
-        .take(MAX_POSITIONS)
-        .collect();
-    all.join(".")
-}
-
-fn process_of(position: &str) -> &str {
-    position.split('-').next().unwrap_or_default()
+    TraceRequests => trace,
+    FindAuditEvent => find,
 }
 
 async fn trace(catalog: &Catalog, call: &Call<api::TraceRequests>) -> Reply<TraceView> {

@@ -1,60 +1,19 @@
 //! Limits on how fast one region copies from another.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::bandwidth::{BandwidthLimitView, BandwidthLimitsView, SetBandwidthLimit};
 use holdfast_metadata::regions::bandwidth::{BandwidthLimit, DailyWindow, MIN_BYTES_PER_SECOND};
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Lists the bandwidth limits between regions.
-    ListBandwidthLimits: GET "/admin/v1/replication/limits",
-        () => BandwidthLimitsView, list;
-    /// Sets a bandwidth limit, and returns all limits.
-    SetBandwidthLimit(from, to): PUT "/admin/v1/replication/limits/{from}/{to}",
-        SetBandwidthLimit => BandwidthLimitsView, set;
-    /// Removes the all-day limit, or that of a period such as `during=08:00-18:00`.
-    RemoveBandwidthLimit(from, to; during): DELETE "/admin/v1/replication/limits/{from}/{to}",
-        () => BandwidthLimitsView, remove;
-}
-
-/// The response of all three routes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BandwidthLimitsView {
-    /// All limits, by regions and time of day.
-    pub limits: Vec<BandwidthLimitView>,
-}
-
-/// A limit for one direction between two regions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BandwidthLimitView {
-    /// The source region.
-    pub from: String,
-    /// The destination region.
-    pub to: String,
-    /// When it applies each day, in UTC: `08:00-18:00`.
-    pub during: String,
-    /// The maximum average rate.
-    pub bytes_per_second: u64,
-    /// Whether it is the one that applies now.
-    pub in_force: bool,
-}
-
-/// The body of `PUT /admin/v1/replication/limits/FROM/TO`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct SetBandwidthLimit {
-    /// The maximum average rate.
-    pub bytes_per_second: u64,
-    /// When it applies each day, in UTC; all day if left out.
-    pub during: Option<String>,
+    ListBandwidthLimits => list,
+    SetBandwidthLimit => set,
+    RemoveBandwidthLimit => remove,
 }
 
 async fn list(catalog: &Catalog, _: &Call<api::ListBandwidthLimits>) -> Reply<BandwidthLimitsView> {

@@ -2,101 +2,33 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::buckets::{BucketChange, BucketView, BucketsView};
+use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::status::CountView;
+use holdfast_admin_api::{DEFAULT_POLICY, api};
 use holdfast_identity::BucketAccess;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;
-use holdfast_metadata::model::{Bucket, Versioning};
+use holdfast_metadata::model::{Bucket, Usage};
 use holdfast_s3::name::BucketName;
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
+use crate::account_limits;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::quotas::QuotaView;
-use crate::rate_limits::RateLimitView;
-use crate::route::{Call, DoneView, Reply, done, page_limit};
-use crate::status::CountView;
-use crate::{Catalog, DEFAULT_POLICY, account_limits, api};
+use crate::quotas::quota_view;
+use crate::rate_limits::rate_limit_view;
+use crate::route::{Call, Reply, done, handlers, page_limit};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Lists buckets by name, 100 a page.
-    ListBuckets(; after, limit, prefix): GET "/admin/v1/buckets",
-        () => BucketsView, list;
-    /// Creates a bucket. In another `account`, this also needs `admin:ManageAccount`.
-    CreateBucket: POST "/admin/v1/buckets",
-        BucketChange => DoneView, create, created();
-    /// Gives a bucket another storage policy.
-    SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
-        BucketChange => DoneView, set_policy;
+    ListBuckets => list,
+    CreateBucket => create,
+    SetBucketStoragePolicy => set_policy,
 }
 
 /// Buckets on one page: each costs a read of its totals.
 const MAX_BUCKETS: usize = 100;
-
-/// `GET /admin/v1/buckets`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BucketsView {
-    /// Buckets by name.
-    pub buckets: Vec<BucketView>,
-    /// The value of `after` for the next page; `null` on the last.
-    pub next: Option<String>,
-}
-
-/// A bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BucketView {
-    /// Its name.
-    pub name: String,
-    /// When it was created, in milliseconds since 1970.
-    pub created_ms: u64,
-    /// Whether it keeps old versions.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub versioning: Versioning,
-    /// The policy that new objects follow.
-    pub policy: String,
-    /// Object versions and their bytes.
-    pub objects: CountView,
-    /// Its quota.
-    pub quota: QuotaView,
-    /// The usage that counts against its quota, including parts of open uploads; `null` without a quota.
-    pub counted: Option<CountView>,
-    /// Its rate limit.
-    #[serde(default)]
-    pub rate_limit: RateLimitView,
-    /// Requests that this limit has refused since the server started or the limit was set.
-    #[serde(default)]
-    pub rate_refused: u64,
-    /// The regions that it is confined to; absent if it is not confined.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub regions: Vec<String>,
-    /// Whether its bucket policy or its ACL grants something to everyone.
-    #[serde(default)]
-    pub public: bool,
-    /// The bucket is not `public`, but object ACLs or a policy for some networks can admit anonymous requests.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub conditionally_public: bool,
-    /// The name of the account that owns it; `null` while there is only one account.
-    #[serde(default)]
-    pub owner: Option<String>,
-}
-
-/// The body of `POST /admin/v1/buckets`, and with only `policy` of
-/// `PUT /admin/v1/buckets/NAME/policy`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct BucketChange {
-    /// The bucket's name; only at creation.
-    pub name: Option<String>,
-    /// Its storage policy. At creation the default is `default`.
-    pub policy: Option<String>,
-    /// The name or id of the owning account; only at creation. Default: the first account.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub account: Option<String>,
-}
 
 /// A page: `?prefix=TEXT&after=NAME&limit=N`.
 async fn list(catalog: &Catalog, call: &Call<api::ListBuckets>) -> Reply<BucketsView> {
@@ -197,16 +129,23 @@ impl Catalog {
             public: access.is_some_and(BucketAccess::is_public),
             conditionally_public: access.is_some_and(BucketAccess::is_conditionally_public),
             owner: owner.map(|access| access.owner.name.clone()),
-            rate_limit: rate.limit.into(),
+            rate_limit: rate_limit_view(rate.limit),
             rate_refused: rate.refused,
-            quota: bucket.quota.into(),
-            counted: counted.map(CountView::from),
+            quota: quota_view(bucket.quota),
+            counted: counted.map(usage_view),
             name: bucket.name,
             created_ms: bucket.created_ms,
             versioning: bucket.versioning,
             policy: bucket.policy,
-            objects: usage.into(),
+            objects: usage_view(usage),
             regions: bucket.regions.iter().map(Region::to_string).collect(),
         })
+    }
+}
+
+pub(crate) fn usage_view(usage: Usage) -> CountView {
+    CountView {
+        count: usage.versions,
+        bytes: usage.bytes,
     }
 }

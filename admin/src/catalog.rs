@@ -3,6 +3,7 @@
 //! A gateway answers these requests itself, so that a key can be revoked while no worker runs.
 
 use std::sync::Arc;
+use std::time::{Instant, SystemTime};
 
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
@@ -10,10 +11,11 @@ use holdfast_gateway::rate::RateLimitKeeper;
 use holdfast_iam::oidc::Issuers;
 use holdfast_metadata::Metadata;
 use holdfast_s3::sigv4::Verifier;
-use holdfast_types::{Clock, Region};
+use holdfast_types::{Clock, ClusterId, Layout, Region};
 
-use crate::AdminFacts;
 use crate::error::AdminError;
+use crate::https;
+use crate::open::MetricsReaders;
 use crate::traffic::TrafficHistory;
 
 /// What every process that serves the admin API has.
@@ -45,4 +47,29 @@ impl Catalog {
         let first = std::iter::once(self.facts.first_region.clone());
         Ok(first.chain(added.map(|region| region.name)).collect())
     }
+}
+
+/// What does not change while the process runs.
+#[derive(Debug, Clone)]
+pub struct AdminFacts {
+    /// The program's version.
+    pub version: &'static str,
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The first region.
+    pub first_region: Region,
+    /// This region.
+    pub region: Region,
+    /// The default layout.
+    pub layout: Layout,
+    /// The access key that must not be removed: it would come back at the next start.
+    pub root_access_key: String,
+    /// Who may read the metrics without a signature.
+    pub metrics_readers: MetricsReaders,
+    /// The handle of its HTTPS certificate.
+    pub https: https::Https,
+    /// When the process began to serve.
+    pub began: Instant,
+    /// The same as the clock showed it.
+    pub began_at: SystemTime,
 }

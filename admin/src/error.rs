@@ -1,7 +1,9 @@
 //! What an admin request that fails is told.
 
 use bytes::Bytes;
+use holdfast_admin_api::error::{ErrorDetail, ErrorView};
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
+use holdfast_iam::KeyRuleBroken;
 use holdfast_metadata::snapshots::HistoryError;
 use holdfast_metadata::{ErrorKind, MetadataError};
 use holdfast_net::server::RequestId;
@@ -9,30 +11,8 @@ use holdfast_s3::error::S3Error;
 use holdfast_s3::sigv4::AuthError;
 use http::{Response, StatusCode};
 use http_body_util::Full;
-use serde::{Deserialize, Serialize};
 
-use crate::keys::KeyRuleBroken;
-use crate::route::json;
-
-/// A refusal or a failure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ErrorView {
-    /// What happened.
-    pub error: ErrorDetail,
-}
-
-/// See [`ErrorView`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ErrorDetail {
-    /// A stable error code.
-    pub code: String,
-    /// A description for people.
-    pub message: String,
-    /// The request's id in the server's log.
-    pub request_id: String,
-}
+use crate::response::json;
 
 /// A refusal or a failure, as it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,23 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_admin_api::status::ForecastView;
 use holdfast_types::{Drive, FragmentStore};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(600);
 /// A week.
 const MAX_SAMPLES: usize = 7 * 24 * 6;
-
-/// A part of `GET /admin/v1/status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ForecastView {
-    /// The time over which the growth was measured: since the process started or the drives changed, up to a week.
-    pub measured_seconds: u64,
-    /// When no space is left if it keeps shrinking at that rate; `null` if it has not shrunk.
-    pub full_in_seconds: Option<u64>,
-}
 
 /// Drives on one file system count it several times, which cancels out in the estimate.
 #[derive(Debug, Clone, Copy)]

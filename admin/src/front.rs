@@ -10,50 +10,49 @@ mod gather;
 mod waiting;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
+use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
+use holdfast_admin_api::endpoint::{Endpoint as _, WorkerChoice};
+use holdfast_admin_api::probes::{HealthView, Readiness};
+use holdfast_admin_api::route::Route;
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::{AuditLog, AuditService};
 use holdfast_gateway::metrics::Metrics as GatewayMetrics;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::cluster::{ProcessRole, SeenProcess};
-use holdfast_net::client::Connector;
 use holdfast_net::server::RequestId;
-use holdfast_net::{HttpUrl, Wire};
 use holdfast_remote::RemoteStore;
 use holdfast_replication::{Leases, MOVING, Notifier};
 use holdfast_types::{FragmentStore as _, Layout, Region};
-use http::header::{CACHE_CONTROL, HeaderValue, TRANSFER_ENCODING};
+use http::header::{CACHE_CONTROL, HeaderValue};
 use http::request::Parts;
-use http::uri::Scheme;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
 use uuid::Uuid;
-
-use crate::api::{GetHealth, GetMetrics, GetReadiness, TakeBackup};
-use crate::auth::MAX_BODY_LEN;
-use crate::endpoint::{Endpoint as _, WorkerChoice};
-use crate::error::AdminError;
-use crate::findings::Observer;
-use crate::https::Https;
-use crate::master_keys::MasterKeys;
-use crate::open::{Openness, has_parameter};
-use crate::origin::{FORWARDED, Origin, name_client};
-use crate::probes::{HealthView, health_answer, metrics_answer, ready_answer};
-use crate::readiness::{Readiness, readiness};
-use crate::route::Route;
-use crate::workers::lease_holder;
-use crate::{
-    AdminFacts, AdminService, Api, PolicyCache, metrics, note_request, verification,
-    with_common_headers,
-};
 
 pub use self::balancer::BalancerCheck;
 pub use self::waiting::WaitingFront;
+use crate::auth::MAX_BODY_LEN;
+use crate::catalog::AdminFacts;
+use crate::error::AdminError;
+use crate::findings::facts::Observer;
+use crate::https::Https;
+use crate::listener::AdminService;
+use crate::master_keys::keeper::MasterKeys;
+use crate::open::{Openness, has_parameter};
+use crate::origin::{FORWARDED, Origin, name_client};
+use crate::peer::{LIVES_MS, Unanswered, ask_over};
+use crate::probes::{health_answer, metrics_answer, ready_answer};
+use crate::readiness::{readiness, with_audit};
+use crate::response::with_common_headers;
+use crate::router::needs_worker;
+use crate::server::{Api, note_request};
+use crate::workers::lease_holder;
+use crate::writability::PolicyCache;
+use crate::{metrics, verification};
 
 /// See the module.
 pub struct GatewayFront {
@@ -104,7 +103,7 @@ impl GatewayFront {
             }
         }
         if let Some(route) =
-            Route::find(&head.method, head.uri.path()).filter(|it| !it.needs_worker())
+            Route::find(&head.method, head.uri.path()).filter(|it| !needs_worker(it))
         {
             if head.method == Method::GET
                 && !head.headers.contains_key(FORWARDED)
@@ -191,7 +190,7 @@ impl GatewayFront {
             &drives,
             &elsewhere,
         );
-        (readiness.with_audit(self.audit().failure()), layout)
+        (with_audit(readiness, self.audit().failure()), layout)
     }
 
     /// Asks the workers one after another, those first that run, and that are in this region, until one answers.
@@ -297,14 +296,6 @@ fn workers(
     processes
 }
 
-/// Why there is no answer of a worker, in words for an operator.
-pub(crate) enum Unanswered {
-    /// The request has not reached it: another one may be asked.
-    NotAsked(String),
-    /// It may have done what it was asked for.
-    Asked(String),
-}
-
 /// Forwards a request. An HTTPS listener is verified by its peer certificate. One that presents none, as before 0.14.0,
 /// needs an HTTPS certificate for its address.
 async fn ask(
@@ -333,77 +324,6 @@ async fn ask(
         result => result,
     }
 }
-
-/// Sends a request over `peer_wire`, or else as any client would.
-pub(crate) async fn ask_over(
-    peer_wire: Option<Wire>,
-    address: &str,
-    head: &Parts,
-    body: Bytes,
-) -> Result<Response<Body>, Unanswered> {
-    let not_asked = |error: &dyn std::fmt::Display| Unanswered::NotAsked(error.to_string());
-    let url = HttpUrl::parse(address).map_err(|error| not_asked(&error))?;
-    let (wire, scheme) = if let Some(wire) = peer_wire {
-        (wire, Scheme::HTTPS)
-    } else if url.is_tls() {
-        let wire = Wire::tls(url.host()).map_err(|error| not_asked(&error))?;
-        (wire, Scheme::HTTPS)
-    } else {
-        (Wire::Plain, Scheme::HTTP)
-    };
-    let connector = Connector {
-        wire,
-        authority: format!("{}:{}", bracketed(url.host()), url.port()),
-    };
-    let uri = |path: &str| {
-        let uri = Uri::builder().scheme(scheme.clone());
-        let uri = uri.authority(url.authority()).path_and_query(path);
-        uri.build().map_err(|error| not_asked(&error))
-    };
-    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    let mut request = Request::new(Full::new(body));
-    *request.method_mut() = head.method.clone();
-    *request.uri_mut() = uri(path)?;
-    // `Host` too: it is signed.
-    request.headers_mut().clone_from(&head.headers);
-    request.headers_mut().remove(TRANSFER_ENCODING);
-    let client: Client<Connector, Full<Bytes>> = holdfast_net::client::pool().build(connector);
-    // The kernel takes connections for a process that stands still.
-    let looked = tokio::time::timeout(AWAKE, client.get(uri(GetHealth::PATH)?)).await;
-    looked
-        .map_err(|_| Unanswered::NotAsked("not responding".to_owned()))?
-        .map_err(|error| match std::error::Error::source(&error) {
-            // The error itself says only "client error (Connect)".
-            Some(cause) => not_asked(&cause),
-            None => not_asked(&error),
-        })?;
-    let answer = tokio::time::timeout(DEADLINE, client.request(request)).await;
-    let late = |_| Unanswered::Asked(format!("timed out after {} s", DEADLINE.as_secs()));
-    let answer = answer
-        .map_err(late)?
-        .map_err(|error| match error.is_connect() {
-            true => not_asked(&error),
-            false => Unanswered::Asked(error.to_string()),
-        })?;
-    Ok(answer.map(Body::new))
-}
-
-fn bracketed(host: &str) -> String {
-    if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
-    }
-}
-
-/// How soon a worker answers a question that costs it nothing.
-const AWAKE: Duration = Duration::from_secs(3);
-
-/// A process that has not said for so long that it runs has ended.
-pub(crate) const LIVES_MS: u64 = 20_000;
-
-/// The longest that an admin request takes: a backup of the metadata.
-const DEADLINE: Duration = Duration::from_secs(3600);
 
 #[async_trait]
 impl AdminService for GatewayFront {

@@ -4,13 +4,15 @@
 //! process fetches the latest pair from one that has it (`sharing`). So the private key is never in the database or its
 //! backups, and a restored database does not bring an old certificate back.
 
-pub mod routes;
+pub(crate) mod routes;
 mod sharing;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_admin_api::findings::Severity;
+use holdfast_admin_api::units::duration;
 use holdfast_metadata::cluster::HttpsReport;
 use holdfast_net::Wire;
 use holdfast_net::peers::PeerIdentity;
@@ -18,9 +20,6 @@ use holdfast_net::server::{Replacement, Tls, TlsError, TlsFiles, TlsPair};
 use holdfast_runtime::durable;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
-
-use crate::findings::Severity;
-use crate::units::duration;
 
 /// The HTTPS state of a process; by default, plain HTTP. Clones share it.
 #[derive(Debug, Clone, Default)]

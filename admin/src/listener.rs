@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::AdminError;
-use crate::with_common_headers;
+use crate::response::with_common_headers;
 
 /// The service of an admin listener.
 #[async_trait]

@@ -3,70 +3,30 @@
 //! [`MasterKeys`] keeps them; the metadata knows what uses them.
 
 mod file;
-mod keeper;
+pub(crate) mod keeper;
 pub(crate) mod secrets;
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::master_keys::{MasterKeyView, MasterKeysView};
+use holdfast_admin_api::route::DeletedView;
 use holdfast_metadata::cluster::{ClusterProcess, SeenProcess};
 use holdfast_metadata::model::MasterKeyUse;
 use holdfast_sealing::MasterKeyId;
-use serde::{Deserialize, Serialize};
-
-use crate::endpoint::endpoints;
-use crate::error::AdminError;
-use crate::route::{Call, DeletedView, Reply, deleted};
-use crate::{Admin, api};
 
 use self::keeper::KeeperError;
 pub use self::keeper::{MasterKeys, keys_to_read};
+use crate::error::AdminError;
+use crate::route::{Call, Reply, deleted, handlers};
+use crate::state::Admin;
 
-endpoints! {
-    /// Lists the master keys, without their secrets.
-    ListMasterKeys: GET "/admin/v1/master-keys",
-        () => MasterKeysView, list, all_rights();
-    /// Creates a master key and uses it from now on. Refused in a cluster.
-    RotateMasterKey: POST "/admin/v1/master-keys",
-        () => MasterKeyView, rotate, created(), all_rights();
-    /// Retires an unused master key, or with `lost=accept` a lost one.
-    RetireMasterKey(id; lost): DELETE "/admin/v1/master-keys/{id}",
-        () => DeletedView, retire, all_rights();
-    /// Encrypts the secrets of access keys, and lists the master keys. Releases without this feature no longer start
-    /// afterwards.
-    EncryptSecrets: POST "/admin/v1/encrypt-secrets",
-        () => MasterKeysView, encrypt_secrets, all_rights();
-}
-
-/// All master keys, newest first; missing keys come last.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct MasterKeysView {
-    /// See [`MasterKeyView`].
-    pub keys: Vec<MasterKeyView>,
-}
-
-/// A master key, without the key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct MasterKeyView {
-    /// Its id.
-    pub id: String,
-    /// `newest`: it wraps new data keys. `opens`: it only unwraps. `waiting`: it wraps as soon as
-    /// all gateways and workers have it. `retired`: it is no longer used. `missing`: this process
-    /// lacks it, although it may wrap data keys.
-    pub state: String,
-    /// When it was created, if known.
-    pub made_ms: Option<u64>,
-    /// How many blobs' keys it wraps.
-    pub blobs: u64,
-    /// Whether `blobs` is only a lower bound.
-    pub or_more: bool,
-    /// How many secrets of access keys it encrypts.
-    #[serde(default)]
-    pub secrets: u64,
-    /// The gateways and workers of a cluster that do not have it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lacked_by: Vec<String>,
+handlers! {
+    on Admin;
+    ListMasterKeys => list,
+    RotateMasterKey => rotate,
+    RetireMasterKey => retire,
+    EncryptSecrets => encrypt_secrets,
 }
 
 async fn list(admin: &Admin, _: &Call<api::ListMasterKeys>) -> Reply<MasterKeysView> {

@@ -10,14 +10,14 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use holdfast_admin_api::api::{GetHealth, GetMetrics, GetReadiness};
+use holdfast_admin_api::endpoint::Endpoint as _;
 use holdfast_net::server::Networks;
 use http::Method;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use subtle::ConstantTimeEq;
 
-use crate::api::{GetHealth, GetMetrics, GetReadiness};
-use crate::endpoint::Endpoint as _;
 use crate::origin::Origin;
 
 /// Who may read `/metrics` beside the same machine and signed requests. Nobody, by default.

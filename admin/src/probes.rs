@@ -1,62 +1,27 @@
 //! What load balancers, orchestrators and Prometheus ask for: see `open` for who may have it.
 
 use bytes::Bytes;
+use holdfast_admin_api::api;
+use holdfast_admin_api::probes::{HealthView, Readiness, ReadyView};
 use holdfast_net::server::Routine;
 use holdfast_types::FragmentStore as _;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use http_body_util::Full;
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
-use crate::findings::{Finding, Observer, evaluate};
+use crate::findings::evaluate;
+use crate::findings::facts::Observer;
 use crate::open::Openness;
-use crate::readiness::{Readiness, readiness};
-use crate::route::{Call, FullResponse, IntoResponseOf, Reply, json};
-use crate::{Admin, api};
+use crate::readiness::{readiness, with_audit};
+use crate::response::{FullResponse, json};
+use crate::route::{Call, IntoResponseOf, Reply, handlers};
+use crate::state::Admin;
 
-endpoints! {
-    /// Reports that the process runs. Needs no signature. With `balancer`, the status is 503 if clients should use another gateway.
-    GetHealth(; balancer): GET "/healthz",
-        () => HealthView, health;
-    /// Reports readiness, with status 503 if not ready. Other machines need a signature to see the reasons.
-    GetReadiness(; writes, findings): GET "/readyz",
-        () => ReadyView, ready;
-    /// Returns the metrics in Prometheus' text format. This machine and configured readers need no signature.
-    GetMetrics: GET "/metrics",
-        () => String, metrics;
-}
-
-/// `GET /healthz`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct HealthView {
-    /// Always true, except with `?balancer`.
-    pub healthy: bool,
-    /// With `?balancer`: gateways compare this number. Higher is better.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rank: Option<u8>,
-}
-
-impl HealthView {
-    pub(crate) const RUNNING: Self = Self {
-        healthy: true,
-        rank: None,
-    };
-}
-
-/// `GET /readyz`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ReadyView {
-    /// Whether reads can be served; with `?writes`, writes too.
-    pub ready: bool,
-    /// Whether reads and writes work, and the reasons if they don't.
-    #[serde(flatten)]
-    pub readiness: Readiness,
-    /// With `?findings`, for clients that see the reasons: the findings that need no worker and no database.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub findings: Option<Vec<Finding>>,
+handlers! {
+    on Admin;
+    GetHealth => health,
+    GetReadiness => ready,
+    GetMetrics => metrics,
 }
 
 /// The response to `GET /healthz`.
@@ -164,7 +129,7 @@ impl Admin {
             .policies
             .writability(&self.metadata, layout, &[&drives[..], &elsewhere].concat())
             .await;
-        let mut readiness = readiness(
+        let readiness = readiness(
             self.metadata.healthy(),
             self.metadata.can_commit(),
             self.master_keys.missing(),
@@ -172,8 +137,8 @@ impl Admin {
             writability,
             &drives,
             &elsewhere,
-        )
-        .with_audit(self.audit.failure());
+        );
+        let mut readiness = with_audit(readiness, self.audit.failure());
         let conflicts = nodes.into_iter().flat_map(|nodes| nodes.store.conflicts());
         readiness.reasons.extend(conflicts.map(|it| it.to_string()));
         readiness

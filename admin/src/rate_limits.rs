@@ -1,44 +1,25 @@
 //! How much of a bucket, or by a key, is let through in a second.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::buckets::BucketView;
+use holdfast_admin_api::keys::KeyView;
+use holdfast_admin_api::rate_limits::RateLimitView;
 use holdfast_metadata::model::{Bucket, NamedRateLimit, RateLimit, RateLimited};
-use serde::{Deserialize, Serialize};
 
-use crate::buckets::BucketView;
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::keys::KeyView;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Replaces the rate limit of a bucket.
-    SetBucketRateLimit(bucket): PUT "/admin/v1/buckets/{bucket}/rate-limit",
-        RateLimitView => BucketView, limit_bucket;
-    /// Replaces the rate limit of an access key.
-    SetKeyRateLimit(key): PUT "/admin/v1/keys/{key}/rate-limit",
-        RateLimitView => KeyView, limit_key;
+    SetBucketRateLimit => limit_bucket,
+    SetKeyRateLimit => limit_key,
 }
 
-/// A rate limit; `null` or left out: no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct RateLimitView {
-    /// The maximum average number of requests a second; at least 1.
-    #[serde(default)]
-    pub requests_per_second: Option<u64>,
-    /// The maximum average body bytes a second, of requests and responses together; at least 1.
-    #[serde(default)]
-    pub bytes_per_second: Option<u64>,
-}
-
-impl From<RateLimit> for RateLimitView {
-    fn from(limit: RateLimit) -> Self {
-        Self {
-            requests_per_second: limit.requests_per_second,
-            bytes_per_second: limit.bytes_per_second,
-        }
+pub(crate) fn rate_limit_view(limit: RateLimit) -> RateLimitView {
+    RateLimitView {
+        requests_per_second: limit.requests_per_second,
+        bytes_per_second: limit.bytes_per_second,
     }
 }
 

@@ -1,30 +1,17 @@
 //! A bucket's default read mode.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::read_modes::ReadModeView;
 use holdfast_metadata::ReadMode;
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows the default read mode of a bucket.
-    GetBucketReadMode(bucket): GET "/admin/v1/buckets/{bucket}/read-mode",
-        () => ReadModeView, show;
-    /// Sets the default read mode of a bucket.
-    SetBucketReadMode(bucket): PUT "/admin/v1/buckets/{bucket}/read-mode",
-        ReadModeView => ReadModeView, set;
-}
-
-/// The mode of the reads that don't ask for one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ReadModeView {
-    /// `strong`, `session`, `bounded=5s` or `local`.
-    pub mode: String,
+    GetBucketReadMode => show,
+    SetBucketReadMode => set,
 }
 
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketReadMode>) -> Reply<ReadModeView> {

@@ -1,35 +1,22 @@
 //! Whether this process can do its work, and if not, why: for load balancers and for people.
 
+use holdfast_admin_api::probes::Readiness;
 use holdfast_metadata::cluster::AuditFailure;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 use holdfast_types::{Drive, DriveState};
-use serde::{Deserialize, Serialize};
 
 use crate::writability::Writability;
 
-/// What can be served now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Readiness {
-    /// Objects can be read: the metadata answers and enough drives can be read.
-    pub reads: bool,
-    /// Objects can be written: what reads need, and each policy in use can be placed.
-    pub writes: bool,
-    /// Everything that is not as it should be, in words for an operator.
-    pub reasons: Vec<String>,
-}
-
-impl Readiness {
-    /// A process whose strict audit log fails refuses all requests.
-    pub(crate) fn with_audit(mut self, failure: Option<AuditFailure>) -> Self {
-        if let Some(AuditFailure { cause, is_strict }) = failure {
-            self.reads &= !is_strict;
-            self.writes &= !is_strict;
-            self.reasons
-                .push(format!("the audit log can't be written: {cause}"));
-        }
-        self
+/// A process whose strict audit log fails refuses all requests.
+pub(crate) fn with_audit(mut readiness: Readiness, failure: Option<AuditFailure>) -> Readiness {
+    if let Some(AuditFailure { cause, is_strict }) = failure {
+        readiness.reads &= !is_strict;
+        readiness.writes &= !is_strict;
+        readiness
+            .reasons
+            .push(format!("the audit log can't be written: {cause}"));
     }
+    readiness
 }
 
 /// Judges by the metadata's word and the drives' states, for objects of the default layout.

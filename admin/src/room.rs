@@ -2,30 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::status::RoomView;
 use holdfast_erasure::room::{NodeRoom, room};
-use holdfast_types::{Drive, DriveClass, Pool, Scheme};
-use serde::{Deserialize, Serialize};
+use holdfast_types::{Drive, Pool, Scheme};
 
-use crate::Admin;
 use crate::error::AdminError;
-
-/// The space available under a policy, on one class of drives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RoomView {
-    /// The policy.
-    pub policy: String,
-    /// Its layout.
-    pub layout: String,
-    /// The class of the drives. A policy is listed once for each class that it uses.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub drive_class: DriveClass,
-    /// Bytes of objects that fit with full redundancy, until the fullest zone is full.
-    pub bytes: u64,
-    /// The same after the loss of the node that matters most; `null` if there is only one node.
-    pub bytes_without_a_node: Option<u64>,
-}
+use crate::state::Admin;
 
 impl Admin {
     pub(crate) async fn room(&self) -> Result<Vec<RoomView>, AdminError> {

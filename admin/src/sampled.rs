@@ -53,6 +53,9 @@ impl<T: Clone + Send + 'static> Sampled<T> {
     }
 }
 
+/// Enough to connect to a database server on another continent, and well below Prometheus' 10 s for a scrape.
+pub(crate) const QUERY_LIMIT: Duration = Duration::from_secs(3);
+
 #[cfg(test)]
 mod tests {
     use super::*;

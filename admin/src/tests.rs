@@ -5,16 +5,15 @@ mod applied;
 mod buckets;
 mod keys;
 mod manual;
-pub(crate) mod openapi;
 mod probes;
 mod rights;
 mod server;
 mod tables;
 
+use holdfast_admin_api::api;
 use serde_json::json;
 
 use self::server::{Server, Signing, default_policy, drives, signed};
-use crate::api;
 
 /// Whether the tests of generated files should rewrite them.
 fn is_update() -> bool {

@@ -7,33 +7,30 @@ mod page;
 
 use std::collections::{BTreeSet, HashSet};
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::drives::DriveView;
+use holdfast_admin_api::topology::{
+    LossView, LostVersionView, TopologyView, WriteEffect, WriteEffectView,
+};
 use holdfast_erasure::what_if::Writes;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 use holdfast_metadata::placement_index::{MemberWalk, SetFilter, SetWalk};
 use holdfast_metadata::regions::ExposedVersion;
 use holdfast_types::{BlobId, Drive, DriveId, Region};
-use serde::{Deserialize, Serialize};
 
 use self::page::Selection;
-pub use self::page::{TopologyPage, UnitState, UnitView};
-use crate::drives::DriveView;
-use crate::endpoint::endpoints;
 use crate::error::AdminError;
+use crate::findings::facts::node_statuses;
 use crate::placement::{can_write, shortfall};
-use crate::regions::metadata_loss::{MetadataCopies, MetadataLossView};
-use crate::route::{Call, Reply, page_limit};
-use crate::status::node_statuses;
-use crate::{Admin, api};
+use crate::regions::metadata_loss::MetadataCopies;
+use crate::route::{Call, Reply, handlers, page_limit};
+use crate::state::Admin;
 
-endpoints! {
-    /// Lists the drives of all regions; with `limit`, totals and one page of nodes; with `node` too, that node's
-    /// drives.
-    GetTopology(; limit, after, node): GET "/admin/v1/topology",
-        () => TopologyView, topology;
-    /// Shows the effect of losing a drive, node or zone, by default in this region.
-    CheckLoss(; region, zone, node, drive): GET "/admin/v1/topology/loss",
-        () => LossView, loss;
+handlers! {
+    on Admin;
+    GetTopology => topology,
+    CheckLoss => loss,
 }
 
 /// The unreadable blobs whose objects are looked up.
@@ -41,94 +38,12 @@ const MAX_CHECKED_BLOBS: usize = 1000;
 const MAX_LISTED_VERSIONS: usize = 100;
 const MAX_PAGE: usize = 1000;
 
-/// `GET /admin/v1/topology`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct TopologyView {
-    /// The region of the responding worker. Only its drives show the progress of a drain.
-    pub here: String,
-    /// All drives, by region, zone, node and folder. With `limit`: those of the page's nodes if they are no more than
-    /// that, otherwise those of `node`.
-    pub drives: Vec<DriveView>,
-    /// Present with `limit`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub page: Option<TopologyPage>,
-}
-
-/// `GET /admin/v1/topology/loss`. Drives that are offline now count as lost too.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LossView {
-    /// The effect on the metadata. The other fields assume that it survives.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<MetadataLossView>,
-    /// The drives that would be lost.
-    pub drives: u64,
-    /// The other drives of the region that are offline now.
-    pub offline_drives: u64,
-    /// The effect on new writes in the region, for the default policy and each other that it can write now.
-    pub writes: Vec<WriteEffectView>,
-    /// Blobs with a fragment on the lost drives.
-    pub blobs: u64,
-    /// How many more fragments the worst of them could lose; negative: it could not be read. `null` without blobs.
-    pub fewest_spares: Option<i16>,
-    /// Those that the region could no longer read.
-    pub unreadable_blobs: u64,
-    /// Up to 100 object versions with such a blob that no other region has.
-    pub lost: Vec<LostVersionView>,
-    /// Whether `lost` is the whole list.
-    pub is_list_complete: bool,
-    /// Whether every blob was counted. If not, placements changed meanwhile or are damaged.
-    pub is_count_complete: bool,
-}
-
-/// The effect of a loss on the writes of a policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct WriteEffectView {
-    /// The policy.
-    pub policy: String,
-    /// The effect.
-    pub effect: WriteEffect,
-    /// Why the remaining drives are too few; empty if writes are `unaffected`.
-    pub reason: String,
-}
-
-/// See [`WriteEffectView`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum WriteEffect {
-    /// They store all fragments.
-    Unaffected,
-    /// They succeed with fewer fragments.
-    Degraded,
-    /// They are refused.
-    Stopped,
-}
-
-/// An object version that would be lost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LostVersionView {
-    /// The bucket.
-    pub bucket: String,
-    /// The key. Invalid UTF-8 is replaced.
-    pub key: String,
-    /// The version's id.
-    pub version_id: String,
-    /// Its length.
-    pub size: u64,
-}
-
-impl From<ExposedVersion> for LostVersionView {
-    fn from(version: ExposedVersion) -> Self {
-        Self {
-            bucket: version.bucket,
-            key: String::from_utf8_lossy(&version.key).into_owned(),
-            version_id: version.version_id,
-            size: version.size,
-        }
+fn lost_version_view(version: ExposedVersion) -> LostVersionView {
+    LostVersionView {
+        bucket: version.bucket,
+        key: String::from_utf8_lossy(&version.key).into_owned(),
+        version_id: version.version_id,
+        size: version.size,
     }
 }
 
@@ -194,9 +109,9 @@ async fn loss(admin: &Admin, call: &Call<api::CheckLoss>) -> Reply<LossView> {
         filter.hide(&it.bucket, [&mut it.key]).await?;
     }
     let policies = admin.metadata.policies().await?;
-    let writable = policies
-        .iter()
-        .filter(|it| can_write(it, &region, &drives) || it.name == crate::DEFAULT_POLICY);
+    let writable = policies.iter().filter(|it| {
+        can_write(it, &region, &drives) || it.name == holdfast_admin_api::DEFAULT_POLICY
+    });
     Ok(LossView {
         metadata: Some(MetadataCopies::read(admin).await?.local_loss()),
         drives: lost.len() as u64,
@@ -280,7 +195,7 @@ async fn stored_data(
     view.lost = versions
         .into_iter()
         .take(MAX_LISTED_VERSIONS)
-        .map(Into::into)
+        .map(lost_version_view)
         .collect();
     Ok(view)
 }

@@ -5,22 +5,20 @@
 //! such blobs, the result is a lower bound until `search` has checked them all. Pending copies are checked at once,
 //! because in a replicated bucket they are the few blobs that one region has to itself.
 
+mod refresh;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use holdfast_admin_api::status::UnreadableView;
 use holdfast_metadata::placement_index::{MemberWalk, PlacementSet, SetFilter, SetWalk};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{BlobId, Drive, DriveId, Region};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use self::search::{Progress, Search};
-use crate::Admin;
-use crate::findings::QUERY_LIMIT;
 use crate::sampled::Sampled;
-use crate::units::{bytes, count};
 
 /// For each region: the unreadable blobs, and the pending copies, that are checked.
 const MAX_BLOBS: usize = 10_000;
@@ -29,31 +27,6 @@ const MAX_SET_PAGES: usize = 50;
 const BLOBS_PER_QUERY: usize = 1000;
 /// Copies of an object share its blobs.
 const SLICES_PER_QUERY: usize = 10 * BLOBS_PER_QUERY;
-
-/// The object versions that no region can serve now, including those in history.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct UnreadableView {
-    /// Their number.
-    pub objects: u64,
-    /// The sum of their sizes.
-    pub bytes: u64,
-    /// The regions that store their unreachable data.
-    pub regions: BTreeSet<String>,
-    /// Whether there may be more, because not all blobs were checked.
-    pub is_partial: bool,
-}
-
-impl UnreadableView {
-    /// `1 object, 20.0 MiB, is unreadable`; `None` if none was found.
-    #[must_use]
-    pub fn headline(&self) -> Option<String> {
-        let at_least = if self.is_partial { "at least " } else { "" };
-        let verb = if self.objects == 1 { "is" } else { "are" };
-        let (objects, size) = (count(self.objects, "object"), bytes(self.bytes));
-        (self.objects > 0).then(|| format!("{at_least}{objects}, {size}, {verb} unreadable"))
-    }
-}
 
 /// The result of one count.
 #[derive(Debug, Clone, Default)]
@@ -74,49 +47,6 @@ pub(crate) struct AvailabilitySource {
     /// At the last request: the readable drives, and whether the search was complete.
     inputs: Mutex<(BTreeSet<DriveId>, bool)>,
     search: Mutex<Option<Search>>,
-}
-
-impl Admin {
-    /// `None` until there is a count for the drives as they are now. Takes at most [`QUERY_LIMIT`].
-    pub(crate) async fn availability(&self) -> Option<Availability> {
-        let (source, drives) = (&self.findings.availability, self.drives_of_all_regions());
-        let is_one_region = drives.iter().all(|it| it.region == self.facts.region);
-        if is_one_region {
-            let risk = self.risk.borrow().clone()?;
-            if risk.unreadable() + risk.unknown == 0 {
-                let is_current = !risk.is_outdated(&drives, self.marks.as_ref());
-                return is_current.then(Availability::default);
-            }
-        }
-        let readable = readable_ids(&drives);
-        let progress = source.progress(&readable);
-        source.note((readable.clone(), progress.is_complete));
-        let metadata = self.metadata.clone();
-        let query = async move {
-            Availability::count(&metadata, &drives, progress)
-                .await
-                .map(Some)
-        };
-        let last = source.last.get(QUERY_LIMIT, query).await;
-        last.filter(|it| it.readable == readable)
-            .inspect(|it| self.update_search(it))
-    }
-
-    /// Starts or stops the search, as `counted` needs it.
-    fn update_search(&self, counted: &Availability) {
-        let (source, readable) = (&self.findings.availability, &counted.readable);
-        let mut search = source.search.lock();
-        if !counted.needs_search {
-            *search = None;
-        } else if !search.as_ref().is_some_and(|it| it.is_current(readable)) {
-            let found = search.take().map(|it| it.progress(readable).blobs);
-            *search = Some(Search::start(
-                self.metadata.clone(),
-                self.drive_lister(),
-                found.unwrap_or_default(),
-            ));
-        }
-    }
 }
 
 impl AvailabilitySource {

@@ -3,33 +3,26 @@
 //! It may take hours, so no request waits for it: one begins it, others ask how far it is. One runs
 //! at a time ([`LiveVerification`]).
 
-mod live;
+pub(crate) mod live;
 
 use axum::body::Body;
-use holdfast_replication::verify::Depth;
+use holdfast_admin_api::api;
+use holdfast_admin_api::verification::{BeginVerify, VerifyState, VerifyView};
 use http::{Response, StatusCode};
 use http_body_util::BodyExt as _;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::endpoint::{WorkerChoice, endpoints};
+pub use self::live::LiveVerification;
 use crate::error::AdminError;
 use crate::listing::KeyFilter;
-use crate::route::{Call, Reply};
-use crate::{Admin, api};
+use crate::route::{Call, Reply, handlers};
+use crate::state::Admin;
 
-pub use self::live::LiveVerification;
-
-endpoints! {
-    /// Shows the running or the last verification.
-    GetVerification: GET "/admin/v1/verify",
-        () => VerifyView, look, worker(WorkerChoice::Verifier);
-    /// Starts a verification.
-    StartVerification: POST "/admin/v1/verify",
-        BeginVerify => VerifyView, begin, accepted();
-    /// Stops the running verification.
-    StopVerification: DELETE "/admin/v1/verify",
-        () => VerifyView, stop, worker(WorkerChoice::Verifier);
+handlers! {
+    on Admin;
+    GetVerification => look,
+    StartVerification => begin,
+    StopVerification => stop,
 }
 
 /// A worker's answer, and whether it knows of a verification.
@@ -43,63 +36,6 @@ pub(crate) async fn knows(answer: Response<Body>) -> Result<(Response<Body>, boo
     let view = serde_json::from_slice::<VerifyView>(&body);
     let knows = !view.is_ok_and(|view| view.state == VerifyState::Never);
     Ok((Response::from_parts(head, Body::from(body)), knows))
-}
-
-/// The body of `POST /admin/v1/verify`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct BeginVerify {
-    /// The depth of the verification.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub depth: Depth,
-}
-
-/// The state of a verification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum VerifyState {
-    /// No verification has run since the process started.
-    Never,
-    /// It is running.
-    Running,
-    /// It finished and has a report.
-    Ended,
-    /// It was stopped before it finished.
-    Stopped,
-    /// It failed before it finished.
-    Failed,
-}
-
-/// `GET /admin/v1/verify`: the running verification, or else the last one.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct VerifyView {
-    /// Its state.
-    pub state: VerifyState,
-    /// Its depth.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub depth: Depth,
-    /// The current phase, as text.
-    pub phase: String,
-    /// Items of this phase that are done.
-    pub done: u64,
-    /// Items of this phase in total.
-    pub total: u64,
-    /// Whether `total` is an estimate, as it is in a large store.
-    #[serde(default)]
-    pub is_total_estimated: bool,
-    /// Estimated seconds left in this phase, if known.
-    pub left_seconds: Option<u64>,
-    /// The number of broken items found so far.
-    pub broken: u64,
-    /// The number of items with reduced redundancy found so far.
-    pub degraded: u64,
-    /// Why it failed.
-    pub error: Option<String>,
-    /// What it found, as `holdfast verify --json` prints it.
-    pub report: Option<Value>,
 }
 
 /// A report names objects in several of its parts, each time by `bucket` and `key`.

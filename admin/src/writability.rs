@@ -8,20 +8,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_erasure::what_if::Writes;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::{Drive, FailureDomain, Layout, Region, SizeRule};
 use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::DEFAULT_POLICY;
 use crate::placement::{can_write, shortfall};
 
-/// The policies as they were last read. Cheap to clone.
-#[derive(Debug, Clone, Default)]
+/// The policies as they were last read.
+#[derive(Debug)]
 pub struct PolicyCache {
     known: Arc<Mutex<Arc<KnownPolicies>>>,
     reading: Arc<tokio::sync::Mutex<()>>,
+    _refreshing: AbortOnDropHandle<()>,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +35,7 @@ struct KnownPolicies {
 }
 
 /// Buckets that follow one policy in the same way.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct PolicyUse {
     policy: String,
     /// The other regions of the policy that count for its commit mode.
@@ -59,6 +61,33 @@ pub(crate) struct Writability {
 }
 
 impl PolicyCache {
+    /// Also reads the policies in the background: a process may get its first probe when the database is already down.
+    #[must_use]
+    pub fn start(metadata: Metadata) -> Self {
+        let known = Arc::<Mutex<Arc<KnownPolicies>>>::default();
+        let shared = Arc::clone(&known);
+        let task = tokio::spawn(async move {
+            while !metadata.is_embedded() {
+                let before = Arc::clone(&shared.lock());
+                if metadata.healthy().is_ok()
+                    && let Ok(all) = metadata.policies().await
+                {
+                    let (mut known, uses) = (shared.lock(), before.uses.clone());
+                    // A probe may have read newer ones meanwhile.
+                    if Arc::ptr_eq(&known, &before) {
+                        *known = Arc::new(KnownPolicies { all, uses });
+                    }
+                }
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+            }
+        });
+        Self {
+            known,
+            reading: Arc::default(),
+            _refreshing: AbortOnDropHandle::new(task),
+        }
+    }
+
     /// `layout` stands for the default policy until that has been read. `drives` are those of all regions.
     pub(crate) async fn writability(
         &self,
@@ -204,5 +233,8 @@ impl Writability {
 
 /// Half of the second that Kubernetes gives a probe.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// As often as the heartbeat, to keep an idle cluster quiet.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Buckets of one query.
 const PAGE: usize = 1000;

@@ -1,7 +1,7 @@
 //! Responses of the console's own routes: JSON, with errors in the admin API's form.
 
 use axum::body::Body;
-use holdfast_admin::error::{ErrorDetail, ErrorView};
+use holdfast_admin_api::error::{ErrorDetail, ErrorView};
 use holdfast_gateway::audit::{AuditUnavailable, Trail};
 use holdfast_metadata::MetadataError;
 use holdfast_net::server::RequestId;

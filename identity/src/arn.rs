@@ -73,3 +73,13 @@ pub fn is_same_entity(one: &str, other: &str) -> bool {
     let both = ends(one).zip(ends(other));
     both.is_some_and(|(one, other)| one.0 == other.0 && one.1.eq_ignore_ascii_case(other.1))
 }
+
+/// The name of the provider with this issuer, name or ARN.
+#[must_use]
+pub fn provider_name(text: &str) -> &str {
+    let name = match text.split_once(":oidc-provider/") {
+        Some((_, name)) if text.starts_with("arn:") => name,
+        _ => text.split_once("://").map_or(text, |(_, name)| name),
+    };
+    name.trim_end_matches('/')
+}

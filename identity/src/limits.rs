@@ -2,6 +2,8 @@
 //!
 //! The parser enforces the limits of one document. The IAM service enforces the others.
 
+use std::ops::RangeInclusive;
+
 /// The size of a bucket policy, with white space.
 pub const BUCKET_POLICY_BYTES: usize = 20 * 1024;
 /// The size of an identity policy, with white space.
@@ -38,4 +40,24 @@ const _: () = assert!(GROUP_INLINE_CHARS <= IDENTITY_POLICY_CHARS);
 #[must_use]
 pub fn policy_chars(text: &str) -> usize {
     text.chars().filter(|c| !c.is_ascii_whitespace()).count()
+}
+
+/// From one to twelve hours, as at AWS.
+pub const MAX_SESSION_SECONDS: RangeInclusive<u32> = 3600..=43_200;
+
+/// A key pair of another store that can't be used here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "an access key is 3 to 128 letters, digits or `.@_+-`, and its secret is 8 to 256 bytes without control characters"
+)]
+pub struct InvalidMigratedKey;
+
+/// Checks a key pair that another store issued.
+pub fn check_migrated_key(access_key: &str, secret_key: &str) -> Result<(), InvalidMigratedKey> {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b".@_+-".contains(&b);
+    let is_valid = (3..=128).contains(&access_key.len())
+        && access_key.bytes().all(is_plain)
+        && (8..=256).contains(&secret_key.len())
+        && !secret_key.contains(char::is_control);
+    is_valid.then_some(()).ok_or(InvalidMigratedKey)
 }

@@ -41,7 +41,6 @@ pub mod move_tasks;
 pub mod notification;
 mod pin;
 pub mod placement_index;
-mod policy;
 mod postgres_url;
 mod queries;
 pub mod queues;

@@ -10,21 +10,15 @@ mod seal;
 
 use std::collections::BTreeMap;
 
-use holdfast_identity::{AccountId, KeyLimit, ObjectAccess};
-use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
-
-use crate::identity::Initiator;
-use crate::regions::Replication;
-use crate::regions::destinations::BucketReplication;
-
-pub use crate::policy::{CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse};
-
 pub(crate) use change::Logged;
 pub use change::{ChangeCause, Origin};
-pub use holdfast_model::change::{Change, ChangeCursor, ChangeEvent, ChangeKind};
+use holdfast_identity::{AccountId, KeyLimit, ObjectAccess};
+pub use holdfast_model::change::{Change, ChangeCursor, ChangeEvent, ChangeKind, Versioning};
 pub use holdfast_model::id::{BucketId, VersionId};
+pub use holdfast_model::policy::{
+    CommitMode, Policy, PolicyError, PolicyRegion, PolicyRule, PolicyUse,
+};
+use holdfast_types::{BlobId, BlobLocation, DriveId, FragmentId, Region};
 pub use object_lock::{
     BucketLock, Bypass, DefaultRetention, LockState, RemovedLock, Retention, RetentionMode,
     RetentionPeriod, VersionLock,
@@ -32,6 +26,12 @@ pub use object_lock::{
 pub use quota::{AccountRoom, AccountUsage, OverQuota, Quota};
 pub use rate_limit::{NamedRateLimit, RateLimit, RateLimited};
 pub use seal::{Encryption, KmsEncryption, MasterKeyUse, Rewrapped, Seal, WrappedRow};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::identity::Initiator;
+use crate::regions::Replication;
+use crate::regions::destinations::BucketReplication;
 
 /// Names one attempt of one operation, so that a lost COMMIT reply can be resolved. For a write of
 /// bytes it is the blob's id.
@@ -50,18 +50,6 @@ impl From<BlobId> for OpId {
     fn from(blob: BlobId) -> Self {
         Self(Uuid::from_bytes(*blob.as_bytes()))
     }
-}
-
-/// Whether a bucket keeps old versions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Versioning {
-    /// Never switched on: one null version a key, replaced in place.
-    Unversioned,
-    /// Each write makes a version with an id of its own.
-    Enabled,
-    /// Was on: writes replace the null version, other versions stay.
-    Suspended,
 }
 
 /// A bucket.

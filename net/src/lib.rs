@@ -13,6 +13,7 @@ mod buffered;
 pub mod client;
 mod fetch;
 pub mod guard;
+pub mod node_address;
 pub mod peers;
 pub mod post;
 mod proxy;

@@ -3,36 +3,15 @@
 //!
 //! Asked before an operator gives a drive up.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use async_recursion::async_recursion as boxed;
 use holdfast_metadata::Metadata;
 use holdfast_metadata::placement_index::{SetFilter, SetWalk};
+pub use holdfast_model::status::Stake;
 use holdfast_types::{Drive, DriveId};
-use serde::{Deserialize, Serialize};
 
 use crate::worker::WorkError;
-
-/// What depends on a drive, as the admin API tells it too.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Stake {
-    /// Fragments that placements name it for.
-    pub fragments: u64,
-    /// Bytes of these.
-    pub bytes: u64,
-    /// Blobs with such a fragment, by how many of their fragments on other readable drives can be
-    /// lost; negative: they can't be read without it.
-    pub blobs_by_spares: BTreeMap<i16, u64>,
-}
-
-impl Stake {
-    /// Blobs that can't be read without the drive.
-    #[must_use]
-    pub fn lost(&self) -> u64 {
-        let lost = self.blobs_by_spares.range(..0);
-        lost.map(|(_, blobs)| blobs).sum()
-    }
-}
 
 /// What depends on `drive`, with the other drives as they are in `drives`.
 ///

@@ -14,7 +14,6 @@ mod journal;
 mod judge;
 mod progress;
 mod record;
-mod report;
 mod rows;
 mod versions;
 
@@ -35,7 +34,7 @@ use self::content::{Content, Hashed, Reader};
 use self::judge::Severity;
 pub use self::progress::{Phase, Progress, Watch};
 pub use self::record::Inconsistencies;
-pub use self::report::{
+pub use holdfast_model::verification::{
     Concerned, Depth, DriveFound, Finding, Findings, Invariant, KEPT, Looked, NotChecked, Report,
 };
 
@@ -321,6 +320,8 @@ impl Run<'_> {
         match now {
             Ok(now) => Ok(now.uid != version.uid),
             Err(MetadataError::NoSuchKey | MetadataError::NoSuchVersion) => Ok(true),
+            // A damaged row still exists.
+            Err(MetadataError::Corrupt(_)) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }

@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use holdfast_admin_cli::dates;
+use holdfast_admin_cli::show::headed;
 use holdfast_net::peers::{Peer, PeerCertificate, PeerRole};
 use serde::Serialize;
 
 pub(crate) use self::folder::CertsFolder;
 use self::folder::Done;
 use self::holder::Holder;
-use super::show::headed;
 use crate::cli::folder as folder_value;
 use crate::cluster::shell_word;
-use crate::dates;
 
 #[derive(Debug, Args)]
 pub(crate) struct CertsArgs {

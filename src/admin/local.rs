@@ -11,23 +11,15 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use holdfast_admin::https::Https;
+use holdfast_admin_cli::client::Credentials;
+use holdfast_admin_cli::endpoint::Endpoint;
 use holdfast_s3_client::Key;
 
 use crate::cli::ConnectionArgs;
 use crate::config::{
     ADMIN_LISTEN, Config, DEFAULT_DATA, TLS_CERT, TLS_KEY, TlsConfig, listener, reachable,
 };
-use crate::endpoint::Endpoint;
 use crate::start::{ACCESS_KEY, SECRET_KEY, read_root_key, root_key_file};
-
-/// A key and where it was found.
-pub(super) struct Credentials {
-    pub(super) key: Key,
-    /// The session token, if the key is temporary.
-    pub(super) token: Option<String>,
-    /// Completes "the key from ...".
-    pub(super) source: String,
-}
 
 type Variables = BTreeMap<String, String>;
 
@@ -87,10 +79,6 @@ impl<'a> Local<'a> {
     }
 
     /// The endpoint that was given, or else the admin listener of this machine's server.
-    pub(super) fn endpoint(&self) -> anyhow::Result<Endpoint> {
-        self.endpoint_trusting(None)
-    }
-
     /// Where a file says which certificates are trusted, the one in `also` is trusted too.
     pub(super) fn endpoint_trusting(&self, also: Option<&Path>) -> anyhow::Result<Endpoint> {
         let ca_file = self.args.ca_file.as_deref();

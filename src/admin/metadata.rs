@@ -5,14 +5,15 @@ mod take_over;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
-use holdfast_admin::api;
-use holdfast_admin::backups::{BackupView, BackupsView, TakeBackup};
-use holdfast_admin::endpoint::Endpoint as _;
+use holdfast_admin_api::units::bytes;
+use holdfast_admin_cli::backups::{BackupArgs, BackupsCommand, ReconcileArgs};
+use holdfast_admin_cli::progress::Progress;
+use holdfast_admin_cli::show::headed;
+use holdfast_admin_cli::{Admin, out};
 use holdfast_metadata::PostgresUrl;
 use holdfast_metadata::backup::{Restore, RestoreInto, restore};
 use holdfast_metadata::image::{ImageInfo, ImageReader};
@@ -21,13 +22,11 @@ use holdfast_storage_node::ShelfFolder;
 use holdfast_types::{Clock as _, SystemClock};
 
 use self::take_over::TakeOverArgs;
-use super::recover::command::{self as recover, RecoverArgs};
+use super::recover::command as recover;
+use super::recover::command::RecoverArgs;
 use super::relocate::{self, MoveArgs};
-use super::show::{bytes, headed};
-use super::verify::AdminVerifyArgs;
-use super::{Admin, done, out};
-use crate::dates;
-use crate::progress::Progress;
+use crate::cli::ConnectionArgs;
+use crate::config::DEFAULT_DATA;
 use crate::start::{DataFolder, closed_shelves, cluster_of};
 
 #[derive(Debug, Subcommand)]
@@ -56,35 +55,6 @@ pub(crate) enum MetadataCommand {
     Reconcile(ReconcileArgs),
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum BackupsCommand {
-    /// List the backups, and until when each pins the data that it refers to.
-    List,
-    /// Forget a backup, so that the data it pinned may be deleted.
-    Forget(ForgetArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct BackupArgs {
-    /// The new file: an absolute path on the server's machine.
-    #[arg(long, value_name = "FILE", required_unless_present = "to_bucket")]
-    to: Option<PathBuf>,
-    /// A bucket of this store and the key of a new object in it [default key: one with the current
-    /// time].
-    #[arg(long, value_name = "BUCKET[/KEY]", conflicts_with = "to")]
-    to_bucket: Option<String>,
-    /// Keep all object data that the backup refers to for this many days.
-    #[arg(long, value_name = "DAYS", default_value_t = 7)]
-    keep_days: u32,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ForgetArgs {
-    /// The backup's id, as `backups list` shows it.
-    #[arg(value_name = "ID")]
-    id: String,
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
     /// The backup file.
@@ -102,42 +72,25 @@ pub(crate) struct RestoreArgs {
     into: Option<PostgresUrl>,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct ReconcileArgs {
-    /// Accept the result of the last comparison. Unknown fragments may be deleted from then on.
-    #[arg(long)]
-    confirm: bool,
-}
-
-/// Runs a command that needs no server; gives back one that does.
-pub(super) async fn offline(
+pub(super) async fn run(
     command: MetadataCommand,
-    data: &std::path::Path,
-    as_json: bool,
-) -> anyhow::Result<Option<MetadataCommand>> {
+    connection: &ConnectionArgs,
+) -> anyhow::Result<()> {
+    // These commands change a store's files, so they never pick the packaged store by themselves.
+    let data = connection.data.as_deref().unwrap_or(DEFAULT_DATA.as_ref());
+    let as_json = connection.json;
     match command {
+        MetadataCommand::Backup(args) => Admin::new(connection)?.backup(args).await,
+        MetadataCommand::Backups(command) => Admin::new(connection)?.backups(command).await,
+        MetadataCommand::Reconcile(args) => Admin::new(connection)?.reconcile(args).await,
         MetadataCommand::Verify(FileArgs { file }) => {
             let info = tokio::task::spawn_blocking(move || read(&file, as_json)).await??;
-            tell(&info, as_json)?;
-            Ok(None)
+            tell(&info, as_json)
         }
-        MetadataCommand::Restore(args) => {
-            restore_into(args, data, as_json).await?;
-            Ok(None)
-        }
-        MetadataCommand::RecoverBackup(args) => {
-            recover::run(args, data, as_json).await?;
-            Ok(None)
-        }
-        MetadataCommand::Move(args) => {
-            relocate::run(args, data, as_json).await?;
-            Ok(None)
-        }
-        MetadataCommand::TakeOver(args) => {
-            take_over::run(args).await?;
-            Ok(None)
-        }
-        online => Ok(Some(online)),
+        MetadataCommand::Restore(args) => restore_into(args, data, as_json).await,
+        MetadataCommand::RecoverBackup(args) => recover::run(args, data, as_json).await,
+        MetadataCommand::Move(args) => relocate::run(args, data, as_json).await,
+        MetadataCommand::TakeOver(args) => take_over::run(args).await,
     }
 }
 
@@ -228,96 +181,4 @@ async fn restore_into(
         rfc3339(restored.info.taken_ms)
     );
     Ok(())
-}
-
-impl Admin {
-    pub(super) async fn metadata(&self, command: MetadataCommand) -> anyhow::Result<()> {
-        match command {
-            MetadataCommand::Backup(args) => self.backup(args).await,
-            MetadataCommand::Backups(BackupsCommand::List) => {
-                self.show(api::ListBackups.request(), backups_table).await
-            }
-            MetadataCommand::Backups(BackupsCommand::Forget(ForgetArgs { id })) => {
-                self.show(api::ForgetBackup::new(id).request(), done).await
-            }
-            MetadataCommand::Reconcile(ReconcileArgs { confirm: true }) => {
-                self.show(api::ConfirmRestore.request(), done).await
-            }
-            MetadataCommand::Reconcile(_) => self.reconcile().await,
-            MetadataCommand::Verify(_)
-            | MetadataCommand::Restore(_)
-            | MetadataCommand::Move(_)
-            | MetadataCommand::TakeOver(_)
-            | MetadataCommand::RecoverBackup(_) => bail!("this command runs without a server"),
-        }
-    }
-
-    async fn backup(&self, args: BackupArgs) -> anyhow::Result<()> {
-        let keep = Duration::from_secs(u64::from(args.keep_days) * 24 * 3600);
-        let (bucket, key) = match args.to_bucket.as_deref().map(|to| to.split_once('/')) {
-            Some(Some((bucket, key))) => (Some(bucket.to_owned()), Some(key.to_owned())),
-            Some(None) => (args.to_bucket, None),
-            None => (None, None),
-        };
-        let request = api::TakeBackup.with(&TakeBackup {
-            file: args.to.map(|to| to.display().to_string()),
-            bucket,
-            key,
-            keep_seconds: Some(keep.as_secs()),
-        });
-        // One request does all of it, so only the elapsed time is known.
-        let progress = Progress::start(self.json, "backing up the metadata");
-        let answer = self.client.call(request).await?;
-        progress.stop();
-        self.print(&answer, |taken: &BackupView| {
-            format!(
-                "{}: {}; the data that it refers to is kept until {}\n",
-                taken.place,
-                bytes(taken.bytes),
-                dates::minute(taken.expires_ms)
-            )
-        })
-    }
-
-    async fn reconcile(&self) -> anyhow::Result<()> {
-        let view = self.fetch(api::ListBackups.request()).await?;
-        if view.reconcile_pending_since_ms.is_none() {
-            return match self.json {
-                true => out("{\"reconcile_pending_since_ms\":null}\n"),
-                false => out("there is no restore to reconcile\n"),
-            };
-        }
-        eprintln!(
-            "comparing the restored metadata with the drives. BROKEN marks data that the backup \
-             refers to but the drives lack. Fragments that are unknown to the restored metadata \
-             belong to newer or deleted objects, and are deleted some time after `--confirm`."
-        );
-        self.verify(&AdminVerifyArgs::default()).await
-    }
-}
-
-pub(super) fn backups_table(view: &BackupsView) -> String {
-    let mut table = headed(&["id", "taken", "pins until", "holds", "size", "place"]);
-    for backup in &view.backups {
-        let size = match backup.bytes {
-            0 => "incomplete".to_owned(),
-            len => bytes(len),
-        };
-        table.add_row([
-            Cell::new(&backup.id),
-            Cell::new(dates::minute(backup.taken_ms)),
-            Cell::new(dates::minute(backup.expires_ms)),
-            Cell::new(backup.holds_bytes.map_or_else(String::new, bytes)),
-            Cell::new(size),
-            Cell::new(&backup.place),
-        ]);
-    }
-    let pending = match view.reconcile_pending_since_ms {
-        None => String::new(),
-        Some(since) => format!(
-            "restored {}: no data is deleted until `holdfast admin metadata reconcile --confirm`\n",
-            dates::minute(since)
-        ),
-    };
-    format!("{table}\n{pending}")
 }

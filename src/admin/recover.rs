@@ -14,6 +14,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use futures::{Stream, StreamExt as _};
 use holdfast_admin::master_keys::keys_to_read;
+use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_codec::Vectorized;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_metadata::backup::{Slip, SlipPiece, Slips};
@@ -27,7 +28,6 @@ use holdfast_types::{
 };
 
 use self::nodes::Nodes;
-use crate::progress::{Position, Progress};
 use crate::start::{DataFolder, closed_shelves, look};
 
 /// The drives of a store whose metadata is lost.
@@ -39,6 +39,27 @@ pub(super) enum Drives {
 }
 
 impl Drives {
+    /// Locks a data folder. Fails if it has no drive, because an empty result would suggest that no backup exists.
+    async fn below(root: &Path) -> anyhow::Result<Self> {
+        let drives = root.join("drives");
+        let unreadable = || format!("can't read {}", drives.display());
+        if drives.try_exists().with_context(unreadable)? {
+            let data = DataFolder::take(root)?;
+            let shelves = closed_shelves(&data, ShelfFolder::Backups).await?;
+            if !shelves.is_empty() {
+                return Ok(Self::Here(data));
+            }
+        }
+        bail!(
+            "no drive was searched: no storage node was named, and {} has no readable drive.\n\
+             In a cluster, add `--config /etc/holdfast/holdfast.toml --cluster-file /etc/holdfast/cluster.toml` and \
+             use sudo. Without a cluster file, give `--node NAME=HOST:PORT` for each storage node.\n\
+             For a single server, name its data folder with --data. If that folder is new, run `holdfast serve` with \
+             the store's drives once, which links them there",
+            drives.display()
+        )
+    }
+
     /// What they say of backups.
     pub(super) async fn slips(&self) -> anyhow::Result<Slips> {
         let shelves = match self {

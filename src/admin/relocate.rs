@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Args;
+use holdfast_admin_api::DEFAULT_REGION;
+use holdfast_admin_cli::out;
+use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_metadata::PostgresUrl;
 use holdfast_metadata::transfer::Rows;
 use holdfast_net::peers::{Peer, PeerRole};
@@ -13,9 +16,7 @@ use holdfast_remote::NodeAddress;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::out;
-use crate::config::{DEFAULT_REGION, METADATA_URL, check_name};
-use crate::progress::{Position, Progress};
+use crate::config::{METADATA_URL, check_name};
 use crate::start::relocation::{HandedOver, NewNode, Relocation, Step};
 use crate::start::{ACCESS_KEY, DataFolder, SECRET_KEY, has_store, root_key_file};
 

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-
-use crate::units;
+use holdfast_admin_cli::units::{self, object_size};
 
 /// Benchmark an S3 endpoint and verify every byte that it returns.
 ///
@@ -39,7 +38,7 @@ pub(crate) struct BenchArgs {
         long,
         value_name = "REGION",
         env = "HOLDFAST_REGION",
-        default_value = crate::config::DEFAULT_REGION
+        default_value = holdfast_admin_api::DEFAULT_REGION
     )]
     pub(crate) region: String,
     /// The access key, instead of the environment's.
@@ -76,7 +75,7 @@ pub(crate) struct BenchArgs {
 
     /// Size of the objects, or several sizes, used in rotation [default: 1MiB; 64MiB for range and
     /// multipart].
-    #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = object_size)]
     pub(crate) size: Vec<u64>,
     /// The number of objects to get, list, head or delete; --prepare creates them.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
@@ -85,10 +84,10 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "PREFIX", default_value = "bench", value_parser = prefix)]
     pub(crate) prefix: String,
     /// The size of each ranged read.
-    #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = size)]
+    #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = object_size)]
     pub(crate) range_size: u64,
     /// Size of the parts of a multipart upload; the last may be smaller.
-    #[arg(long, value_name = "SIZE", default_value = "8MiB", value_parser = size)]
+    #[arg(long, value_name = "SIZE", default_value = "8MiB", value_parser = object_size)]
     pub(crate) part_size: u64,
     /// The number of keys in each listing.
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1000))]
@@ -199,15 +198,6 @@ impl BenchArgs {
     }
 }
 
-/// `4096`, `4KiB`, `1.5MiB`, `10MB`.
-pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let size = units::size(text)?;
-    if size > MAX_OBJECT_LEN {
-        return Err("more than the 5 TiB that an S3 object may have".to_owned());
-    }
-    Ok(size)
-}
-
 /// Bytes a second, of `256kbit`, `1.5Mbit/s`, `10KiB/s`.
 fn stream_rate(text: &str) -> Result<NonZeroU64, String> {
     let text = text.strip_suffix("/s").unwrap_or(text);
@@ -285,8 +275,6 @@ fn mix(text: &str) -> Result<Mix, String> {
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// S3's own limits.
-const MAX_OBJECT_LEN: u64 = 5 << 40;
 const MIN_PART_LEN: u64 = 5 << 20;
 const MAX_PARTS: u64 = 10_000;
 /// Leaves room for size and number below the 1024 bytes of a key.
@@ -338,7 +326,7 @@ mod tests {
             "6TiB",
             "99999999999999999999",
         ] {
-            assert!(size(bad).is_err(), "{bad}");
+            assert!(object_size(bad).is_err(), "{bad}");
         }
         for (text, millis) in [
             ("500ms", 500),

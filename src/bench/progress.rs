@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_admin_cli::progress::{Position, Progress, Unit};
+
 use super::load::{Load, Until};
-use crate::progress::{Position, Progress, Unit};
 
 pub(super) fn show(name: &'static str, load: Arc<Load>, began: Instant, json: bool) -> Progress {
     let mut before = Seen::default();

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use holdfast_admin::{WaitingFront, serve_admin};
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::{Metadata, OpenError};
 use holdfast_net::server::Limits;
 use holdfast_types::Region;
@@ -18,7 +19,7 @@ use super::joined::Joining;
 use super::listen;
 use super::server::{self, Listeners};
 use super::storage_node::OpenNode;
-use crate::config::{DEFAULT_REGION, Role};
+use crate::config::Role;
 use crate::start::first_start::Fixed;
 use crate::start::{Settings, process, stop};
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_net::peers::PeerIdentity;
 use holdfast_net::server::Limits;
 use holdfast_remote::{Node, NodeApi, NodeConfig};
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{SavedCertificate, announce, listen};
 use crate::cli::RoleArgs;
-use crate::config::{Config, DEFAULT_REGION, PeersConfig, Role, StorageNodeConfig, reachable};
+use crate::config::{Config, PeersConfig, Role, StorageNodeConfig, reachable};
 use crate::start::{process, stop};
 
 /// Runs `holdfast storage-node`.

@@ -3,11 +3,10 @@
 
 use std::ops::Range;
 
+use holdfast_admin_cli::invalid::{Invalid, position};
+use holdfast_admin_cli::units;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-
-use super::{Invalid, position};
-use crate::units;
 
 /// The text with every such string replaced by its number.
 pub(super) fn resolve(text: &str) -> Result<String, Invalid> {

@@ -9,9 +9,8 @@ use holdfast_admin::master_keys::MasterKeys;
 use holdfast_admin::metrics::Sources;
 use holdfast_admin::nodes::NodeSet;
 use holdfast_admin::verification::LiveVerification;
-use holdfast_admin::{
-    ADMIN_SERVICE, Admin, AdminFacts, Catalog, MetricsReaders, PolicyCache, findings,
-};
+use holdfast_admin::{Admin, AdminFacts, Catalog, MetricsReaders, PolicyCache, findings};
+use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_remote::RemoteStore;
 use holdfast_replication::WorkerConfig;
 use holdfast_replication::verify::Verifier;
@@ -102,7 +101,7 @@ impl Administered<'_> {
             verification,
             master_keys: self.master_keys,
             webhooks: worker.webhooks.clone(),
-            policies: PolicyCache::default(),
+            policies: PolicyCache::start(cluster.metadata.clone()),
             metrics: Sources {
                 gateway: gateway.metrics.clone(),
                 blobs: gateway.blobs.clone(),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use holdfast_admin::DEFAULT_POLICY;
 use holdfast_admin::traffic::TrafficHistory;
+use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_codec::Vectorized;
 use holdfast_erasure::Blobs;
 use holdfast_gateway::audit::AuditLog;

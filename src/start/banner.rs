@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 
-use holdfast_admin::DEFAULT_POLICY;
+use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
 use holdfast_console::{SIGN_IN_LINK_MINUTES, sign_in_path};
 use holdfast_storage_node::folders::{FileSystems, disk_of};
 use holdfast_storage_node::read_identity;
@@ -15,7 +15,7 @@ use super::buckets::ListedBucket;
 use super::database::Database;
 use super::root_key::Source;
 use super::{Prepared, Settings};
-use crate::config::{DEFAULT_REGION, reachable};
+use crate::config::reachable;
 use crate::roles::console::Addresses;
 
 pub(crate) struct Banner {

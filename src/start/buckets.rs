@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use holdfast_admin::DEFAULT_POLICY;
+use holdfast_admin_api::DEFAULT_POLICY;
 use holdfast_identity::ObjectOwnership;
 use holdfast_metadata::command::CreateBucket;
 use holdfast_metadata::identity::NewBucketAccess;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use holdfast_admin::DEFAULT_POLICY;
+use holdfast_admin_api::{DEFAULT_POLICY, DEFAULT_REGION};
 use holdfast_metadata::Metadata;
 use holdfast_metadata::model::Policy;
 pub(crate) use holdfast_storage_node::folders::FoundDrive;
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use super::data_folder::{DataFolder, has_store};
 use super::settings::Asked;
 use super::{drive_folders, drive_links, original};
-use crate::config::{DEFAULT_DRIVES, DEFAULT_REGION, MAX_DRIVES, check_drives, layout_for};
+use crate::config::{DEFAULT_DRIVES, MAX_DRIVES, check_drives, layout_for};
 
 /// What is fixed for good.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
 use holdfast_storage_node::disk::{Disk, LookDisk, RealDisk};
 use holdfast_storage_node::{DriveConfig, LocalStore, StoreConfig};
@@ -16,7 +17,6 @@ use super::data_folder::{DataFolder, database_file};
 use super::database::Database;
 use super::first_start::{self, FoundDrive};
 use super::marker::Marker;
-use crate::config::DEFAULT_REGION;
 
 /// A store that nobody else has now.
 pub(crate) struct LookedAt {

@@ -10,10 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::cluster::StorageNode;
-use holdfast_metadata::journal::{self as drives_journal, Permission, newest_epoch};
+use holdfast_metadata::journal::{Permission, newest_epoch};
 use holdfast_metadata::transfer::{self, Copied, Left, Rows, Transfer};
-use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl, SoleServer};
+use holdfast_metadata::{
+    Metadata, MetadataConfig, PostgresUrl, SoleServer, journal as drives_journal,
+};
 use holdfast_remote::NodeAddress;
 use holdfast_runtime::durable;
 use holdfast_storage_node::folders::{FileSystems, FoundDrive};
@@ -24,7 +27,6 @@ use super::data_folder::DataFolder;
 use super::database::Database;
 use super::first_start::{self, Fixed, SETTING};
 use super::{journal, original};
-use crate::config::DEFAULT_REGION;
 
 /// What a move has done, durably, when it says so.
 #[derive(Debug, Clone, PartialEq, Eq)]

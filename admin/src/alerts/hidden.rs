@@ -1,9 +1,10 @@
 //! Distinguishes a finding that has ended from one that can't be computed, or that a wider failure includes.
 
+use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_types::Region;
 
 use super::tracker::names;
-use crate::findings::{Code, Facts, Finding, Subject};
+use crate::findings::facts::Facts;
 
 /// Whether `old` may still be true, although it is not among the `current` findings.
 pub(super) fn is_hidden(old: &Finding, facts: &Facts, current: &[Finding]) -> bool {

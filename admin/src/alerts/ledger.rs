@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::findings::Code;
 use holdfast_metadata::{Metadata, MetadataError};
 use serde::{Deserialize, Serialize};
 
 use super::tracker::{Level, Problem, State, Tracker};
-use crate::findings::Code;
 
 pub(super) const SETTING: &str = "alerts";
 

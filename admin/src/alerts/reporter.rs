@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_metadata::Metadata;
 use holdfast_net::HttpUrl;
 use holdfast_runtime::{Backoff, durable};
@@ -22,8 +23,10 @@ use super::hidden::is_hidden;
 use super::ledger::{Event, Failure, Ledger, SETTING};
 use super::message::Webhook;
 use super::tracker::{ROUNDS_PER_DELAY, Tracker};
-use crate::findings::{Code, Finding, QUERY_LIMIT, Severity, evaluate};
-use crate::{Admin, GatewayFront};
+use crate::findings::evaluate;
+use crate::front::GatewayFront;
+use crate::sampled::QUERY_LIMIT;
+use crate::state::Admin;
 
 /// A worker's findings have more detail, so a gateway lets it go first.
 const GATEWAY_EXTRA_ROUNDS: u32 = 2;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
+use holdfast_admin_api::ADMIN_SERVICE;
 use holdfast_gateway::ops::NewObject;
 use holdfast_gateway::request::Request;
 use holdfast_metadata::backup::{Backup, Slip, SlipPiece, SlipSeal, Slips};
@@ -16,8 +17,7 @@ use holdfast_s3::name::{BucketName, ObjectKey};
 use http::StatusCode;
 
 use super::keeper::{self, Backups};
-use crate::ADMIN_SERVICE;
-use crate::upkeep::NotDone;
+use crate::orders::NotDone;
 
 /// The object that a backup becomes.
 pub(super) fn name(

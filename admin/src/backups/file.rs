@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::task::spawn_blocking;
 
 use super::keeper::Backups;
-use crate::upkeep::NotDone;
+use crate::orders::NotDone;
 
 /// Refuses what can't be a new file.
 pub(super) fn check(file: &Path) -> Result<(), NotDone> {

@@ -6,17 +6,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin_api::backups::{BackupView, BackupsView};
+use holdfast_admin_api::verification::{VerifyState, VerifyView};
 use holdfast_gateway::ops::{Gateway, NewObject};
 use holdfast_identity::KeyPolicy;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::{Metadata, MetadataError};
+use holdfast_s3::name::{BucketName, ObjectKey};
 use holdfast_storage_node::ShelfFolder;
 use holdfast_types::{Clock, ClusterId, Shelf};
 use uuid::Uuid;
 
-use super::{BackupTarget, BackupView, BackupsView, bucket, file};
-use crate::upkeep::{NotDone, Upkeep, WorkerOrder};
-use crate::verification::{LiveVerification, VerifyState, VerifyView};
+use super::{bucket, file};
+use crate::orders::{NotDone, WorkerOrder};
+use crate::upkeep::Upkeep;
+use crate::verification::live::LiveVerification;
 
 /// Takes backups of one metadata, and ends the wait after a restore.
 #[derive(Clone)]
@@ -189,4 +193,18 @@ pub(super) fn not_done(error: MetadataError) -> NotDone {
         ),
         error => NotDone::Failed(error.to_string()),
     }
+}
+
+/// Where a backup shall be put.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum BackupTarget {
+    /// A new file of the server's machine.
+    File(PathBuf),
+    /// A new object of a bucket of this Holdfast.
+    Bucket {
+        /// The bucket.
+        bucket: BucketName,
+        /// Its key; `None`: one with the time in it.
+        key: Option<ObjectKey>,
+    },
 }

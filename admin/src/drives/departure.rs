@@ -9,8 +9,8 @@ use holdfast_metadata::model::Policy;
 use holdfast_types::{Drive, DriveClass, DriveId, FailureDomain, Pool, Region};
 
 use super::set::failed;
+use crate::orders::NotDone;
 use crate::placement::{Shortfall, shortfall_in_pools};
-use crate::upkeep::NotDone;
 
 /// A region's drives before and after some of them leave.
 pub(super) struct Departure {

@@ -9,7 +9,7 @@ use holdfast_storage_node::disk::Space;
 use holdfast_storage_node::{DriveStats, ScrubProgress, ShelfFolder};
 use holdfast_types::{Drive, DriveClass, DriveId, Shelf};
 
-use crate::upkeep::NotDone;
+use crate::orders::NotDone;
 
 /// A folder that is to become a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::host::{DriveHost, NewFolder, Taken};
-use crate::upkeep::{NotDone, SCRUB};
+use crate::orders::{NotDone, SCRUB};
 
 /// See the module.
 pub struct LocalDrives {

@@ -14,7 +14,7 @@ use holdfast_types::{ClusterId, Drive, DriveClass, DriveId, FragmentStore as _, 
 
 use super::host::{DriveHost, NewFolder, Taken};
 use crate::nodes::ownership::{Move, moved_drives};
-use crate::upkeep::NotDone;
+use crate::orders::NotDone;
 
 /// See the module.
 pub struct NodeDrives {

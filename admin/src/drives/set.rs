@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use holdfast_admin_api::drives::{AddedView, RemovedView, SetDriveClass};
 use holdfast_metadata::drives::{DriveDuty, DriveRecord};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_replication::Workers;
@@ -16,8 +17,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::departure::Departure;
 use super::host::{DriveHost, NewFolder, Taken};
-use super::{AddedView, RemovedView, SetDriveClass};
-use crate::upkeep::{Leaving, NotDone};
+use crate::orders::{Leaving, NotDone};
 
 /// What a change of the set concerns.
 pub struct DriveSet {

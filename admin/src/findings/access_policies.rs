@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_admin_api::findings::{Code, Finding, Severity};
 use holdfast_iam::PolicyChecker;
 use holdfast_identity::{AccessPolicy, Account, Identity, Impact};
 use holdfast_metadata::identity::{Generation, PolicyPlace};
@@ -9,8 +10,8 @@ use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use tokio::sync::Mutex;
 
-use super::{Code, Finding, QUERY_LIMIT, Severity, listed};
-use crate::sampled::Sampled;
+use super::text::listed;
+use crate::sampled::{QUERY_LIMIT, Sampled};
 
 const PLACES: [(PolicyPlace, &str); 5] = [
     (PolicyPlace::Bucket, "the policy of bucket"),

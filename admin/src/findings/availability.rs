@@ -1,11 +1,13 @@
 //! Findings about the stored data of all regions.
 
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::status::UnreadableView;
+use holdfast_admin_api::units::count;
 use holdfast_types::Region;
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Subject, listed};
-use crate::units::count;
-use crate::unreadable::UnreadableView;
+use super::facts::Facts;
+use super::text::listed;
 
 /// Puts the unreadable objects first, in place of the census's count of blobs. Adds the damage in other regions.
 pub(super) fn amend(facts: &Facts, findings: &mut Vec<Finding>) {

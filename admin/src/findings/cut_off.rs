@@ -1,10 +1,12 @@
 //! Findings about a gateway or worker that can't reach storage nodes which other processes reach.
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::status::cluster::ProcessStatus;
 use holdfast_metadata::cluster::ClusterProcess;
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, Subject, listed};
-use crate::status::ProcessStatus;
+use super::facts::Facts;
+use super::text::listed;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let rows = facts.online_processes();

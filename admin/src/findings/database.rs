@@ -1,12 +1,15 @@
 //! Findings about the metadata: PostgreSQL's servers, or SQLite's journal.
 
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
+use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::ServerState;
 use holdfast_metadata::journal::JournalState;
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Subject, failover, listed};
-use crate::status::{DatabaseRole, DatabaseStatus};
-use crate::units::{bytes, count};
+use super::facts::Facts;
+use super::failover;
+use super::text::listed;
 
 /// Four segments of PostgreSQL's log: far more than a standby that keeps up is behind.
 const LAG_LIMIT_BYTES: u64 = 64 << 20;

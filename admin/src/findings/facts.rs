@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use holdfast_gateway::access::{PassedDenies, passed_denies};
+use holdfast_admin_api::status::cluster::NodeStatus;
+use holdfast_admin_api::workers::WorkerView;
+use holdfast_gateway::access::PassedDenies;
 use holdfast_gateway::audit::AuditLog;
 use holdfast_gateway::kms::RecentFailure;
 use holdfast_iam::oidc::Issuers;
@@ -29,17 +30,13 @@ use super::history::{HistoryFacts, HistorySource};
 use super::links::LinkFacts;
 use super::peers::PeerFacts;
 use super::repair_timer::RepairTimer;
-use crate::alerts::{Failure, Webhook, recorded_failure};
-use crate::master_keys::{MasterKeys, secrets};
-use crate::sampled::Sampled;
-use crate::status::{NodeStatus, node_statuses};
+use crate::alerts::ledger::{Failure, recorded_failure};
+use crate::alerts::message::Webhook;
+use crate::catalog::AdminFacts;
+use crate::master_keys::keeper::MasterKeys;
+use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::unreadable::{Availability, AvailabilitySource};
-use crate::workers::WorkerView;
-use crate::writability::Writability;
-use crate::{Admin, AdminFacts, PolicyCache};
-
-/// Enough to connect to a database server on another continent, and well below Prometheus' 10 s for a scrape.
-pub(crate) const QUERY_LIMIT: Duration = Duration::from_secs(3);
+use crate::writability::{PolicyCache, Writability};
 
 /// What any gateway or worker knows, with or without a database.
 #[derive(Debug, Clone)]
@@ -126,7 +123,7 @@ pub(crate) struct Background {
     pub(crate) lags: Lags,
     pub(crate) history: HistoryFacts,
     pub(crate) links: LinkFacts,
-    pub(crate) access_policies: Vec<super::Finding>,
+    pub(crate) access_policies: Vec<holdfast_admin_api::findings::Finding>,
     pub(crate) passed_denies: PassedDenies,
     /// Of all regions.
     pub(crate) old_copies: HashMap<DriveId, OldCopies>,
@@ -136,18 +133,18 @@ pub(crate) struct Background {
 
 /// State that only the findings need.
 pub struct Sources {
-    timer: RepairTimer,
+    pub(super) timer: RepairTimer,
     /// Set if this process posts alerts.
     pub(crate) webhook: OnceLock<Arc<Webhook>>,
     pub(crate) availability: AvailabilitySource,
-    drive_gone_seconds: u64,
-    zone_gone_seconds: u64,
-    secret_warnings: Sampled<Vec<String>>,
-    history: HistorySource,
-    access_policies: PolicySource,
-    links: Sampled<LinkFacts>,
-    passed_denies: Sampled<PassedDenies>,
-    old_copies: Sampled<HashMap<DriveId, OldCopies>>,
+    pub(super) drive_gone_seconds: u64,
+    pub(super) zone_gone_seconds: u64,
+    pub(super) secret_warnings: Sampled<Vec<String>>,
+    pub(super) history: HistorySource,
+    pub(super) access_policies: PolicySource,
+    pub(super) links: Sampled<LinkFacts>,
+    pub(super) passed_denies: Sampled<PassedDenies>,
+    pub(super) old_copies: Sampled<HashMap<DriveId, OldCopies>>,
 }
 
 impl Sources {
@@ -283,128 +280,12 @@ impl Records {
     }
 }
 
-impl Admin {
-    /// The drives of all regions, as this process sees them.
-    pub(crate) fn drives_of_all_regions(&self) -> Vec<Drive> {
-        self.drive_lister()()
-    }
-
-    /// [`Self::drives_of_all_regions`] for a background task.
-    pub(crate) fn drive_lister(&self) -> impl Fn() -> Vec<Drive> + Send + use<> {
-        let (nodes, own, region) = (
-            self.nodes.clone(),
-            Arc::clone(&self.drives),
-            self.facts.region.clone(),
-        );
-        move || {
-            let mut drives: Vec<Drive> = nodes.iter().flat_map(|it| it.store.drives()).collect();
-            drives.retain(|drive| drive.region != region);
-            drives.extend(own.drives());
-            drives
-        }
-    }
-
-    pub(crate) fn observer(&self) -> Observer<'_> {
-        Observer {
-            process: &self.facts,
-            metadata: &self.metadata,
-            drives: self.drives_of_all_regions(),
-            nodes: self.nodes.as_ref().map(|nodes| &nodes.store),
-            policies: &self.policies,
-            master_keys: &self.master_keys,
-            audit: &self.audit,
-            issuers: &self.issuers,
-            kms_failure: &self.kms_failure,
-        }
-    }
-
-    /// All facts, with those of the background work.
-    pub(crate) async fn gather_facts(&self) -> Facts {
-        let (facts, background) = tokio::join!(self.observer().gather(), self.background());
-        Facts {
-            background: Some(background),
-            ..facts
-        }
-    }
-
-    async fn background(&self) -> Background {
-        let (sources, metadata) = (&self.findings, self.metadata.clone());
-        let secret_warnings = sources.secret_warnings.get(QUERY_LIMIT, async move {
-            let report = metadata.secrets_report().await;
-            report.map(|report| secrets::warnings(&report))
-        });
-        let passed_denies = sources
-            .passed_denies
-            .get(QUERY_LIMIT, passed_denies(self.metadata.clone()));
-        let access_policies = sources
-            .access_policies
-            .read(&self.metadata, &self.facts.first_region);
-        let history = sources.history.read(&self.metadata);
-        let links = sources
-            .links
-            .get(QUERY_LIMIT, LinkFacts::read(self.metadata.clone()));
-        let metadata = self.metadata.clone();
-        let old_copies = async move { metadata.old_copies().await };
-        let old_copies = sources.old_copies.get(QUERY_LIMIT, old_copies);
-        let (
-            availability,
-            access_policies,
-            secret_warnings,
-            passed_denies,
-            lags,
-            history,
-            links,
-            old_copies,
-        ) = tokio::join!(
-            self.availability(),
-            access_policies,
-            secret_warnings,
-            passed_denies,
-            self.lags(),
-            history,
-            links,
-            old_copies
-        );
-        let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
-        let drives = self.drives.drives();
-        Background {
-            is_risk_outdated: risk.iter().any(|it| it.is_outdated(&drives, marks)),
-            risk,
-            availability,
-            offline_seconds: sources.timer.offline_seconds(),
-            drive_gone_seconds: sources.drive_gone_seconds,
-            zone_gone_seconds: sources.zone_gone_seconds,
-            blocked_fragments: self.upkeep.repair.status().blocked,
-            unchecked_drives: self.metrics.inventory.borrow().unchecked.clone(),
-            wrong_parity: self.metrics.parity.borrow().wrong,
-            slow_drives_ms: self.metrics.blobs.slow_drives(),
-            damaged_writes: self.metrics.samples.borrow().failed,
-            lags,
-            access_policies,
-            history,
-            links,
-            passed_denies,
-            old_copies,
-            secret_warnings,
-            workers: self.upkeep.workers(),
-        }
-    }
-
-    async fn lags(&self) -> Lags {
-        if self.nodes.is_none() {
-            return Lags::default();
-        }
-        let metadata = self.metadata.clone();
-        let query = async move { metadata.lags().await };
-        self.metrics.lag.get(QUERY_LIMIT, query).await
-    }
-}
-
 impl Facts {
     /// Whether the findings that need the database can be computed.
     pub(crate) fn has_database(&self) -> bool {
         self.records.is_ok()
-            && super::Verdict::of(&super::database::findings(self)) != super::Verdict::Critical
+            && holdfast_admin_api::findings::Verdict::of(&super::database::findings(self))
+                != holdfast_admin_api::findings::Verdict::Critical
     }
 
     pub(crate) fn availability(&self) -> Option<&Availability> {
@@ -439,6 +320,31 @@ impl Facts {
 
     /// `3 h 2 min`, for a time in the past.
     pub(super) fn age(&self, then_ms: u64) -> String {
-        crate::units::duration(self.now_ms.saturating_sub(then_ms) / 1000)
+        holdfast_admin_api::units::duration(self.now_ms.saturating_sub(then_ms) / 1000)
     }
+}
+
+/// The nodes of all regions, by name.
+pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeStatus> {
+    let views = store.nodes();
+    let status = |name: String| {
+        let own: Vec<&Drive> = drives.iter().filter(|it| it.node == name).collect();
+        // A gateway's store leaves out the online nodes of other regions.
+        let result = views.iter().find(|it| it.0.name == name).map(|it| &it.1);
+        let view = result.and_then(|result| result.as_ref().ok());
+        let reason = result.and_then(|result| result.as_ref().err());
+        let place = own.first().map(|it| (&it.region, &it.zone));
+        let place = place.or(view.map(|it| (&it.region, &it.zone)));
+        NodeStatus {
+            region: place.map(|it| it.0.to_string()),
+            zone: place.map(|it| it.1.clone()),
+            online: reason.is_none(),
+            reason: reason.cloned().unwrap_or_default(),
+            version: view.map(|it| it.version.clone()),
+            drives: own.len() as u64,
+            name,
+        }
+    };
+    let members = store.members().into_iter();
+    members.map(|member| status(member.name)).collect()
 }

@@ -1,12 +1,14 @@
 //! Findings about the database's ability to fail over: etcd, Patroni, and the time after a takeover.
 //!
 //! Holdfast has no access to etcd or Patroni. A monitor beside each server reports on them through PostgreSQL: see
-//! `docker/cluster/holdfast_database/monitor.py`. Without a monitor, their state is unknown and has no finding.
+//! `docker/cluster/holdfast_database/monitor.py`. A database that was set up without monitors has no such finding.
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, listed};
+use super::facts::Facts;
+use super::text::listed;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     facts.database.iter().filter_map(finding).collect()
@@ -36,10 +38,8 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
         .filter(|it| !matches!(it.state, ServerState::Unreachable(_)))
         .collect();
     let offline = probe.servers.len() - online.len();
-    let with_patroni = |state: &str| -> Vec<&str> {
-        let servers = online
-            .iter()
-            .filter(|it| reported(it, "patroni") == Some(state));
+    let reporting = |key: &str, state: &str| -> Vec<&str> {
+        let servers = online.iter().filter(|it| reported(it, key) == Some(state));
         servers.map(|it| it.name.as_str()).collect()
     };
     let (mut causes, mut steps, mut is_possible) = (Vec::new(), Vec::new(), true);
@@ -54,7 +54,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
             );
         }
     }
-    if !with_patroni("paused").is_empty() {
+    if !reporting("patroni", "paused").is_empty() {
         is_possible = false;
         causes.push("Patroni is paused".to_owned());
         steps.push(
@@ -62,7 +62,7 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
              container, use patronictl.",
         );
     }
-    let down = with_patroni("down");
+    let down = reporting("patroni", "down");
     if !down.is_empty() {
         is_possible &= online.iter().any(|it| {
             matches!(it.state, ServerState::Standby { .. }) && !down.contains(&it.name.as_str())
@@ -71,6 +71,17 @@ fn finding(probe: &DatabaseProbe) -> Option<Finding> {
         steps.push(
             "Where Patroni does not respond, run `sudo systemctl restart holdfast-patroni`, or restart the container. \
              Do this while etcd works, on one server at a time.",
+        );
+    }
+    let unmonitored = reporting("monitor", "down");
+    if !unmonitored.is_empty() {
+        causes.push(format!(
+            "the monitor of etcd and Patroni has stopped on {}",
+            listed(&unmonitored)
+        ));
+        steps.push(
+            "Where the monitor has stopped, run `sudo systemctl restart holdfast-database-monitor`, or restart the \
+             container.",
         );
     }
     let (code, summary, risk) = match is_possible {
@@ -194,6 +205,7 @@ mod tests {
             (["etcd=3/3 patroni=ok"; 3], None),
             (["etcd=2/3", "etcd=2/3", "offline"], None),
             (["etcd=2/3"; 3], at_risk),
+            (["monitor=down"; 3], at_risk),
             (["etcd=1/3", "", ""], impossible),
             (["etcd=2/4", "", ""], impossible),
             (["etcd=3/3 patroni=paused"; 3], impossible),

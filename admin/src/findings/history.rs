@@ -6,16 +6,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
 use holdfast_metadata::snapshots::{History, Kept, Snapshot};
 use holdfast_metadata::{Metadata, MetadataError};
 use holdfast_types::Region;
 use parking_lot::Mutex;
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, QUERY_LIMIT, Subject, listed};
-use crate::sampled::Sampled;
+use super::facts::Facts;
+use super::text::listed;
+use crate::sampled::{QUERY_LIMIT, Sampled};
 use crate::snapshots;
-use crate::units::duration;
 
 /// A cut normally takes about a second. A failover of the worker's lease takes less than this.
 const CUT_LATE_MS: u64 = 60_000;

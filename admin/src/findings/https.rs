@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding};
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, listed};
+use super::facts::Facts;
+use super::text::listed;
 use crate::https::Expiry;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {

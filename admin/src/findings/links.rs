@@ -1,13 +1,15 @@
 //! Findings about imports, and about replication to other buckets.
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding};
+use holdfast_admin_api::links::imports::ImportView;
+use holdfast_admin_api::links::routes::RouteView;
+use holdfast_admin_api::units::{count, duration};
 use holdfast_metadata::links::Pair;
 use holdfast_metadata::{Metadata, MetadataError};
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding};
-use crate::links::imports::ImportView;
-use crate::links::routes::RouteView;
-use crate::units::{count, duration};
+use super::facts::Facts;
+use crate::links::views::{import_view, missing_worker, route_view};
 
 /// For rules without `ReplicationTime`.
 const DEFAULT_OBJECTIVE_SECONDS: u64 = 15 * 60;
@@ -35,8 +37,8 @@ impl LinkFacts {
         }
         Ok(Self {
             import_differences,
-            routes: routes.into_iter().map(RouteView::from).collect(),
-            imports: imports.into_iter().map(ImportView::new).collect(),
+            routes: routes.into_iter().map(route_view).collect(),
+            imports: imports.into_iter().map(import_view).collect(),
         })
     }
 }
@@ -109,7 +111,7 @@ fn import_trouble(facts: &Facts, import: &ImportView, differences: u64) -> Optio
     let no_worker = facts
         .records
         .iter()
-        .find_map(|it| import.missing_worker(&it.processes, regions));
+        .find_map(|it| missing_worker(import, &it.processes, regions));
     let trouble = match no_worker.as_ref().or(import.error.as_ref()) {
         Some(error) => format!("is waiting: {error}"),
         None if differences > 0 => format!("has {}", count(differences, "open difference")),

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
+use holdfast_admin_api::workers::WorkerView;
 use holdfast_metadata::clock_guard::ClockDoubt;
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Subject, listed};
-use crate::units::duration;
-use crate::workers::WorkerView;
+use super::facts::Facts;
+use super::text::listed;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();

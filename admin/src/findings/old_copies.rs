@@ -1,11 +1,12 @@
 //! Corrects the advice on low space while the old copies of moved objects take that space.
 
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::bytes;
 use holdfast_metadata::repair::OldCopies;
 use holdfast_types::{Drive, DriveState};
 
+use super::facts::Facts;
 use super::storage::LOW_SPACE_DIVISOR;
-use super::{Code, Facts, Finding, Subject};
-use crate::units::bytes;
 
 impl Facts {
     /// The sum over the readable drives of all regions.

@@ -1,7 +1,9 @@
 //! Findings about rules and forks that get around a Deny.
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding};
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding};
+
+use super::facts::Facts;
 
 /// The most rules or forks that a finding names.
 const SHOWN: usize = 3;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::findings::Severity::{self, Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole};
 use holdfast_net::peers::CertificateStatus;
 use holdfast_remote::RemoteStore;
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Severity, Subject};
-use crate::units::duration;
+use super::facts::Facts;
 
 /// Gateways and workers report their certificates with their heartbeats.
 #[derive(Debug, Clone, Default)]

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, RegionState, Subject, listed};
-use crate::status::ProcessStatus;
-use crate::units::duration;
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, RegionState, Subject};
+use holdfast_admin_api::status::cluster::ProcessStatus;
+use holdfast_admin_api::units::duration;
+
+use super::facts::Facts;
+use super::text::listed;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     if !facts.is_cluster || facts.records.is_err() {

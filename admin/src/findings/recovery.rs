@@ -1,11 +1,12 @@
 //! Findings about the journal from which the drives can rebuild PostgreSQL.
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::duration;
 use holdfast_metadata::cluster::ProcessRole;
 use holdfast_metadata::row_journal::RegionJournal;
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, Subject};
-use crate::units::duration;
+use super::facts::Facts;
 
 /// Longer than a failover of the database or a change of workers delays the journal.
 const LIMIT_MS: u64 = 30_000;

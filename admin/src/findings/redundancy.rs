@@ -1,13 +1,14 @@
 //! Findings about the stored data of this region: the census, rolled-back drives and damage.
 
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::units::count;
 use holdfast_replication::Risk;
 use holdfast_replication::verify::Depth;
 use holdfast_types::Region;
 
-use super::Severity::{Critical, Warning};
-use super::facts::Background;
-use super::{Code, Facts, Finding, Subject, listed};
-use crate::units::count;
+use super::facts::{Background, Facts};
+use super::text::listed;
 
 const KEEP_DRIVES: &str = "Take no other drive or node offline meanwhile.";
 

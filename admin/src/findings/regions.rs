@@ -1,63 +1,19 @@
 //! The state of regions, and findings about regions and the replication between them.
 
-use std::fmt;
-
+use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
+use holdfast_admin_api::findings::{Code, Finding, RegionState, Subject};
+use holdfast_admin_api::status::cluster::DatabaseRole;
+use holdfast_admin_api::units::{bytes, count};
 use holdfast_metadata::regions::{Lag, MOST_LOST_COUNTED};
-use holdfast_types::{Drive, Region};
-use serde::{Deserialize, Serialize};
+use holdfast_types::Region;
 
-use super::Severity::{Critical, Info, Warning};
 use super::availability::reads_without;
-use super::{Code, Facts, Finding, Subject, listed};
+use super::facts::Facts;
+use super::text::listed;
 use crate::regions::metadata_loss::{MANAGED_REGION, is_stretched};
-use crate::status::DatabaseRole;
-use crate::units::{bytes, count};
 
 /// A copy that has waited longer is late even if its bucket has no objective.
 const LAG_LIMIT_MS: u64 = 15 * 60 * 1000;
-
-/// The state of a region's drives, as the responding process sees them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum RegionState {
-    /// All its drives are online or draining.
-    Online,
-    /// Some of its drives are offline or read-only.
-    Degraded,
-    /// None of its drives can be read.
-    Offline,
-    /// It has no drives.
-    Empty,
-}
-
-impl RegionState {
-    /// The state of `region`, given the drives of all regions.
-    #[must_use]
-    pub fn of(region: &Region, drives: &[Drive]) -> Self {
-        let states = || {
-            drives
-                .iter()
-                .filter(|it| it.region == *region)
-                .map(|it| it.state)
-        };
-        if states().next().is_none() {
-            Self::Empty
-        } else if states().all(|state| state.is_well()) {
-            Self::Online
-        } else if states().any(|state| state.readable()) {
-            Self::Degraded
-        } else {
-            Self::Offline
-        }
-    }
-}
-
-impl fmt::Display for RegionState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::findings::Severity::{Critical, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_metadata::cluster::{AuditFailure, ClusterProcess};
 
-use super::Severity::{Critical, Warning};
-use super::{Code, Facts, Finding, Subject, listed, quoted};
+use super::facts::Facts;
+use super::text::{listed, quoted};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let audit = failures(facts, facts.audit_failure.as_ref(), |it| {

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::findings::Severity::Warning;
+use holdfast_admin_api::findings::{Code, Finding, Subject};
 use holdfast_types::{Drive, DriveId, DriveState};
 
-use super::Severity::Warning;
-use super::{Code, Facts, Finding, Subject, listed, quoted};
+use super::facts::Facts;
+use super::text::{listed, quoted};
 
 /// The slow drives of one node.
 #[derive(Default)]

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::findings::Severity::{Critical, Info, Warning};
+use holdfast_admin_api::findings::{Code, Finding, Subject};
+use holdfast_admin_api::status::cluster::NodeStatus;
+use holdfast_admin_api::units::{bytes, duration};
 use holdfast_types::{Drive, DriveState, Region};
 
-use super::Severity::{Critical, Info, Warning};
+use super::facts::Facts;
 use super::redundancy::readability;
-use super::{Code, Facts, Finding, Subject, listed, quoted};
-use crate::status::NodeStatus;
-use crate::units::{bytes, duration};
+use super::text::{listed, quoted};
 
 /// Space is low when less than this fraction of a drive is free: one tenth.
 pub(super) const LOW_SPACE_DIVISOR: u64 = 10;

@@ -4,6 +4,9 @@ mod cases;
 
 use std::collections::BTreeSet;
 
+use holdfast_admin_api::findings::{RegionState, Verdict};
+use holdfast_admin_api::status::cluster::NodeStatus;
+use holdfast_admin_api::workers::WorkerView;
 use holdfast_metadata::backup::Backup;
 use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
@@ -13,10 +16,8 @@ use holdfast_replication::Risk;
 use holdfast_types::{Drive, DriveClass, DriveId, DriveState, Region};
 use uuid::Uuid;
 
-use super::facts::{Background, Records};
-use super::{Facts, RegionState, Verdict, evaluate};
-use crate::status::NodeStatus;
-use crate::workers::WorkerView;
+use super::evaluate;
+use super::facts::{Background, Facts, Records};
 use crate::writability::Writability;
 
 const NOW_MS: u64 = 1_000_000_000;

@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use holdfast_admin_api::api::GetHealth;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::probes::HealthView;
 use holdfast_metadata::cluster::ProcessRole;
 use holdfast_types::{Drive, FragmentStore as _, Layout};
 use http::Request;
@@ -26,10 +29,7 @@ use tokio::time::{sleep, timeout};
 
 use super::gather::view_of;
 use super::{GatewayFront, ask};
-use crate::api::GetHealth;
-use crate::endpoint::Endpoint as _;
 use crate::https::Https;
-use crate::probes::HealthView;
 
 /// The state of a gateway's check for load balancers.
 #[derive(Debug, Default)]

@@ -4,20 +4,23 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
+use holdfast_admin_api::api::{FindAuditEvent, GetTraffic, TraceRequests};
+use holdfast_admin_api::audit::{FoundEventView, TraceView};
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::route::Route;
+use holdfast_admin_api::traffic::TrafficView;
 use holdfast_metadata::cluster::ProcessRole;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{GatewayFront, LIVES_MS, ask};
-use crate::api::{FindAuditEvent, GetTraffic, TraceRequests};
-use crate::audit::{FoundEventView, TraceView};
-use crate::endpoint::Endpoint as _;
+use super::{GatewayFront, ask};
 use crate::error::AdminError;
 use crate::origin::name_client;
-use crate::route::{Reply, Route, json};
-use crate::traffic::TrafficView;
+use crate::peer::LIVES_MS;
+use crate::response::json;
+use crate::route::Reply;
 
 /// A chart or a trace does not wait for a process that hangs.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,15 +2,17 @@
 
 use async_trait::async_trait;
 use axum::body::Body;
+use holdfast_admin_api::api::{GetHealth, GetReadiness};
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::probes::{HealthView, Readiness};
 use holdfast_net::server::RequestId;
 use http::{Request, Response, StatusCode};
 
-use crate::api::{GetHealth, GetReadiness};
-use crate::endpoint::Endpoint as _;
 use crate::error::AdminError;
+use crate::listener::AdminService;
 use crate::open::{Openness, has_parameter};
-use crate::probes::{HealthView, health_answer, ready_answer};
-use crate::{AdminService, Readiness, with_common_headers};
+use crate::probes::{health_answer, ready_answer};
+use crate::response::with_common_headers;
 
 /// Alive but not ready. Without the database no client can be authenticated, so the details are only in the log.
 pub struct WaitingFront;

@@ -2,62 +2,22 @@
 
 use std::sync::Arc;
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::https::{HttpsServerView, HttpsView, NewCertificate};
+use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::cluster::{HttpsReport, ProcessRole, SeenProcess};
 use holdfast_net::server::{Replacement, TlsPair};
-use serde::{Deserialize, Serialize};
 
 use super::Expiry;
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::front::LIVES_MS;
-use crate::route::{Call, DoneView, Reply};
-use crate::{Catalog, api};
+use crate::peer::LIVES_MS;
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows the HTTPS certificate of each running process.
-    GetHttps: GET "/admin/v1/https",
-        () => HttpsView, show;
-    /// Replaces the HTTPS certificate. The other processes fetch it within seconds, or when they start.
-    SetHttpsCertificate: PUT "/admin/v1/https",
-        NewCertificate => DoneView, set, all_rights();
-}
-
-/// `GET /admin/v1/https`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct HttpsView {
-    /// The running gateways, and the running workers with HTTPS.
-    pub servers: Vec<HttpsServerView>,
-}
-
-/// The certificate of one process.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct HttpsServerView {
-    /// Its admin listener, or `this server` outside a cluster.
-    pub address: String,
-    /// The certificate's SHA-256. `null` with plain HTTP, and for a release that does not report it.
-    pub fingerprint: Option<String>,
-    /// The certificate's DNS names and IP addresses.
-    pub names: Vec<String>,
-    /// When the certificate expires.
-    pub expires_ms: Option<u64>,
-    /// Why the process can't get the latest certificate.
-    pub failure: Option<String>,
-}
-
-/// The body of `PUT /admin/v1/https`.
-#[derive(Clone, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewCertificate {
-    /// The certificate, its intermediates and its private key, as PEM.
-    // The audit log redacts fields by this word.
-    pub secret_pem: String,
-    /// Accept a certificate that lacks a name of the current one.
-    #[serde(default)]
-    pub drop_names: bool,
+    GetHttps => show,
+    SetHttpsCertificate => set,
 }
 
 async fn show(catalog: &Catalog, _: &Call<api::GetHttps>) -> Reply<HttpsView> {

@@ -16,11 +16,11 @@ use http::{Request, Response};
 use tokio::time::{sleep, timeout};
 
 use super::{Https, decode, encode};
-use crate::AdminService;
 use crate::auth::MAX_BODY_LEN;
 use crate::error::AdminError;
-use crate::front::{Unanswered, ask_over};
+use crate::listener::AdminService;
 use crate::origin::FORWARDED;
+use crate::peer::{Unanswered, ask_over};
 
 impl Https {
     /// Lets other processes fetch the replacement from the listener of `service`.

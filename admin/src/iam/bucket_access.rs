@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
 use holdfast_identity::{
     AccessPolicy, Identity, PolicyKind, Principal, PublicAccessBlock, Query, arn, evaluate,
 };
@@ -12,64 +14,21 @@ use holdfast_metadata::MetadataError;
 use holdfast_metadata::identity::{BucketAccessChange, BucketContext};
 use holdfast_s3::name::BucketName;
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
 
 use super::published::Parts;
 use crate::access::Caller;
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows the published prefixes and the bucket policy of a bucket.
-    GetBucketAccess(bucket): GET "/admin/v1/buckets/{bucket}/access",
-        () => BucketAccessView, show;
-    /// Publishes or unpublishes prefixes of a bucket, or replaces its bucket policy.
-    ChangeBucketAccess(bucket): POST "/admin/v1/buckets/{bucket}/access",
-        BucketAccessRequest => BucketAccessView, change;
+    GetBucketAccess => show,
+    ChangeBucketAccess => change,
 }
 
 /// Each failed attempt means that another change of the same bucket committed.
 const MAX_ATTEMPTS: usize = 8;
-
-/// What everyone may do with a bucket.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BucketAccessView {
-    /// The published prefixes. The empty one stands for the whole bucket.
-    pub published: Vec<String>,
-    /// Whether the public access block keeps the published prefixes from taking effect.
-    pub blocked: bool,
-    /// Whether a Deny of the bucket policy can refuse anonymous reads of a published prefix.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_be_denied: bool,
-    /// Whether another statement or the bucket's ACL grants something to everyone.
-    pub otherwise_public: bool,
-    /// Whether single objects can be public by their own ACLs.
-    pub public_object_acls: bool,
-    /// The bucket policy without the published prefixes. Only a GET returns it.
-    pub policy: Option<String>,
-    /// The parts of the given policy that can never match.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
-}
-
-/// A change of access. What it does not name stays.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct BucketAccessRequest {
-    /// First unpublishes all prefixes.
-    pub unpublish_all: bool,
-    /// Prefixes to unpublish.
-    pub unpublish: Vec<String>,
-    /// Prefixes to publish, as plain text. The empty one stands for the whole bucket.
-    pub publish: Vec<String>,
-    /// Replaces the other statements of the bucket policy. The empty text removes them.
-    pub policy: Option<String>,
-}
 
 async fn show(catalog: &Catalog, call: &Call<api::GetBucketAccess>) -> Reply<BucketAccessView> {
     let bucket = context(catalog, &call.params.bucket).await?;

@@ -3,22 +3,21 @@
 //! The IAM service of the gateway validates and authorizes every call, as it does for the AWS IAM API. A caller
 //! therefore needs the route's `admin:` action and the `iam:` actions of the calls that the route makes.
 
-pub mod bucket_access;
-pub mod changes;
-pub mod entities;
-pub mod explain;
+pub(crate) mod bucket_access;
+pub(crate) mod changes;
+pub(crate) mod entities;
+pub(crate) mod explain;
 mod published;
-pub mod roles;
-pub mod sessions;
+pub(crate) mod roles;
+pub(crate) mod sessions;
 
 use std::sync::Arc;
 
-use holdfast_iam::PolicyChecker;
-use holdfast_iam::{Connection, Iam, IamError, Page, PageRequest, Session};
+use holdfast_iam::{Connection, Iam, IamError, Page, PageRequest, PolicyChecker, Session};
 use holdfast_identity::AccountId;
 
-use crate::Catalog;
 use crate::access::Caller;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::route::Reply;
 

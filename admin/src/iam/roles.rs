@@ -1,66 +1,17 @@
 //! The settings of roles and of OpenID Connect providers, as requests and the command line have them.
 
-use holdfast_iam::{IamError, RoleUpdate, Session, provider_name};
+use holdfast_admin_api::iam::roles::RoleSettings;
+use holdfast_iam::{IamError, RoleUpdate, Session};
 use holdfast_metadata::identity::OidcSettings;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::route::Reply;
 
-/// The settings of a role. One that is absent gets its default in a new role, and stays in an existing one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct RoleSettings {
-    /// The trust policy, as text. By default, the account's own policies decide who may assume the role.
-    pub trust: Option<String>,
-    /// What it is for.
-    pub description: Option<String>,
-    /// The longest duration of a session, from 3,600 to 43,200.
-    pub max_session_seconds: Option<u32>,
-}
-
-impl RoleSettings {
-    pub(super) fn update(&self) -> RoleUpdate<'_> {
-        RoleUpdate {
-            trust: self.trust.as_deref(),
-            description: self.description.as_deref(),
-            max_session_seconds: self.max_session_seconds,
-        }
+pub(super) fn role_update(settings: &RoleSettings) -> RoleUpdate<'_> {
+    RoleUpdate {
+        trust: settings.trust.as_deref(),
+        description: settings.description.as_deref(),
+        max_session_seconds: settings.max_session_seconds,
     }
-}
-
-/// The trust policy for the tokens of `issuer` that have one of these subjects, or one of these groups. In a subject,
-/// `*` and `?` are wildcards. The groups may be in the claim `groups` or in the provider's `groups_claim`.
-#[must_use]
-pub fn web_identity_trust(
-    issuer: &str,
-    subjects: &[String],
-    groups: &[String],
-    groups_claim: Option<&str>,
-) -> String {
-    let name = provider_name(issuer);
-    let tests = [
-        ("StringLike", "sub", subjects),
-        ("ForAnyValue:StringEquals", "groups", groups),
-    ];
-    let custom = groups_claim.filter(|it| *it != "groups");
-    let statements = tests
-        .into_iter()
-        .chain(custom.map(|claim| ("ForAnyValue:StringEquals", claim, groups)))
-        .filter(|it| !it.2.is_empty())
-        .map(|(operator, claim, values)| {
-            json!({
-                "Effect": "Allow",
-                "Principal": {"Federated": name},
-                "Action": "sts:AssumeRoleWithWebIdentity",
-                "Condition": {operator: {format!("{name}:{claim}"): values}},
-            })
-        });
-    format!(
-        "{:#}",
-        json!({"Version": "2012-10-17", "Statement": statements.collect::<Vec<_>>()})
-    )
 }
 
 /// Creates the provider of an issuer, or replaces its settings. Returns a warning if it fails its test.

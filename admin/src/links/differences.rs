@@ -1,90 +1,23 @@
 //! The keys and settings that differ from another store, and the choice of a side.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::links::differences::{
+    DifferencesView, LinkDifferenceView, Resolution, ResolvedView,
+};
 use holdfast_metadata::links::{Choice, DifferenceKind, DifferenceRecord, Pair, Subject};
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::listing::LIST_BUCKET;
-use crate::route::{Call, Reply, page_limit};
+use crate::route::{Call, Reply, handlers, page_limit};
 use crate::snapshots::{end_page, find_bucket};
-use crate::{Catalog, api};
 
 const MAX_PAGE: usize = 500;
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Lists the keys and settings that differ from a bucket's import source or destinations, 500 a page.
-    ListLinkDifferences(name; after, limit): GET "/admin/v1/buckets/{name}/differences",
-        () => DifferencesView, list;
-    /// Chooses a side for one difference or for a page of open ones, or accepts them.
-    ResolveDifferences(name): POST "/admin/v1/buckets/{name}/differences",
-        Resolution => ResolvedView, resolve, accepted(), all_rights();
-}
-
-/// A page of differences.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct DifferencesView {
-    /// Those of the import first, then by destination.
-    pub differences: Vec<LinkDifferenceView>,
-    /// The value of `after` for the next page; `null` on the last.
-    pub next: Option<String>,
-}
-
-/// A key or a setting that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LinkDifferenceView {
-    /// `LINK/BUCKET`, or a bucket of this store; `null` for the source of an import.
-    pub destination: Option<String>,
-    /// The key; `null` for a setting.
-    pub key: Option<String>,
-    /// The bucket setting; `null` for a key.
-    pub setting: Option<String>,
-    /// `conflict`, `mismatch`, `only_there` or `left_out`.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub kind: DifferenceKind,
-    /// How the sides differ.
-    pub reason: String,
-    /// `both` if it is accepted; `here` or `there` until that choice is carried out.
-    #[cfg_attr(test, schemars(with = "Option<String>"))]
-    pub keep: Option<Choice>,
-    /// When it was first found.
-    pub at_ms: u64,
-}
-
-/// A choice. It needs exactly one of `key`, `setting` and `all`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct Resolution {
-    /// `here`, `there`, or `both` to accept the difference.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub keep: Choice,
-    /// One key.
-    pub key: Option<String>,
-    /// One bucket setting.
-    pub setting: Option<String>,
-    /// All differences that are not accepted.
-    #[serde(default)]
-    pub all: bool,
-    /// Only differences from this destination.
-    pub destination: Option<String>,
-    /// With `all`: the `next` of the response before.
-    pub after: Option<String>,
-}
-
-/// The choices that were stored. Workers carry them out.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ResolvedView {
-    /// Differences that got the choice.
-    pub chosen: u64,
-    /// Differences that changed meanwhile, or objects that can't be sent and can only be accepted.
-    pub skipped: u64,
-    /// The value of `after` for the next request; `null` after the last.
-    pub next: Option<String>,
+    ListLinkDifferences => list,
+    ResolveDifferences => resolve,
 }
 
 /// The source of a bucket's import, or one of its destinations.

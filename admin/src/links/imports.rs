@@ -1,267 +1,35 @@
 //! Live imports of buckets from another S3 service.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::findings::RegionState;
+use holdfast_admin_api::links::imports::{
+    ImportOrder, ImportView, ImportsView, PreviewView, SourceBucketsView, StartedView,
+};
 use holdfast_links::workers::{self, IMPORT};
 use holdfast_links::{ImportOptions, ImportStep, TransferError};
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::cluster::SeenProcess;
-use holdfast_metadata::imports::{Import, ImportJob, ImportPhase, ImportProblem};
+use holdfast_metadata::imports::{Import, ImportJob, ImportPhase};
 use holdfast_metadata::model::Bucket;
 use holdfast_s3::name::ObjectKey;
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
-use super::registry::{self, LinkFields};
-use super::routes::KeyProblem;
-use crate::endpoint::endpoints;
+use super::registry;
+use super::views::{import_view, key_problems, missing_worker};
+use crate::buckets;
 use crate::error::AdminError;
-use crate::findings::RegionState;
-use crate::route::{Call, Reply};
+use crate::links::registry::open_remote;
+use crate::route::{Call, Reply, handlers};
 use crate::snapshots::find_bucket;
-use crate::{Admin, api, buckets};
+use crate::state::Admin;
 
-endpoints! {
-    /// Lists the buckets of another store.
-    FindImportBuckets: POST "/admin/v1/import-source/buckets",
-        LinkFields => SourceBucketsView, source_buckets, all_rights(), slow();
-    /// Lists the buckets at a link; none if its key may not list them.
-    ListLinkBuckets(name): GET "/admin/v1/links/{name}/buckets",
-        () => SourceBucketsView, link_buckets, all_rights(), slow();
-    /// Checks one page of a bucket of another store, and changes nothing.
-    PreviewImport: POST "/admin/v1/import-source/preview",
-        PreviewRequest => PreviewView, preview, all_rights(), slow();
-    /// Starts to import a bucket. Clients can use it from then on.
-    StartImport(name): PUT "/admin/v1/imports/{name}",
-        NewImport => StartedView, start, created(), all_rights(), slow();
-    /// Lists the imports with their progress.
-    ListImports: GET "/admin/v1/imports",
-        () => ImportsView, list;
-    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`. `add` only names keys.
-    AdvanceImport(name): POST "/admin/v1/imports/{name}",
-        ImportOrder => ImportView, advance, accepted(), all_rights(), slow();
-}
-
-/// The buckets of another store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SourceBucketsView {
-    /// Their names.
-    pub buckets: Vec<String>,
-}
-
-/// A page of a dry run to make.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct PreviewRequest {
-    /// The other store.
-    pub source: LinkFields,
-    /// Its bucket.
-    pub bucket: String,
-    /// The bucket's name here, if it differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub target_bucket: Option<String>,
-    /// Settings to leave out, such as `lifecycle`.
-    #[serde(default)]
-    pub skip_settings: Vec<String>,
-    /// Whether the import would have a mirror.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub mirror_back: bool,
-    /// The `next` of the page before.
-    pub after: Option<String>,
-}
-
-/// A page of a dry run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct PreviewView {
-    /// How the bucket's settings will differ; only on the first page.
-    pub notes: Vec<String>,
-    /// Reasons why the import would not start; likewise.
-    pub obstacles: Vec<String>,
-    /// Versions and delete markers.
-    pub versions: u64,
-    /// Their size.
-    pub bytes: u64,
-    /// Those that can't be imported.
-    pub problems: Vec<KeyProblem>,
-    /// `null` on the last page.
-    pub next: Option<String>,
-}
-
-/// An import to start.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewImport {
-    /// The link that has the bucket.
-    pub link: String,
-    /// The bucket's name there, if it differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source_bucket: Option<String>,
-    /// Settings to leave out, such as `lifecycle`.
-    #[serde(default)]
-    pub skip_settings: Vec<String>,
-    /// Whether writes and deletes are also sent to the source.
-    #[serde(default)]
-    pub mirror_back: bool,
-}
-
-/// An import that has started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct StartedView {
-    /// How the bucket's settings differ from the source's.
-    pub notes: Vec<String>,
-}
-
-/// The next step of an import.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
-pub enum ImportOrder {
-    /// Copies what is missing or was changed at the source.
-    Sync {
-        /// Also compares metadata, tags, locks and bytes.
-        #[serde(default)]
-        deep: bool,
-        /// Removes imported versions that the source has deleted.
-        #[serde(default)]
-        delete: bool,
-        /// Accepts that the source's bucket has become empty.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        allow_empty: bool,
-        /// No client writes to the source any more, so reads need not consult it after this sync.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        switched: bool,
-    },
-    /// Makes later steps include keys that the source does not list.
-    Add {
-        /// The keys.
-        keys: Vec<String>,
-    },
-    /// Compares both sides.
-    Verify {
-        /// Only their listings.
-        #[serde(default)]
-        quick: bool,
-    },
-    /// After a verification: compares all but the bytes again, and makes the bucket an ordinary one.
-    Finish,
-    /// Ends the import and its mirror, even if objects have not arrived.
-    Stop,
-}
-
-/// All imports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ImportsView {
-    /// The oldest bucket first.
-    pub imports: Vec<ImportView>,
-}
-
-/// An import, with the results of its running or last pass.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ImportView {
-    /// The bucket.
-    pub bucket: String,
-    /// The source; `null` once it is no longer read.
-    pub link: Option<String>,
-    /// The source's address at the last step.
-    pub source_url: Option<String>,
-    /// The bucket's name at the source, if it differs.
-    pub source_bucket: Option<String>,
-    /// Whether the source serves keys that it does not list, as MinIO does.
-    #[serde(default)]
-    pub source_hides_keys: bool,
-    /// The region whose workers copy.
-    #[serde(default)]
-    pub region: String,
-    /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub phase: ImportPhase,
-    /// Versions and delete markers that the pass has handled.
-    pub versions_done: u64,
-    /// All of the source; 0 while they are counted.
-    pub versions_total: u64,
-    /// The size of `versions_done`, and the bytes received of the next versions.
-    pub bytes_done: u64,
-    /// The size of `versions_total`.
-    pub bytes_total: u64,
-    /// An estimate, from the pass's speed in the last minute.
-    pub left_seconds: Option<u64>,
-    /// Imported versions that the source has deleted since, and that are still here.
-    pub deleted_at_source: u64,
-    /// Those that the pass has removed here.
-    #[serde(default)]
-    pub removed: u64,
-    /// Keys and settings that are missing or differ.
-    pub problems: u64,
-    /// The first of those. The bucket's differences have all.
-    pub first_problems: Vec<KeyProblem>,
-    /// Why the pass is waiting.
-    pub error: Option<String>,
-}
-
-impl ImportView {
-    pub(crate) fn new(import: Import) -> Self {
-        let (job, tally) = (&import.job, import.job.pass.tally.clone());
-        let is_moving = job.phase.is_running() && job.pass.error.is_none();
-        // The totals are those of the pass before, and the source may have grown since.
-        let total = |known: u64, done| {
-            if job.phase == ImportPhase::Counting {
-                known
-            } else {
-                known.max(done)
-            }
-        };
-        Self {
-            phase: job.phase,
-            source_url: job.source.url.clone(),
-            source_bucket: job.source.bucket.clone(),
-            source_hides_keys: job.source.hides_keys,
-            versions_done: tally.versions,
-            versions_total: total(job.total_versions, tally.versions),
-            bytes_done: tally.bytes,
-            bytes_total: total(job.total_bytes, tally.bytes),
-            left_seconds: job.pass.left_seconds.filter(|_| is_moving),
-            deleted_at_source: tally.deleted_at_source,
-            removed: tally.removed,
-            region: job.region.to_string(),
-            problems: tally.problems,
-            first_problems: key_problems(tally.first_problems),
-            error: job.pass.error.clone(),
-            bucket: import.name,
-            link: import.link,
-        }
-    }
-
-    /// The reason why the import waits, if it belongs to another region than this worker's and no worker runs there.
-    pub(crate) fn missing_worker(
-        &self,
-        processes: &[SeenProcess],
-        (own, first): (&Region, &Region),
-    ) -> Option<String> {
-        let mut regions = workers::regions_with_workers(processes, first).chain([own]);
-        let step = match self.phase {
-            ImportPhase::Verifying => "verify",
-            ImportPhase::Finishing | ImportPhase::Locking => "finish",
-            ImportPhase::Stopping => "stop",
-            _ => "sync",
-        };
-        (self.phase.is_running() && regions.all(|it| it.as_str() != self.region)).then(|| format!(
-            "region {} has no running worker. To continue in another region, run `holdfast admin import {step} {}` there", self.region, self.bucket))
-    }
-}
-
-fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
-    problems
-        .into_iter()
-        .map(|it| KeyProblem {
-            key: it.key,
-            reason: it.reason,
-        })
-        .collect()
+handlers! {
+    on Admin;
+    FindImportBuckets => source_buckets,
+    ListLinkBuckets => link_buckets,
+    PreviewImport => preview,
+    StartImport => start,
+    ListImports => list,
+    AdvanceImport => advance,
 }
 
 fn options(
@@ -282,7 +50,7 @@ async fn source_buckets(
     _: &Admin,
     call: &Call<api::FindImportBuckets>,
 ) -> Reply<SourceBucketsView> {
-    let buckets = call.body()?.open().await?.buckets().await?;
+    let buckets = open_remote(call.body()?).await?.buckets().await?;
     let refused =
         || AdminError::invalid("the key may not list the buckets of the other store: name them");
     Ok(SourceBucketsView {
@@ -317,7 +85,7 @@ async fn preview(admin: &Admin, call: &Call<api::PreviewImport>) -> Reply<Previe
     )?;
     let page = admin
         .links
-        .preview_import(request.source.open().await?, options, from)
+        .preview_import(open_remote(request.source).await?, options, from)
         .await?;
     Ok(PreviewView {
         notes: page.notes,
@@ -365,9 +133,9 @@ async fn list(admin: &Admin, call: &Call<api::ListImports>) -> Reply<ImportsView
         .into_iter()
         .filter(|it| !it.name.is_empty())
         .map(|import| {
-            let mut view = ImportView::new(import);
+            let mut view = import_view(import);
             let paused = paused.clone().filter(|_| view.phase.is_running());
-            if let Some(reason) = view.missing_worker(&processes, regions).or(paused) {
+            if let Some(reason) = missing_worker(&view, &processes, regions).or(paused) {
                 (view.error, view.left_seconds) = (Some(reason), None);
             }
             view
@@ -414,7 +182,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
             planned => planned?,
         };
         let Some(mut import) = planned else {
-            return Ok(ImportView::new(import));
+            return Ok(import_view(import));
         };
         // So an import outlives the loss of the region that began it.
         if bucket.admits(metadata.region()) {
@@ -427,7 +195,7 @@ async fn advance(admin: &Admin, call: &Call<api::AdvanceImport>) -> Reply<Import
                 begun?;
                 // An import worker in another process finds the change at its next poll.
                 let _runs_here = admin.upkeep.workers.wake(IMPORT);
-                return Ok(ImportView::new(import));
+                return Ok(import_view(import));
             }
         }
     }
@@ -480,5 +248,5 @@ async fn add_keys(admin: &Admin, import: Import, keys: Vec<String>) -> Reply<Imp
         .metadata
         .name_import_keys(import.bucket, keys.into_iter().collect())
         .await?;
-    Ok(ImportView::new(import))
+    Ok(import_view(import))
 }

@@ -1,9 +1,10 @@
 //! Other stores: links, replication to other buckets, and imports.
 
-pub mod differences;
-pub mod imports;
-pub mod registry;
-pub mod routes;
+pub(crate) mod differences;
+pub(crate) mod imports;
+pub(crate) mod registry;
+pub(crate) mod routes;
+pub(crate) mod views;
 
 use holdfast_links::TransferError;
 use http::StatusCode;

@@ -1,133 +1,27 @@
 //! The state of replication to other buckets.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::links::routes::{ConflictView, ConflictsView, KeyProblem, RoutesView};
+use holdfast_admin_api::route::DoneView;
 use holdfast_links::workers::{self, LINKS};
-use holdfast_metadata::links::{Comparison, Pair, Route, RouteStatus};
-use serde::{Deserialize, Serialize};
+use holdfast_metadata::links::{Comparison, Pair, Route};
 use uuid::Uuid;
 
-use crate::endpoint::endpoints;
+use super::views::route_view;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, DoneView, Reply, done, page_limit};
+use crate::route::{Call, Reply, done, handlers, page_limit};
 use crate::snapshots::{end_page, find_bucket};
-use crate::{Catalog, api};
 
 const MAX_PAGE: usize = 500;
 const LISTED_FAILURES: usize = 50;
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Shows lag, pending keys and failed keys by bucket and destination.
-    GetLinkStatus(; bucket): GET "/admin/v1/link-status",
-        () => RoutesView, status;
-    /// Retries a bucket's failed keys now.
-    RetryLinks(name): POST "/admin/v1/buckets/{name}/links/retry",
-        () => DoneView, retry, accepted();
-    /// Starts to compare a bucket with its destinations and send missing objects; with `replicas=true`, replicas too.
-    CompareLinks(name; replicas): POST "/admin/v1/buckets/{name}/links/compare",
-        () => DoneView, compare, accepted();
-    /// Lists the replicas that lost against a concurrent local write, 500 a page.
-    ListConflicts(name; after, limit): GET "/admin/v1/buckets/{name}/conflicts",
-        () => ConflictsView, conflicts;
-}
-
-/// Buckets and their destinations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RoutesView {
-    /// One for each bucket and destination.
-    pub routes: Vec<RouteView>,
-}
-
-/// A bucket and one destination.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RouteView {
-    /// The source bucket.
-    pub bucket: String,
-    /// `LINK/BUCKET`, or a bucket of this store.
-    pub destination: String,
-    /// Whether the destination is the source of an import with a mirror.
-    pub is_mirror: bool,
-    /// Keys that wait, failed ones included. Counting stops at about 100,000.
-    pub pending: u64,
-    /// Keys that keep failing or that differ, and are set aside.
-    pub failed: u64,
-    /// Keys with a difference that is neither repaired nor accepted.
-    #[serde(default)]
-    pub differences: u64,
-    /// The age of the oldest change that has not been sent.
-    pub lag_seconds: u64,
-    /// The shortest `ReplicationTime` of its rules.
-    pub objective_seconds: Option<u64>,
-    /// Whether a comparison is running, which may find more to send.
-    pub is_comparing: bool,
-    /// Why the destination takes nothing.
-    pub error: Option<String>,
-    /// The first failed keys.
-    pub failures: Vec<KeyProblem>,
-}
-
-/// A key that could not be transferred, or that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct KeyProblem {
-    /// The key.
-    pub key: String,
-    /// The reason.
-    pub reason: String,
-}
-
-/// A page of conflicts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ConflictsView {
-    /// The oldest first.
-    pub conflicts: Vec<ConflictView>,
-    /// The value of `after` for the next page; `null` on the last.
-    pub next: Option<String>,
-}
-
-/// Two concurrent writes to a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ConflictView {
-    /// The key.
-    pub key: String,
-    /// The id of the replica that arrived as a noncurrent version.
-    pub loser: String,
-    /// The id of the version above it.
-    pub winner: String,
-    /// When the replica arrived.
-    pub at_ms: u64,
-}
-
-impl From<RouteStatus> for RouteView {
-    fn from(status: RouteStatus) -> Self {
-        let Route {
-            name,
-            plan,
-            is_comparing,
-            error,
-            ..
-        } = status.route;
-        Self {
-            bucket: name,
-            destination: plan.destination.to_string(),
-            is_mirror: plan.is_mirror(),
-            pending: status.pending,
-            failed: status.failed,
-            differences: status.differences,
-            lag_seconds: status.lag_ms / 1000,
-            objective_seconds: plan
-                .rules
-                .iter()
-                .filter_map(|it| it.objective_seconds)
-                .min(),
-            is_comparing,
-            error,
-            failures: Vec::new(),
-        }
-    }
+    GetLinkStatus => status,
+    RetryLinks => retry,
+    CompareLinks => compare,
+    ListConflicts => conflicts,
 }
 
 async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<RoutesView> {
@@ -141,7 +35,7 @@ async fn status(catalog: &Catalog, call: &Call<api::GetLinkStatus>) -> Reply<Rou
     for status in catalog.metadata.route_statuses(only).await? {
         let import = Pair::import(status.route.pair().bucket);
         let destination = status.route.plan.destination.clone();
-        let (id, mut view) = (status.route.id, RouteView::from(status));
+        let (id, mut view) = (status.route.id, route_view(status));
         if view.is_mirror {
             view.differences += catalog.metadata.open_differences(import).await?;
         }

@@ -2,9 +2,9 @@
 
 use holdfast_metadata::model::Usage;
 
-use super::{Page, Row, gauge, label};
-use crate::Admin;
-use crate::findings::QUERY_LIMIT;
+use super::page::{Page, Row, gauge, label};
+use crate::sampled::QUERY_LIMIT;
+use crate::state::Admin;
 
 const BUCKETS: [Row<Usage>; 2] = [
     gauge(

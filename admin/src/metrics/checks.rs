@@ -2,8 +2,8 @@
 
 use holdfast_replication::{InventoryReport, ParityReport, SampleReport};
 
-use super::{Page, Row, gauge};
-use crate::Admin;
+use super::page::{Page, Row, gauge};
+use crate::state::Admin;
 
 const INVENTORY: [Row<InventoryReport>; 6] = [
     gauge(

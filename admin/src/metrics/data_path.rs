@@ -2,7 +2,7 @@
 
 use holdfast_erasure::{Blobs, Counters};
 
-use super::{Page, Row, counter, gauge, label};
+use super::page::{Page, Row, counter, gauge, label};
 
 const DONE: [Row<Counters>; 8] = [
     counter(

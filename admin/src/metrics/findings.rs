@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Page, Row, gauge, gauge_if_known, label};
-use crate::findings::{Facts, Finding, Verdict, evaluate};
-use crate::status::{DatabaseRole, DatabaseStatus};
-use crate::unreadable::UnreadableView;
+use holdfast_admin_api::findings::{Finding, Verdict};
+use holdfast_admin_api::status::UnreadableView;
+use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
+
+use super::page::{Page, Row, gauge, gauge_if_known, label};
+use crate::findings::evaluate;
+use crate::findings::facts::Facts;
 
 const VERDICT: [Row<Verdict>; 1] = [gauge(
     "holdfast_status",

@@ -3,8 +3,8 @@
 use holdfast_metadata::snapshots::History;
 
 use super::buckets::MAX_BUCKETS;
-use super::{Page, Row, gauge, gauge_if_known, label};
-use crate::findings::HistoryFacts;
+use super::page::{Page, Row, gauge, gauge_if_known, label};
+use crate::findings::history::HistoryFacts;
 
 pub(super) fn show(facts: &HistoryFacts, page: &mut Page) {
     let buckets: [Row<&History>; 3] = [

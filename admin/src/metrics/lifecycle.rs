@@ -3,8 +3,8 @@
 use holdfast_metadata::lifecycle::LifecycleTurn;
 use holdfast_replication::{LifecycleReport, ReencodeStatus};
 
-use super::{Page, Row, counter, gauge, label, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, counter, gauge, label, seconds_since};
+use crate::state::Admin;
 
 const DONE: [Row<u64>; 1] = [counter(
     "holdfast_lifecycle_actions_total",

@@ -1,10 +1,11 @@
 //! Imports, and replication to other buckets.
 
+use holdfast_admin_api::links::imports::ImportView;
+use holdfast_admin_api::links::routes::RouteView;
+
 use super::buckets::MAX_BUCKETS;
-use super::{Page, Row, gauge, label};
-use crate::findings::LinkFacts;
-use crate::links::imports::ImportView;
-use crate::links::routes::RouteView;
+use super::page::{Page, Row, gauge, label};
+use crate::findings::links::LinkFacts;
 
 pub(super) fn show(facts: &LinkFacts, page: &mut Page) {
     let rows: [Row<&RouteView>; 5] = [

@@ -5,8 +5,8 @@ use std::time::Duration;
 use holdfast_metadata::clock_guard::ClockStatus;
 use holdfast_metadata::journal::{JournalState, JournalStatus};
 
-use super::{Page, Row, gauge, gauge_if_known, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, gauge, gauge_if_known, seconds_since};
+use crate::state::Admin;
 
 /// Read from the journal's state, and the time.
 const JOURNAL: [Row<(JournalStatus, u64)>; 8] = [

@@ -1,6 +1,6 @@
 //! What the processes of a cluster know each other by.
 
-use super::{Page, Row, gauge, label};
+use super::page::{Page, Row, gauge, label};
 
 const CERTIFICATES: [Row<u64>; 1] = [gauge(
     "holdfast_peer_certificate_seconds",

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::{Kind, Page, Read, Row, gauge, gauge_if_known, label};
-use crate::AdminFacts;
+use super::page::{Kind, Page, Read, Row, gauge, gauge_if_known, label};
+use crate::catalog::AdminFacts;
 
 const BUILD: [Row<()>; 1] = [gauge(
     "holdfast_build_info",

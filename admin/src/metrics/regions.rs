@@ -1,14 +1,13 @@
 //! What regions do not have yet, and their copies on demand.
 
-use std::time::Duration;
-
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use holdfast_metadata::regions::demand::DemandUsage;
 use holdfast_metadata::regions::{Lag, Lags};
 
-use super::{Page, Row, counter, gauge, label, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, counter, gauge, label, seconds_since};
+use crate::state::Admin;
 
 /// Read from what a region lacks of a bucket, and the time of the count.
 const LAG: [Row<(Lag, u64)>; 5] = [

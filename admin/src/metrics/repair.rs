@@ -2,8 +2,8 @@
 
 use holdfast_replication::{Owed, RepairStatus, Risk};
 
-use super::{Page, Row, counter, gauge, gauge_if_known, label, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, counter, gauge, gauge_if_known, label, seconds_since};
+use crate::state::Admin;
 
 const RISK: [Row<Risk>; 3] = [
     gauge(

@@ -2,8 +2,8 @@
 
 use holdfast_replication::WebhookStatus;
 
-use super::{Page, Row, counter, gauge, label, seconds_since};
-use crate::Admin;
+use super::page::{Page, Row, counter, gauge, label, seconds_since};
+use crate::state::Admin;
 
 /// Read from a webhook's status, and the time.
 const WEBHOOKS: [Row<(WebhookStatus, u64)>; 10] = [

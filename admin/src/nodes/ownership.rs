@@ -8,8 +8,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_remote::{Member, RemoteStore};
 use holdfast_types::Drive;
 
-use super::failed;
-use crate::upkeep::NotDone;
+use crate::orders::NotDone;
 
 /// Whether the operator has said that the disks were moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,4 +77,8 @@ async fn is_readable_on_its_node(store: &RemoteStore, recorded: &Drive) -> bool 
     let is_it = |drive: &Drive| drive.id == recorded.id && drive.state.readable();
     let view = store.ask(&owner).await;
     view.is_ok_and(|view| view.drives.iter().any(is_it))
+}
+
+pub(super) fn failed(error: impl ToString) -> NotDone {
+    NotDone::Failed(error.to_string())
 }

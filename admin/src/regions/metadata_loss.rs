@@ -4,51 +4,23 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_admin_api::findings::RegionState;
+use holdfast_admin_api::regions::outage::{DatabaseEffect, MetadataLossView};
+use holdfast_admin_api::status::cluster::{DatabaseRole, DatabaseStatus};
+use holdfast_admin_api::units::{count, duration};
 use holdfast_metadata::{DatabaseProbe, ServerState};
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
-use crate::Admin;
 use crate::error::AdminError;
-use crate::findings::{QUERY_LIMIT, RegionState};
-use crate::status::{DatabaseRole, DatabaseStatus, database_status};
-use crate::units::{count, duration};
+use crate::sampled::QUERY_LIMIT;
+use crate::state::Admin;
+use crate::status::cluster::database_status;
 
 /// The journal's promise. An idle store's journal is 0 s behind, but the loss may come under load.
 const JOURNAL_WINDOW_SECONDS: u64 = 10;
 
 /// The region in `[metadata] servers` of a managed database that fails over between regions.
 pub(crate) const MANAGED_REGION: &str = "global";
-
-/// The effect of a loss on the metadata.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct MetadataLossView {
-    /// The lost region; `null` for a drive, node or zone.
-    pub region: Option<String>,
-    /// The effect on the database.
-    pub database: DatabaseEffect,
-    /// The age of the newest complete journal of PostgreSQL on the drives outside `region`; `null` without one.
-    pub recovery_point_age_ms: Option<u64>,
-    /// The same in words.
-    pub summary: String,
-}
-
-/// The effect of a loss on the database.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum DatabaseEffect {
-    /// Enough servers remain for a leader and its synchronous standbys.
-    Survives,
-    /// A server remains, but too few to confirm commits.
-    Stops,
-    /// No working server remains.
-    Lost,
-    /// The location or the state of its servers is unknown.
-    #[serde(other)]
-    Unknown,
-}
 
 /// Where the metadata is now.
 pub(crate) struct MetadataCopies {
@@ -252,9 +224,10 @@ fn names(servers: &[DatabaseStatus]) -> String {
 
 #[cfg(test)]
 mod tests {
+
+    use holdfast_admin_api::regions::outage::DatabaseEffect::{Lost, Stops, Survives, Unknown};
     use holdfast_metadata::ServerProbe;
 
-    use super::DatabaseEffect::{Lost, Stops, Survives, Unknown};
     use super::*;
 
     fn region(name: &str) -> Region {

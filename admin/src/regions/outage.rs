@@ -1,71 +1,25 @@
 //! A region that is down for a while: which buckets' writes wait for it, and which go on without it.
 
-use std::collections::BTreeMap;
-
+use holdfast_admin_api::api;
+use holdfast_admin_api::regions::outage::{OutageView, PromiseView, RegionDown};
+use holdfast_admin_api::regions::parse_region;
+use holdfast_admin_api::route::DoneView;
 use holdfast_metadata::MetadataError;
 use holdfast_metadata::model::{Bucket, CommitMode, Policy};
 use holdfast_metadata::regions::Outage;
 use holdfast_replication::Terms;
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
-use super::metadata_loss::{MetadataCopies, MetadataLossView};
-use super::named;
-use crate::endpoint::endpoints;
+use super::metadata_loss::MetadataCopies;
 use crate::error::AdminError;
-use crate::route::{Call, DoneView, Reply, done};
-use crate::{Admin, api};
+use crate::route::{Call, Reply, done, handlers};
+use crate::state::Admin;
 
-endpoints! {
-    /// Shows the buckets whose writes may wait for a region, and whether they stop or continue while it is down.
-    GetRegionOutage(name): GET "/admin/v1/regions/{name}/outage",
-        () => OutageView, show;
-    /// Declares a region down. The writes of each named bucket `stop` or `continue`; other buckets are unchanged.
-    DeclareRegionDown(name): POST "/admin/v1/regions/{name}/down",
-        RegionDown => OutageView, down;
-    /// Declares a region up, so that writes wait for it again.
-    DeclareRegionUp(name): POST "/admin/v1/regions/{name}/up",
-        () => DoneView, up;
-}
-
-/// `GET /admin/v1/regions/{name}/outage`: what an outage of the region means.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct OutageView {
-    /// The effect of its loss on the metadata. Only in the response to a GET.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<MetadataLossView>,
-    /// Since when it is declared down.
-    pub down_since_ms: Option<u64>,
-    /// The buckets whose writes may wait for it.
-    pub buckets: Vec<PromiseView>,
-    /// Whether the database's leader is there; `null` if `[metadata] servers` does not tell.
-    pub has_database_leader: Option<bool>,
-    /// The longest time, once the database has a leader, until other workers take over its leases.
-    pub lease_seconds: u64,
-}
-
-/// A bucket whose writes may wait for a region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct PromiseView {
-    /// The bucket.
-    pub bucket: String,
-    /// The commit mode of its policy; `null` if only writes with a storage class of their own wait.
-    pub commit: Option<String>,
-    /// What those writes do while the region is down.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub writes: Outage,
-}
-
-/// The body of `POST /admin/v1/regions/{name}/down`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct RegionDown {
-    /// What the writes of these buckets do from now on. Other buckets stay as they are.
-    #[cfg_attr(test, schemars(with = "BTreeMap<String, String>"))]
-    pub buckets: BTreeMap<String, Outage>,
+handlers! {
+    on Admin;
+    GetRegionOutage => show,
+    DeclareRegionDown => down,
+    DeclareRegionUp => up,
 }
 
 async fn show(admin: &Admin, call: &Call<api::GetRegionOutage>) -> Reply<OutageView> {
@@ -158,7 +112,7 @@ fn promise(bucket: &Bucket, policies: &[Policy], region: &Region) -> Option<Prom
 }
 
 async fn known(admin: &Admin, name: &str) -> Result<Region, AdminError> {
-    let region = named(name)?;
+    let region = parse_region(name)?;
     match admin.regions().await?.contains(&region) {
         true => Ok(region),
         false => Err(AdminError::not_found(format!(

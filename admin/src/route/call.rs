@@ -3,32 +3,23 @@
 use std::sync::Arc;
 
 use axum::extract::{FromRequest, FromRequestParts as _, RawPathParams, Request};
-use bytes::Bytes;
+use holdfast_admin_api::endpoint::Endpoint;
 use holdfast_identity::Identity;
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::{FullResponse, Reply, json};
-use crate::access::Caller;
-use crate::endpoint::Endpoint;
+use super::Reply;
+use crate::access::{Caller, Checked};
 use crate::error::AdminError;
 use crate::open::Openness;
-
-/// What was verified before the request was routed.
-#[derive(Clone)]
-pub(crate) struct Checked {
-    pub(crate) body: Bytes,
-    pub(crate) openness: Openness,
-    /// `None` only for a probe that needs no signature.
-    pub(crate) caller: Option<Caller>,
-}
+use crate::response::{FullResponse, json};
 
 /// A routed request, before it has the type of its endpoint.
 pub(crate) struct Incoming {
     segments: Vec<(String, String)>,
     query: String,
-    pub(super) checked: Checked,
+    pub(crate) checked: Checked,
 }
 
 impl<S: Send + Sync> FromRequest<S> for Incoming {
@@ -54,7 +45,7 @@ impl<S: Send + Sync> FromRequest<S> for Incoming {
 
 impl Incoming {
     /// Puts the body's fields and the parameters `query` into the audit log.
-    pub(super) fn note_arguments(&self, query: &[&str]) {
+    pub(crate) fn note_arguments(&self, query: &[&str]) {
         let Some(caller) = self
             .checked
             .caller
@@ -175,13 +166,15 @@ pub(crate) fn page_limit(limit: Option<&str>, default: usize, most: usize) -> Re
 
 #[cfg(test)]
 mod tests {
+
     use axum::Router;
     use axum::body::{Body, to_bytes};
     use axum::routing::get;
+    use bytes::Bytes;
+    use holdfast_admin_api::api::ListDeadLetters;
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::api::ListDeadLetters;
 
     #[tokio::test]
     async fn parameters_are_decoded() {

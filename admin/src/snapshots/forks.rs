@@ -2,111 +2,44 @@
 //!
 //! Creating one needs all rights: a user's Allows on the fork's name could otherwise be used to read any object.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::snapshots::forks::{ForkDenies, ForkView, ForksView, NewFork};
 use holdfast_gateway::access::deny_passed_by_fork;
 use holdfast_metadata::MetadataError;
-use holdfast_metadata::snapshots::{BaseDenies, Fork, ForkState, Point};
-use serde::{Deserialize, Serialize};
+use holdfast_metadata::snapshots::{BaseDenies, Fork, Point};
 
 use super::{MAX_PAGE, after_name, end_page, find_bucket};
-use crate::endpoint::endpoints;
+use crate::buckets;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, DoneView, Reply, done, page_limit};
-use crate::{Catalog, api, buckets};
+use crate::route::{Call, Reply, done, handlers, page_limit};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Creates a private bucket from a past point of another bucket.
-    CreateFork: POST "/admin/v1/forks",
-        NewFork => ForkView, create, created(), all_rights();
-    /// Lists forks by name, 500 a page.
-    ListForks(; after, limit): GET "/admin/v1/forks",
-        () => ForksView, list;
-    /// Shows a fork. The status is 404 once it has been detached or deleted.
-    GetFork(name): GET "/admin/v1/forks/{name}",
-        () => ForkView, show;
-    /// Starts to make a fork an ordinary bucket, which no longer needs its base.
-    DetachFork(name): POST "/admin/v1/forks/{name}/detach",
-        () => DoneView, detach, accepted();
-    /// Chooses whether the base's Denies on reading hold in a fork. A detached fork can only drop them.
-    SetForkDenies(name): PUT "/admin/v1/forks/{name}/denies",
-        ForkDenies => DoneView, set_denies, all_rights();
-    /// Starts to delete a fork with all its objects.
-    DeleteFork(name): DELETE "/admin/v1/forks/{name}",
-        () => DoneView, delete, accepted();
+    CreateFork => create,
+    ListForks => list,
+    GetFork => show,
+    DetachFork => detach,
+    SetForkDenies => set_denies,
+    DeleteFork => delete,
 }
 
-/// A fork to create.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewFork {
-    /// The name of the new bucket.
-    pub name: String,
-    /// The bucket that it inherits from.
-    pub base: String,
-    /// The name of a snapshot of the base, or a time in its history window.
-    pub point: String,
-    /// Whether the base's Denies on reading don't hold in the fork.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub drop_denies: bool,
-}
-
-/// What a fork does with its base's Denies on reading.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ForkDenies {
-    /// Whether they don't hold in the fork.
-    pub drop_denies: bool,
-}
-
-/// A page of forks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ForksView {
-    /// By name.
-    pub forks: Vec<ForkView>,
-    /// The value of `after` for the next page; `null` on the last.
-    pub next: Option<String>,
-}
-
-/// A fork.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ForkView {
-    /// Its name as a bucket.
-    pub name: String,
-    /// The bucket that it inherits from; `null` once it no longer does.
-    pub base: Option<String>,
-    /// The snapshot or the time that it started as.
-    pub point: String,
-    /// `attached`, `detaching`, `detached` or `deleting`.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub state: ForkState,
-    /// The objects that detaching has copied, or deleting has removed.
-    pub objects_done: u64,
-    /// Whether the base's Denies on reading hold in it.
-    #[serde(default)]
-    pub keeps_denies: bool,
-}
-
-impl From<Fork> for ForkView {
-    fn from(fork: Fork) -> Self {
-        Self {
-            name: fork.bucket,
-            base: fork.base,
-            point: fork.point,
-            state: fork.state,
-            objects_done: fork.objects_done,
-            keeps_denies: fork.denies == Some(BaseDenies::Keep),
-        }
+fn fork_view(fork: Fork) -> ForkView {
+    ForkView {
+        name: fork.bucket,
+        base: fork.base,
+        point: fork.point,
+        state: fork.state,
+        objects_done: fork.objects_done,
+        keeps_denies: fork.denies == Some(BaseDenies::Keep),
     }
 }
 
 async fn read(catalog: &Catalog, name: &str) -> Reply<ForkView> {
     find_bucket(catalog, name).await?;
     match catalog.metadata.fork(name).await? {
-        Some(fork) => Ok(fork.into()),
+        Some(fork) => Ok(fork_view(fork)),
         None => Err(AdminError::not_found(format!(
             "bucket {name} is not a fork: see `holdfast admin fork list`"
         ))),
@@ -166,7 +99,7 @@ async fn list(catalog: &Catalog, call: &Call<api::ListForks>) -> Reply<ForksView
     let after = after_name(call.params.after.as_deref())?;
     let mut found = catalog.metadata.forks(after, limit + 1).await?;
     let next = end_page(&mut found, limit, |last| last.bucket.clone());
-    let forks = found.into_iter().map(ForkView::from).collect();
+    let forks = found.into_iter().map(fork_view).collect();
     Ok(ForksView { forks, next })
 }
 

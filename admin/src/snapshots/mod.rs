@@ -3,11 +3,11 @@
 //! These routes only read and write rows, so gateways answer them too. The workers `history` and `history-cuts` do the
 //! background work. A *point* is a snapshot's name, or a time as `20261226t091500z` or by RFC 3339.
 
-pub mod changes;
-pub mod forks;
-pub mod history;
-pub mod named;
-pub mod restores;
+pub(crate) mod changes;
+pub(crate) mod forks;
+pub(crate) mod history;
+pub(crate) mod named;
+pub(crate) mod restores;
 
 use holdfast_erasure::what_if::{Writes, as_if_well};
 use holdfast_metadata::MetadataError;
@@ -15,7 +15,7 @@ use holdfast_metadata::drives::DriveDuty;
 use holdfast_metadata::model::Bucket;
 use holdfast_types::{Drive, Region};
 
-use crate::Catalog;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::placement::shortfall;
 use crate::route::Reply;

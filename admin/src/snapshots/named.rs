@@ -1,158 +1,34 @@
 //! Snapshots: taken, listed, locked, copied to regions and deleted.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::snapshots::named::{
+    FreedView, SnapshotCopyView, SnapshotNames, SnapshotView, SnapshotsView,
+};
 use holdfast_metadata::model::Bucket;
 use holdfast_metadata::snapshots::{NewSnapshot, Point, Snapshot, SnapshotName};
 use holdfast_types::Region;
-use serde::{Deserialize, Serialize};
 
 use super::{MAX_PAGE, check_drives, destinations, end_page, find_bucket};
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
-use crate::route::{Call, Reply, page_limit};
-use crate::status::CountView;
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers, page_limit};
+use crate::snapshots::history::kept_view;
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Takes a snapshot of 1 to 100 buckets at one consistent point.
-    CreateSnapshot: POST "/admin/v1/snapshots",
-        SnapshotRequest => SnapshotsView, create, created(), slow();
-    /// Lists a bucket's snapshots, newest first, 500 a page.
-    ListSnapshots(bucket; after, limit): GET "/admin/v1/buckets/{bucket}/snapshots",
-        () => SnapshotsView, list;
-    /// Shows a snapshot.
-    GetSnapshot(bucket, name): GET "/admin/v1/buckets/{bucket}/snapshots/{name}",
-        () => SnapshotView, show;
-    /// Shows the newest snapshot that is complete in a region.
-    GetNewestSnapshotInRegion(bucket, region): GET "/admin/v1/buckets/{bucket}/newest-snapshot/{region}",
-        () => SnapshotView, newest_in;
-    /// Locks a snapshot, or extends its lock. Nothing can shorten a lock.
-    LockSnapshot(bucket, name): POST "/admin/v1/buckets/{bucket}/snapshots/{name}/lock",
-        LockRequest => SnapshotView, lock;
-    /// Starts to copy a snapshot's data to regions.
-    CopySnapshot(bucket, name): POST "/admin/v1/buckets/{bucket}/snapshots/{name}/copy",
-        CopyRequest => SnapshotView, copy;
-    /// Computes the space that deleting snapshots would free. Returns 409 if one is locked.
-    PreviewSnapshotDeletion(bucket): POST "/admin/v1/buckets/{bucket}/preview-snapshot-deletion",
-        SnapshotNames => FreedView, preview_deletion, slow();
-    /// Deletes up to 1,000 snapshots, all or none.
-    DeleteSnapshots(bucket): POST "/admin/v1/buckets/{bucket}/delete-snapshots",
-        SnapshotNames => SnapshotNames, delete;
+    CreateSnapshot => create,
+    ListSnapshots => list,
+    GetSnapshot => show,
+    GetNewestSnapshotInRegion => newest_in,
+    LockSnapshot => lock,
+    CopySnapshot => copy,
+    PreviewSnapshotDeletion => preview_deletion,
+    DeleteSnapshots => delete,
 }
 
-/// A snapshot to take.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct SnapshotRequest {
-    /// 1 to 100 buckets.
-    pub buckets: Vec<String>,
-    /// Its name in each of them: 1 to 48 of `a-z`, `0-9` and single hyphens.
-    pub name: String,
-    /// How long it can't be deleted.
-    #[serde(default)]
-    pub lock: Option<LockRequest>,
-    /// The regions that get all its bytes.
-    #[serde(default)]
-    pub regions: Vec<String>,
-}
-
-/// The end of a lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum LockRequest {
-    /// This many seconds from now, by the server's clock.
-    ForSeconds(u64),
-    /// This time, in milliseconds since 1970.
-    UntilMs(u64),
-}
-
-impl LockRequest {
-    /// When the lock ends if it starts at `now_ms`.
-    #[must_use]
-    pub const fn end_ms(self, now_ms: u64) -> u64 {
-        match self {
-            Self::ForSeconds(seconds) => now_ms.saturating_add(seconds.saturating_mul(1000)),
-            Self::UntilMs(until_ms) => until_ms,
-        }
-    }
-}
-
-/// Where a snapshot is to be copied.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct CopyRequest {
-    /// Regions, in addition to those that it already names.
-    pub regions: Vec<String>,
-}
-
-/// Snapshots of one bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct SnapshotNames {
-    /// Up to 1,000 names.
-    pub names: Vec<String>,
-}
-
-impl SnapshotNames {
-    /// The most names of one request.
-    pub const MAX: usize = 1000;
-
-    fn parse(&self) -> Reply<Vec<SnapshotName>> {
-        let names = self.names.iter().map(|name| SnapshotName::parse(name));
-        Ok(names.collect::<Result<_, _>>()?)
-    }
-}
-
-/// The space that deleting snapshots would free.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct FreedView {
-    /// The versions that nothing else holds. Their bytes are an upper bound, because copies share bytes.
-    pub freed: CountView,
-}
-
-/// A page of snapshots.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SnapshotsView {
-    /// The snapshots.
-    pub snapshots: Vec<SnapshotView>,
-    /// The value of `after` for the next page; `null` on the last.
-    pub next: Option<String>,
-}
-
-/// A snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SnapshotView {
-    /// Its bucket.
-    pub bucket: String,
-    /// Its name.
-    pub name: String,
-    /// The bucket name under which S3 clients read it.
-    pub alias: String,
-    /// When it was taken, in milliseconds since 1970.
-    pub taken_ms: u64,
-    /// Until then it can't be deleted; `null` if it has no lock or the lock has ended.
-    pub locked_until_ms: Option<u64>,
-    /// The interval of the schedule that took it; `null` if no schedule did.
-    pub every_seconds: Option<u64>,
-    /// The regions that it names.
-    pub copies: Vec<SnapshotCopyView>,
-}
-
-/// A snapshot in a region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SnapshotCopyView {
-    /// The region.
-    pub region: String,
-    /// When the region was found to have all its bytes; `null` until then.
-    pub complete_ms: Option<u64>,
+fn parse_names(request: &SnapshotNames) -> Reply<Vec<SnapshotName>> {
+    let names = request.names.iter().map(|name| SnapshotName::parse(name));
+    Ok(names.collect::<Result<_, _>>()?)
 }
 
 fn view(catalog: &Catalog, bucket: &Bucket, snapshot: Snapshot) -> SnapshotView {
@@ -286,17 +162,17 @@ async fn preview_deletion(
     call: &Call<api::PreviewSnapshotDeletion>,
 ) -> Reply<FreedView> {
     let bucket = find_bucket(catalog, &call.params.bucket).await?;
-    let names = call.body()?.parse()?;
+    let names = parse_names(&call.body()?)?;
     let freed = catalog.metadata.freed_by_deleting(&bucket, names).await?;
     Ok(FreedView {
-        freed: freed.into(),
+        freed: kept_view(freed),
     })
 }
 
 async fn delete(catalog: &Catalog, call: &Call<api::DeleteSnapshots>) -> Reply<SnapshotNames> {
     let bucket = find_bucket(catalog, &call.params.bucket).await?.name;
     let deleted = call.body()?;
-    let names = deleted.parse()?;
+    let names = parse_names(&deleted)?;
     catalog.metadata.delete_snapshots(&bucket, names).await?;
     tracing::info!(bucket, names = ?deleted.names, "deleted snapshots");
     Ok(deleted)

@@ -3,92 +3,26 @@
 //! Starting one needs all rights: it overwrites objects whatever the bucket's policy says, and makes deleted ones
 //! readable again.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::snapshots::restores::{RestoreView, SkippedKeyView};
 use holdfast_metadata::model::{Bucket, Origin};
-use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest, RestoreState};
-use serde::{Deserialize, Serialize};
+use holdfast_metadata::snapshots::{Point, Restore, RestoreRequest};
 
 use super::find_bucket;
-use crate::endpoint::endpoints;
+use crate::catalog::Catalog;
 use crate::error::AdminError;
 use crate::listing::KeyFilter;
-use crate::route::{Call, Reply};
-use crate::{Catalog, api};
+use crate::route::{Call, Reply, handlers};
 
-endpoints! {
+handlers! {
     on Catalog;
-    /// Starts to restore a bucket to a point. For a dry run, list the differences between the point and the present.
-    StartRestore(bucket): POST "/admin/v1/buckets/{bucket}/restore",
-        NewRestore => RestoreView, start, accepted(), all_rights(), slow();
-    /// Shows the newest restore of a bucket.
-    GetRestore(bucket): GET "/admin/v1/buckets/{bucket}/restore",
-        () => RestoreView, show;
-    /// Stops the running restore, without undoing its changes.
-    CancelRestore(bucket): DELETE "/admin/v1/buckets/{bucket}/restore",
-        () => RestoreView, cancel;
+    StartRestore => start,
+    GetRestore => show,
+    CancelRestore => cancel,
 }
 
 /// The longest key of S3, in bytes.
 const MAX_PREFIX_LEN: usize = 1024;
-
-/// A restore to start.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewRestore {
-    /// A snapshot's name, or a time in the history window.
-    pub point: String,
-    /// Only keys that begin with this.
-    #[serde(default)]
-    pub prefix: String,
-    /// Whether objects that did not exist then stay.
-    #[serde(default)]
-    pub keep_new: bool,
-}
-
-/// The newest restore of a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RestoreView {
-    /// The bucket.
-    pub bucket: String,
-    /// The snapshot or the time that it goes back to.
-    pub point: String,
-    /// Only keys that begin with this.
-    pub prefix: String,
-    /// Whether objects that did not exist then stay.
-    pub keep_new: bool,
-    /// The snapshot of the state before it. Restoring that snapshot with the same prefix undoes it.
-    pub undo_snapshot: String,
-    /// `running`, `done` or `cancelled`.
-    #[cfg_attr(test, schemars(with = "String"))]
-    pub state: RestoreState,
-    /// When it started, in milliseconds since 1970.
-    pub started_ms: u64,
-    /// When it ended.
-    pub ended_ms: Option<u64>,
-    /// The recorded changes that it has to examine; `null` until they are counted.
-    pub changes_total: Option<u64>,
-    /// Those that it has examined.
-    pub changes_done: u64,
-    /// Objects that it put back.
-    pub restored: u64,
-    /// Objects that it deleted.
-    pub deleted: u64,
-    /// Keys that it could not restore.
-    pub skipped: u64,
-    /// The first hundred of those.
-    pub skipped_keys: Vec<SkippedKeyView>,
-}
-
-/// A key that a restore did not change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct SkippedKeyView {
-    /// The key.
-    pub key: String,
-    /// Why.
-    pub reason: String,
-}
 
 fn view(bucket: String, restore: Restore) -> RestoreView {
     let skipped_keys = restore.skipped_keys.into_iter().map(|it| SkippedKeyView {

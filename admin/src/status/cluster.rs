@@ -1,134 +1,17 @@
 //! The parts of a cluster in `GET /admin/v1/status`: regions, nodes, processes and database servers.
 
+use holdfast_admin_api::findings::RegionState;
+use holdfast_admin_api::status::cluster::{
+    DatabaseRole, DatabaseStatus, ProcessStatus, RegionStatus,
+};
 use holdfast_metadata::cluster::{ClusterProcess, ProcessRole, SeenProcess};
 use holdfast_metadata::{DatabaseProbe, ServerProbe, ServerState};
-use holdfast_remote::RemoteStore;
-use holdfast_types::{Drive, Region};
-use serde::{Deserialize, Serialize};
+use holdfast_types::Region;
 
-use crate::findings::{Facts, RegionState};
+use crate::findings::facts::Facts;
 
 /// A process that has sent no heartbeat for this long has missed at least three.
 const HEARTBEAT_LIMIT_MS: u64 = 20_000;
-
-/// A region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RegionStatus {
-    /// Its name.
-    pub name: String,
-    /// The state of its drives.
-    pub state: RegionState,
-    /// Whether an operator has declared it down.
-    pub declared_down: bool,
-    /// With several regions: its blobs with missing or unreachable fragments; `null` if none was found.
-    #[serde(default)]
-    pub at_risk: Option<u64>,
-}
-
-/// A storage node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct NodeStatus {
-    /// Its name.
-    pub name: String,
-    /// Its region; `null` if it is offline and has no drives.
-    pub region: Option<String>,
-    /// Its zone; `null` if it is offline and has no drives.
-    pub zone: Option<String>,
-    /// Whether it responds.
-    pub online: bool,
-    /// Why it is offline; empty if it is online.
-    pub reason: String,
-    /// Its version; `null` if it is offline.
-    pub version: Option<String>,
-    /// The number of its drives.
-    pub drives: u64,
-}
-
-/// A gateway or worker. One that stopped cleanly or was restarted is not listed; one that died is listed for a day.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ProcessStatus {
-    /// Its process id and host.
-    pub name: String,
-    /// `gateway`, `worker` or both.
-    pub roles: Vec<String>,
-    /// Its region.
-    pub region: String,
-    /// Its version.
-    pub version: String,
-    /// The URL of its admin listener.
-    pub address: String,
-    /// Whether it has sent a heartbeat in the last 20 seconds.
-    pub online: bool,
-    /// The age of its last heartbeat.
-    pub last_seen_seconds: u64,
-}
-
-/// A PostgreSQL server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct DatabaseStatus {
-    /// Its name in `[metadata] servers`, or else its address.
-    pub name: String,
-    /// Its region in `[metadata] servers`.
-    pub region: Option<String>,
-    /// Its role now.
-    pub role: DatabaseRole,
-    /// For a standby: the bytes of the leader's log that it has not replayed; `null` if unknown.
-    pub lag_bytes: Option<u64>,
-    /// For the leader: the names of the standbys that are connected to it.
-    pub standbys: Vec<String>,
-    /// Why it is offline; empty if it is online.
-    pub reason: String,
-}
-
-/// The role of a PostgreSQL server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum DatabaseRole {
-    /// It accepts writes.
-    Leader,
-    /// It receives the leader's log.
-    Standby,
-    /// A standby that receives no log.
-    Disconnected,
-    /// It does not respond.
-    Offline,
-}
-
-impl std::fmt::Display for DatabaseRole {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.serialize(f)
-    }
-}
-
-/// The nodes of all regions, by name.
-pub(crate) fn node_statuses(store: &RemoteStore, drives: &[Drive]) -> Vec<NodeStatus> {
-    let views = store.nodes();
-    let status = |name: String| {
-        let own: Vec<&Drive> = drives.iter().filter(|it| it.node == name).collect();
-        // A gateway's store leaves out the online nodes of other regions.
-        let result = views.iter().find(|it| it.0.name == name).map(|it| &it.1);
-        let view = result.and_then(|result| result.as_ref().ok());
-        let reason = result.and_then(|result| result.as_ref().err());
-        let place = own.first().map(|it| (&it.region, &it.zone));
-        let place = place.or(view.map(|it| (&it.region, &it.zone)));
-        NodeStatus {
-            region: place.map(|it| it.0.to_string()),
-            zone: place.map(|it| it.1.clone()),
-            online: reason.is_none(),
-            reason: reason.cloned().unwrap_or_default(),
-            version: view.map(|it| it.version.clone()),
-            drives: own.len() as u64,
-            name,
-        }
-    };
-    let members = store.members().into_iter();
-    members.map(|member| status(member.name)).collect()
-}
 
 impl Facts {
     pub(crate) fn region_statuses(&self) -> Vec<RegionStatus> {

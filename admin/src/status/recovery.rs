@@ -2,19 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use holdfast_admin_api::status::cluster::RecoveryPointView;
 
-use crate::findings::Facts;
-
-/// How much of the database one region's drives can rebuild.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct RecoveryPointView {
-    /// The region.
-    pub region: String,
-    /// The age of the oldest change that they lack, or 0. `null` if they can't rebuild the database.
-    pub age_ms: Option<u64>,
-}
+use crate::findings::facts::Facts;
 
 impl Facts {
     /// Of each region that has drives. Empty with SQLite, and while the database does not answer.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::findings::Code;
+
 use super::server::{Server, drives};
-use crate::api;
-use crate::findings::Code;
 
 /// The cells of each row of a page's tables whose first one is code: `| `NAME` | ... |`.
 fn rows(page: &str) -> Vec<Vec<String>> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use holdfast_admin_api::api;
 use holdfast_gateway::access::action_of;
 use holdfast_identity::{AccessPolicy, AccountId, PolicyKind, StoreFacts};
 use holdfast_metadata::identity::{AccountRecord, IamChange, IamUser, InlinePolicy};
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 
 use super::samples;
 use super::server::{ROOT, Server, Signing, drives, signed, unsigned};
-use crate::api;
 use crate::origin::{FORWARDED, name_client};
 
 const SECRET: &str = "a-secret-for-tests";

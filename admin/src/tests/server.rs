@@ -13,6 +13,7 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4;
 use bytes::Bytes;
+use holdfast_admin_api::{ADMIN_SERVICE, DEFAULT_POLICY};
 use holdfast_codec::Reference;
 use holdfast_erasure::{Blobs, NoObserver};
 use holdfast_gateway::credentials::MetadataCredentials;
@@ -40,13 +41,17 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::backups::Backups;
-use crate::drives::{DriveSet, LocalDrives};
-use crate::master_keys::MasterKeys;
-use crate::metrics::Sources;
+use crate::backups::keeper::Backups;
+use crate::catalog::AdminFacts;
+use crate::drives::local::LocalDrives;
+use crate::drives::set::DriveSet;
+use crate::master_keys::keeper::MasterKeys;
+use crate::metrics::sources::Sources;
+use crate::open::MetricsReaders;
+use crate::server::Api;
+use crate::state::Admin;
 use crate::upkeep::Upkeep;
-use crate::verification::LiveVerification;
-use crate::{ADMIN_SERVICE, Admin, AdminFacts, Api, DEFAULT_POLICY, MetricsReaders};
+use crate::verification::live::LiveVerification;
 
 /// 2026-01-01T00:00:00Z.
 pub(super) const NOW_SECS: u64 = 1_767_225_600;
@@ -216,9 +221,9 @@ impl Server {
         };
         let credentials = Arc::new(MetadataCredentials::new(metadata.clone()));
         let admin = Admin {
-            findings: crate::findings::Sources::start(&drives, &Default::default()),
+            findings: crate::findings::facts::Sources::start(&drives, &Default::default()),
             space_history: Arc::default(),
-            catalog: Arc::new(crate::Catalog {
+            catalog: Arc::new(crate::catalog::Catalog {
                 traffic: crate::traffic::TrafficHistory::start(
                     Default::default(),
                     Arc::clone(&clock),
@@ -262,7 +267,7 @@ impl Server {
                 parity: watch::channel(Default::default()).1,
                 lag: Default::default(),
             },
-            policies: crate::PolicyCache::default(),
+            policies: crate::writability::PolicyCache::start(metadata.clone()),
         };
         let admin = Arc::new(admin);
         let api = Api::new(Arc::clone(&admin));

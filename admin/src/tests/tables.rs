@@ -3,22 +3,21 @@
 //! A table follows a line `<!-- generated: PREFIX ... -->`. Each row goes to the table with the longest prefix of its
 //! key. The text around the tables is edited in the page.
 
-use schemars::SchemaGenerator;
+use holdfast_admin_api::api;
+use holdfast_admin_api::route::Route;
 
 use super::server::{Server, drives};
-use crate::api;
 
 #[test]
 fn the_routes_page_is_current() {
     let rows = api::routes().filter_map(|route| {
         let key = route.path.strip_prefix("/admin/v1/")?;
-        let operation = (route.describe)(&mut SchemaGenerator::default());
         let rights = match route.options.needs_all_rights {
             true => " and all rights",
             false => "",
         };
         let (method, path, action) = (&route.method, route.path, route.action);
-        let description = describe(&operation);
+        let description = describe(route);
         let line = format!("| `{method} {path}` | `{action}`{rights} | {description} |");
         Some((key, line))
     });
@@ -43,12 +42,9 @@ async fn the_metrics_page_is_current() {
 /// The key that selects and sorts a row, and its line of Markdown.
 type Row<'a> = (&'a str, String);
 
-/// The description of an OpenAPI operation, followed by its query parameters.
-fn describe(operation: &serde_json::Value) -> String {
-    let description = operation["description"].as_str().unwrap();
-    let parameters = operation["parameters"].as_array().unwrap().iter();
-    let query = parameters.filter(|it| it["in"] == "query");
-    let names: Vec<&str> = query.map(|it| it["name"].as_str().unwrap()).collect();
+/// The description of a route, followed by its query parameters.
+fn describe(route: &Route) -> String {
+    let (description, names) = (route.description.trim(), route.query);
     match names.is_empty() {
         true => description.to_owned(),
         false => format!("{description} `?{}`", names.join("&")),

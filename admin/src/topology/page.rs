@@ -2,64 +2,10 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use holdfast_admin_api::drives::{DrainView, DriveView};
+use holdfast_admin_api::status::cluster::NodeStatus;
+use holdfast_admin_api::topology::{TopologyPage, UnitState, UnitView};
 use holdfast_types::DriveState;
-use serde::{Deserialize, Serialize};
-
-use crate::drives::{DrainView, DriveView};
-use crate::status::NodeStatus;
-
-/// The part of `GET /admin/v1/topology` that `limit` adds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct TopologyPage {
-    /// Every region and zone, and the nodes of this page. Nodes that are not online are on the first pages.
-    pub units: Vec<UnitView>,
-    /// More about the nodes of this page; empty for `serve`.
-    pub nodes: Vec<NodeStatus>,
-    /// The number of nodes with drives.
-    pub node_count: u64,
-    /// The `after` of the next page.
-    pub next: Option<String>,
-    /// Changes when a drive is added, is removed or changes its state.
-    pub fingerprint: String,
-}
-
-/// The totals of a region, a zone or a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct UnitView {
-    /// The region.
-    pub region: String,
-    /// The zone; `null` for a region.
-    pub zone: Option<String>,
-    /// The node; `null` for a region or a zone.
-    pub node: Option<String>,
-    /// The state of its drives.
-    pub state: UnitState,
-    /// The number of its drives.
-    pub drives: u64,
-    /// The sum of their capacities.
-    pub capacity_bytes: u64,
-    /// The sum of their free bytes.
-    pub free_bytes: u64,
-    /// The combined progress of those that are draining.
-    pub draining: Option<DrainView>,
-}
-
-/// The state of several drives, the most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum UnitState {
-    /// None can be read.
-    Offline,
-    /// Some can't be read or written.
-    Degraded,
-    /// Some are draining.
-    Draining,
-    /// All are online.
-    Online,
-}
 
 /// Which page is requested.
 pub(super) struct Selection<'a> {

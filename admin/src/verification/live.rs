@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use holdfast_admin_api::verification::{VerifyState, VerifyView};
 use holdfast_replication::runner::WorkerTable;
 use holdfast_replication::verify::{Depth, Report, Verifier, VerifyError, Watch};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
-
-use super::{VerifyState, VerifyView};
 
 /// See the module.
 pub struct LiveVerification(Arc<Mutex<Inner>>);

@@ -3,81 +3,23 @@
 //! Posting again is an order that is durable when it is answered: the deliveries take it from the
 //! metadata, after a restart too.
 
+use holdfast_admin_api::api;
+use holdfast_admin_api::webhooks::dead_letters::{
+    DeadLetterView, DeadLettersView, LettersAsked, LettersDoneView,
+};
 use holdfast_metadata::model::ChangeCursor;
 use holdfast_metadata::notification::{DeadLetter, Letters};
-use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{WorkerChoice, endpoints};
 use crate::error::AdminError;
 use crate::listing::KeyFilter;
-use crate::route::{Call, Reply, page_limit};
-use crate::{Admin, api};
+use crate::route::{Call, Reply, handlers, page_limit};
+use crate::state::Admin;
 
-endpoints! {
-    /// Lists one page of a webhook's dead letters, oldest first.
-    ListDeadLetters(webhook; after, limit): GET "/admin/v1/webhooks/{webhook}/dead-letters",
-        () => DeadLettersView, list, worker(WorkerChoice::Notifier);
-    /// Sends 1 to 1,000 dead `letters` again, or `all`.
-    RetryDeadLetters(webhook): POST "/admin/v1/webhooks/{webhook}/dead-letters/retry",
-        LettersAsked => LettersDoneView, retry, worker(WorkerChoice::Notifier);
-    /// Deletes 1 to 1,000 dead `letters`, or `all`.
-    DiscardDeadLetters(webhook): POST "/admin/v1/webhooks/{webhook}/dead-letters/discard",
-        LettersAsked => LettersDoneView, discard, worker(WorkerChoice::Notifier);
-}
-
-/// `GET /admin/v1/webhooks/NAME/dead-letters?after=ID&limit=N`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct DeadLettersView {
-    /// Oldest first.
-    pub dead_letters: Vec<DeadLetterView>,
-    /// The `after` of the next page, if there is one.
-    pub next: Option<String>,
-}
-
-/// An event that was set aside after the target kept refusing it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct DeadLetterView {
-    /// Its id among the webhook's dead letters.
-    pub id: String,
-    /// The bucket.
-    pub bucket: String,
-    /// The key, as far as it is text.
-    pub key: String,
-    /// S3's name of the event.
-    pub event: String,
-    /// The last delivery error.
-    pub reason: String,
-    /// When it became a dead letter, in milliseconds since 1970.
-    pub at_ms: u64,
-    /// When a retry was requested, in milliseconds since 1970; `null` if no retry is pending.
-    pub asked_ms: Option<u64>,
-    /// The event's body.
-    pub body: String,
-}
-
-/// The body of `POST /admin/v1/webhooks/NAME/dead-letters/retry` and `.../discard`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct LettersAsked {
-    /// The ids of the dead letters. The request applies to all of them or to none.
-    #[serde(default)]
-    pub letters: Vec<String>,
-    /// Select all dead letters of the webhook.
-    #[serde(default)]
-    pub all: bool,
-}
-
-/// The response to retrying or discarding dead letters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct LettersDoneView {
-    /// The webhook's name.
-    pub webhook: String,
-    /// The number of dead letters affected.
-    pub letters: u64,
+handlers! {
+    on Admin;
+    ListDeadLetters => list,
+    RetryDeadLetters => retry,
+    DiscardDeadLetters => discard,
 }
 
 /// A page: `?after=ID&limit=N`.
@@ -101,7 +43,7 @@ pub(super) async fn views(
     letters: Vec<DeadLetter>,
     mut filter: KeyFilter<'_>,
 ) -> Reply<Vec<DeadLetterView>> {
-    let mut views: Vec<_> = letters.into_iter().map(DeadLetterView::from).collect();
+    let mut views: Vec<_> = letters.into_iter().map(dead_letter_view).collect();
     for it in &mut views {
         filter
             .hide(&it.bucket, [&mut it.key, &mut it.reason, &mut it.body])
@@ -139,18 +81,16 @@ fn told(webhook: &str, letters: u64) -> Reply<LettersDoneView> {
     })
 }
 
-impl From<DeadLetter> for DeadLetterView {
-    fn from(letter: DeadLetter) -> Self {
-        Self {
-            id: id(letter.cursor),
-            bucket: letter.bucket_name,
-            key: String::from_utf8_lossy(&letter.key).into_owned(),
-            event: letter.event,
-            reason: letter.reason,
-            at_ms: letter.at_ms,
-            asked_ms: letter.asked_ms,
-            body: letter.body,
-        }
+fn dead_letter_view(letter: DeadLetter) -> DeadLetterView {
+    DeadLetterView {
+        id: id(letter.cursor),
+        bucket: letter.bucket_name,
+        key: String::from_utf8_lossy(&letter.key).into_owned(),
+        event: letter.event,
+        reason: letter.reason,
+        at_ms: letter.at_ms,
+        asked_ms: letter.asked_ms,
+        body: letter.body,
     }
 }
 

@@ -7,9 +7,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use holdfast_model::bucket_name::{ALIAS_SUFFIX, is_bucket_name};
 use holdfast_model::point::Point;
 
 use super::error::{ErrorCode, S3Error};
@@ -32,17 +32,12 @@ enum Past {
 }
 
 impl BucketName {
-    /// The shortest name, in bytes.
-    pub const MIN_LEN: usize = 3;
-    /// The longest name, in bytes: a DNS label.
-    pub const MAX_LEN: usize = 63;
-
     /// Reads a bucket's name.
     ///
     /// # Errors
     /// `InvalidBucketName`, with the name, if it breaks a rule.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
-        if follows_the_rules(text) {
+        if is_bucket_name(text) {
             Ok(Self {
                 name: text.into(),
                 past: None,
@@ -66,7 +61,7 @@ impl BucketName {
             .ok()
             .filter(|it| it.to_string().eq_ignore_ascii_case(point));
         match point {
-            Some(point) if follows_the_rules(name) => Ok(Self {
+            Some(point) if is_bucket_name(name) => Ok(Self {
                 name: name.into(),
                 past: Some(Arc::new(Past::Alias(point))),
             }),
@@ -125,41 +120,6 @@ impl fmt::Debug for BucketName {
         self.point()
             .map_or(Ok(()), |point| write!(f, " at {point}"))
     }
-}
-
-const ALIAS_SUFFIX: &str = "-s3alias";
-
-/// Names that AWS keeps for itself.
-const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
-const RESERVED_SUFFIXES: [&str; 5] = [ALIAS_SUFFIX, "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
-
-fn follows_the_rules(text: &str) -> bool {
-    let alphanumeric = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = text.as_bytes();
-    (BucketName::MIN_LEN..=BucketName::MAX_LEN).contains(&bytes.len())
-        && bytes
-            .iter()
-            .all(|b| alphanumeric(b) || *b == b'.' || *b == b'-')
-        && bytes.first().is_some_and(alphanumeric)
-        && bytes.last().is_some_and(alphanumeric)
-        && !text.contains("..")
-        && text.parse::<Ipv4Addr>().is_err()
-        && !looks_like_an_address(text)
-        && !RESERVED_PREFIXES
-            .iter()
-            .any(|prefix| text.starts_with(prefix))
-        && !RESERVED_SUFFIXES
-            .iter()
-            .any(|suffix| text.ends_with(suffix))
-}
-
-/// `999.01.2.3` is no address, and AWS refuses it for looking like one.
-fn looks_like_an_address(text: &str) -> bool {
-    let fields: Vec<&str> = text.split('.').collect();
-    fields.len() == 4
-        && fields
-            .iter()
-            .all(|field| field.bytes().all(|b| b.is_ascii_digit()))
 }
 
 /// An object's key: UTF-8 of 1 to 1024 bytes, and nothing but bytes.

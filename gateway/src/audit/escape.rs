@@ -2,11 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// Whether a character controls a terminal, ends a line or changes the direction of text.
-#[must_use]
-pub fn is_unprintable(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
+pub use holdfast_model::audit::is_unprintable;
 
 /// The same JSON with escapes for the unprintable characters that JSON allows in strings. `None` if it needs none.
 #[must_use]

@@ -85,7 +85,12 @@ impl AuditLog {
         let notice = {
             let (process, clock) = (process.clone(), Arc::clone(&clock));
             move |operation: &str, detail| {
-                AuditEvent::notice(clock.now_ms(), &process, operation, detail).line()
+                event::encode_line(&event::log_notice(
+                    clock.now_ms(),
+                    &process,
+                    operation,
+                    detail,
+                ))
             }
         };
         Self(Arc::new(Inner {
@@ -137,7 +142,7 @@ impl AuditLog {
 
     /// Returns the event's position in the queue.
     fn record(&self, event: &AuditEvent) -> Option<u64> {
-        let line: Bytes = event.line();
+        let line: Bytes = event::encode_line(&event);
         self.0.recent.add(event, &line, self.0.clock.now_ms());
         self.0.queue.as_ref()?.push(line)
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use holdfast_identity::limits::{InvalidMigratedKey, check_migrated_key};
 use rand::RngExt;
 use rand::distr::{Alphanumeric, SampleString};
 
@@ -37,10 +38,8 @@ pub enum KeyRuleBroken {
     #[error("a secret key is 8 to 128 printable ASCII characters without spaces, quotes or `\\`")]
     SecretKey,
     /// The rule of [`KeyPair::migrated`].
-    #[error(
-        "an access key is 3 to 128 letters, digits or `.@_+-`, and its secret is 8 to 256 bytes without control characters"
-    )]
-    Migrated,
+    #[error(transparent)]
+    Migrated(#[from] InvalidMigratedKey),
     /// The description's rule.
     #[error(
         "a description is at most 200 characters without line breaks, and not `{ROOT_KEY_DESCRIPTION}`"
@@ -63,17 +62,11 @@ impl KeyPair {
     /// # Errors
     /// If it could not sign a request.
     pub fn migrated(access_key: String, secret_key: String) -> Result<Self, KeyRuleBroken> {
-        let is_valid = (3..=128).contains(&access_key.len())
-            && access_key
-                .bytes()
-                .all(|b| b.is_ascii_alphanumeric() || b".@_+-".contains(&b))
-            && (8..=256).contains(&secret_key.len())
-            && !secret_key.contains(char::is_control);
-        let pair = Self {
+        check_migrated_key(&access_key, &secret_key)?;
+        Ok(Self {
             access_key,
             secret_key,
-        };
-        is_valid.then_some(pair).ok_or(KeyRuleBroken::Migrated)
+        })
     }
 
     /// A pair that was made elsewhere.

@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
+pub use holdfast_identity::arn::provider_name;
 use holdfast_identity::{AccessPolicy, PolicyKind};
-use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider, OidcSettings};
+use holdfast_metadata::identity::{IamChange, IamEntity as _, OidcProvider};
+use holdfast_model::oidc::OidcSettings;
 use holdfast_net::Trust;
 
 use super::error::{IamError, Result};
@@ -17,16 +19,6 @@ use crate::oidc::check_url;
 
 const MAX_TEXT_LEN: usize = 255;
 const MAX_CA_LEN: usize = 32 << 10;
-
-/// The name of the provider with this issuer, name or ARN.
-#[must_use]
-pub fn provider_name(text: &str) -> &str {
-    let name = match text.split_once(":oidc-provider/") {
-        Some((_, name)) if text.starts_with("arn:") => name,
-        _ => text.split_once("://").map_or(text, |(_, name)| name),
-    };
-    name.trim_end_matches('/')
-}
 
 impl Session {
     /// Creates a provider. `edit` sets what the settings don't have.

@@ -3,9 +3,9 @@
 //! The author of a trust policy can name themselves in it. So writing one needs every right of its role.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use async_recursion::async_recursion as boxed;
+pub use holdfast_identity::limits::MAX_SESSION_SECONDS;
 use holdfast_identity::{AccountId, Identity, PolicyKind, arn};
 use holdfast_metadata::identity::{IamChange, IamRole};
 use serde_json::json;
@@ -15,8 +15,6 @@ use super::names::{self, MAX_USER_NAME_LEN, TagCase};
 use super::pair::random_id;
 use super::{Page, PageRequest, Session, limits, rights};
 
-/// From one to twelve hours, as at AWS.
-pub const MAX_SESSION_SECONDS: RangeInclusive<u32> = 3600..=43_200;
 const MAX_DESCRIPTION_CHARS: usize = 1000;
 
 /// A role to create.

@@ -176,6 +176,18 @@ pub struct ChangeCursor {
     pub number: u64,
 }
 
+/// Whether a bucket keeps old versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Versioning {
+    /// Never switched on: one null version a key, replaced in place.
+    Unversioned,
+    /// Each write makes a version with an id of its own.
+    Enabled,
+    /// Was on: writes replace the null version, other versions stay.
+    Suspended,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

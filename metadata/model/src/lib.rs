@@ -3,15 +3,26 @@
 //!
 //! Nothing here does I/O. Values that storage nodes need belong in `holdfast-types`.
 
+pub mod audit;
+pub mod bandwidth;
+pub mod bucket_name;
 pub mod change;
 pub mod feed;
 pub mod history_error;
+pub mod history_settings;
 pub mod id;
+pub mod links;
 pub mod notification;
+pub mod oidc;
 pub mod point;
+pub mod policy;
 pub mod read_mode;
+pub mod reencode;
+pub mod regions;
 pub mod route;
 pub mod session;
 pub mod snapshot;
+pub mod status;
 pub mod storage_class;
 pub mod timestamp;
+pub mod verification;

@@ -1,6 +1,7 @@
 //! A snapshot and its copies in regions.
 
 use holdfast_types::Region;
+use serde::{Deserialize, Serialize};
 
 use crate::point::SnapshotName;
 
@@ -28,4 +29,30 @@ pub struct SnapshotCopy {
     pub region: Region,
     /// When the region was found to have all its bytes.
     pub complete_ms: Option<u64>,
+}
+
+/// The state of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreState {
+    /// The worker `history` is working on it.
+    Running,
+    /// It has examined every change.
+    Done,
+    /// An operator stopped it. The keys that it had restored stay so.
+    Cancelled,
+}
+
+/// The state of a fork.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ForkState {
+    /// It inherits objects.
+    Attached,
+    /// The worker is copying their metadata.
+    Detaching,
+    /// It is an ordinary bucket, and the worker is removing its last rows as a fork.
+    Detached,
+    /// The worker is removing its objects, and then the bucket.
+    Deleting,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use holdfast_model::links::ImportPhase;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -22,49 +23,6 @@ pub struct Import {
     pub revision: u64,
     /// Its settings and progress.
     pub job: ImportJob,
-}
-
-/// The worker's next task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ImportPhase {
-    /// Lists the source, to know the totals.
-    Counting,
-    /// Copies missing and changed versions.
-    Copying,
-    /// Nothing: a copy has ended, maybe with problems.
-    Copied,
-    /// Compares both sides.
-    Verifying,
-    /// Nothing: a comparison found no problem.
-    Verified,
-    /// Nothing: a comparison found problems.
-    Differs,
-    /// Compares everything but the bytes a last time.
-    Finishing,
-    /// Applies COMPLIANCE locks and removes the overrides.
-    Locking,
-    /// Nothing: the bucket is an ordinary one.
-    Finished,
-    /// Removes the import's rows.
-    Stopping,
-}
-
-impl ImportPhase {
-    /// Whether the worker has something to do.
-    #[must_use]
-    pub const fn is_running(self) -> bool {
-        !matches!(
-            self,
-            Self::Copied | Self::Verified | Self::Differs | Self::Finished
-        )
-    }
-
-    /// Whether requests no longer consult the source.
-    #[must_use]
-    pub const fn is_detached(self) -> bool {
-        matches!(self, Self::Locking | Self::Finished | Self::Stopping)
-    }
 }
 
 /// The column `job`.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+pub use holdfast_model::links::{Choice, DifferenceKind};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -66,32 +67,6 @@ impl Subject {
             _ => Self::Key(name),
         }
     }
-}
-
-/// The cause of a difference, the most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DifferenceKind {
-    /// Either side may have the newer state.
-    Conflict,
-    /// A comparison found the sides unequal.
-    Mismatch,
-    /// An object that only a destination has. No choice deletes it.
-    OnlyThere,
-    /// It can't be transferred.
-    LeftOut,
-}
-
-/// The state that an operator wants to keep.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Choice {
-    /// This store's.
-    Here,
-    /// The other store's.
-    There,
-    /// Each store keeps its own: the difference is accepted.
-    Both,
 }
 
 /// A difference as a worker found it.

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+pub use holdfast_model::regions::DemandRule;
 use holdfast_types::{BlobId, BlobLocation, Region};
-use serde::{Deserialize, Serialize};
 
 use crate::model::BucketId;
 
@@ -15,22 +15,6 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pending copies on demand are queued under this id, which no bucket has. So no bucket's backlog includes them.
 pub const DEMAND_QUEUE: BucketId = BucketId(0);
-
-/// When a region gets copies of a policy's objects, and how many.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DemandRule {
-    /// The region.
-    pub region: Region,
-    /// How many reads in the region cause a copy.
-    pub reads: u32,
-    /// The most bytes of such copies, without parity.
-    pub budget_bytes: u64,
-}
-
-impl DemandRule {
-    /// The highest value of `reads`.
-    pub const MAX_READS: u32 = 1000;
-}
 
 /// A number of reads in millionths: a range counts as its share of the blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

@@ -8,27 +8,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use holdfast_model::policy::Policy;
+pub use holdfast_model::regions::ObjectFilter;
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Attributes, Bucket, Policy};
+use crate::model::{Attributes, Bucket};
 use crate::storage_class;
-
-/// Selects the objects that meet all its conditions. The default selects all.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ObjectFilter {
-    /// Keys that begin with this.
-    pub prefix: String,
-    /// Objects that have all these tags.
-    pub tags: BTreeMap<String, String>,
-    /// Objects of at least this many bytes.
-    pub at_least_bytes: u64,
-    /// Objects of fewer bytes than this.
-    pub below_bytes: Option<u64>,
-    /// Objects of this storage class, in any spelling.
-    pub storage_class: Option<String>,
-}
 
 /// What a bucket adds to its policies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -92,7 +78,7 @@ pub fn destinations<'p>(
         }
     }
     let selects = |policy: &&Policy| {
-        policy.filters.is_empty() || policy.filters.iter().any(|it| it.matches(object))
+        policy.filters.is_empty() || policy.filters.iter().any(|it| passes(it, object))
     };
     for policy in policies.into_iter().filter(selects) {
         for named in &policy.regions {
@@ -144,29 +130,26 @@ impl BucketReplication {
 impl ReplicationRule {
     fn matches(&self, object: &Candidate<'_>) -> bool {
         let times = self.from_ms.zip(object.written_ms);
-        times.is_none_or(|(from, written)| written >= from) && self.filter.matches(object)
+        times.is_none_or(|(from, written)| written >= from) && passes(&self.filter, object)
     }
 }
 
-impl ObjectFilter {
-    fn matches(&self, object: &Candidate<'_>) -> bool {
-        let Attributes {
-            tags,
-            storage_class,
-            ..
-        } = object.attributes;
-        let class = storage_class.as_deref().unwrap_or("STANDARD");
-        let is_class =
-            |wanted| storage_class::policy_name(wanted) == storage_class::policy_name(class);
-        object.key.starts_with(self.prefix.as_bytes())
-            && self
-                .tags
-                .iter()
-                .all(|(key, value)| tags.get(key) == Some(value))
-            && *object.sizes.end() >= self.at_least_bytes
-            && self
-                .below_bytes
-                .is_none_or(|below| *object.sizes.start() < below)
-            && self.storage_class.as_deref().is_none_or(is_class)
-    }
+fn passes(filter: &ObjectFilter, object: &Candidate<'_>) -> bool {
+    let Attributes {
+        tags,
+        storage_class,
+        ..
+    } = object.attributes;
+    let class = storage_class.as_deref().unwrap_or("STANDARD");
+    let is_class = |wanted| storage_class::policy_name(wanted) == storage_class::policy_name(class);
+    object.key.starts_with(filter.prefix.as_bytes())
+        && filter
+            .tags
+            .iter()
+            .all(|(key, value)| tags.get(key) == Some(value))
+        && *object.sizes.end() >= filter.at_least_bytes
+        && filter
+            .below_bytes
+            .is_none_or(|below| *object.sizes.start() < below)
+        && filter.storage_class.as_deref().is_none_or(is_class)
 }

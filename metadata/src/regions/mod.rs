@@ -38,8 +38,8 @@ pub(crate) mod tables {
     pub(crate) mod searches;
 }
 
+pub use holdfast_model::regions::{Backfill, MOST_LOST_COUNTED, MissedObjective, Outage};
 use holdfast_types::{BlobId, DriveId, FragmentIndex, Placement, Region};
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::regions::destinations::Destination;
@@ -182,47 +182,12 @@ pub struct Lag {
     pub is_estimate: bool,
 }
 
-/// The progress of copying what was stored before a policy or rule named the region.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backfill {
-    /// What has arrived.
-    pub copied_bytes: u64,
-    /// All that is to be copied: an estimate while the bucket is still searched.
-    pub total_bytes: u64,
-    /// At the average speed so far; `None` before anything has arrived.
-    pub left_seconds: Option<u64>,
-}
-
-/// How long a bucket has missed its recovery point objective in a region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MissedObjective {
-    /// The region.
-    pub region: Region,
-    /// The bucket's name.
-    pub bucket: String,
-    /// The minutes in which a copy was overdue, since the bucket was made.
-    pub minutes: u64,
-}
-
 /// What an operator has declared of a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RegionState {
     Up,
     Down,
 }
-
-/// What happens to writes that would wait for a region that is down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Outage {
-    /// They fail as long as the region does not take them.
-    Stop,
-    /// They are acknowledged without it, and it is owed their bytes.
-    Continue,
-}
-
-/// Where the count of lost versions stops. Every scrape of the metrics counts them.
-pub const MOST_LOST_COUNTED: u64 = 10_000;
 
 /// What all regions are owed, at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

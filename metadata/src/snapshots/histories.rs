@@ -4,7 +4,8 @@
 
 use async_trait::async_trait;
 
-use super::settings::check_lock_end;
+use holdfast_model::history_settings::check_lock_end;
+
 use super::{History, HistoryError, HistorySettings, Kept, cuts, feed, forks, named};
 use crate::bucket_mode::{BucketMode, Capability, HistoryMode};
 use crate::commands::{Apply, buckets, json, oldest_binary};

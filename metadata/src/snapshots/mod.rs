@@ -20,7 +20,6 @@ pub(crate) mod named;
 pub(crate) mod prune;
 pub(crate) mod restore;
 pub(crate) mod review;
-mod settings;
 pub(crate) mod take;
 pub(crate) mod undo_log;
 pub(crate) mod view;
@@ -28,10 +27,10 @@ pub(crate) mod view;
 pub use base_denies::BaseDenies;
 pub use holdfast_model::feed::{FeedCursor, FeedPage};
 pub use holdfast_model::history_error::HistoryError;
+pub use holdfast_model::history_settings::{HistorySettings, Schedule};
 pub use holdfast_model::point::{Point, SnapshotName};
 pub use holdfast_model::snapshot::{Snapshot, SnapshotCopy};
 pub use model::{
     DiffCursor, DiffEntry, DiffPage, Fork, ForkState, History, Kept, NewSnapshot, Restore,
     RestoreRequest, RestoreState, SkippedKey,
 };
-pub use settings::{HistorySettings, Schedule};

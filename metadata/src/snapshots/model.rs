@@ -4,10 +4,12 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use holdfast_model::history_settings::HistorySettings;
+pub use holdfast_model::snapshot::{ForkState, RestoreState};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
 
-use super::{HistoryError, HistorySettings, Point, SnapshotName};
+use super::{HistoryError, Point, SnapshotName};
 use crate::model::{Origin, Version};
 
 /// Versions that only history holds. Copies that share bytes count once each.
@@ -165,18 +167,6 @@ pub struct Restore {
     pub skipped_keys: Vec<SkippedKey>,
 }
 
-/// The state of a [`Restore`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RestoreState {
-    /// The worker `history` is working on it.
-    Running,
-    /// It has examined every change.
-    Done,
-    /// An operator stopped it. The keys that it had restored stay so.
-    Cancelled,
-}
-
 /// A key that a restore did not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedKey {
@@ -201,18 +191,4 @@ pub struct Fork {
     pub objects_done: u64,
     /// `None` for a fork of an older release, in which its base's Denies don't hold.
     pub denies: Option<super::BaseDenies>,
-}
-
-/// The state of a [`Fork`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ForkState {
-    /// It inherits objects.
-    Attached,
-    /// The worker is copying their metadata.
-    Detaching,
-    /// It is an ordinary bucket, and the worker is removing its last rows as a fork.
-    Detached,
-    /// The worker is removing its objects, and then the bucket.
-    Deleting,
 }

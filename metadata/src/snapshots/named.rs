@@ -1,11 +1,11 @@
 //! The table `snapshots`: cuts with names and locks.
 
 use async_trait::async_trait;
+use holdfast_model::history_settings::check_lock_end;
 use holdfast_types::Region;
 
 use super::cuts::{self, Cut};
 use super::histories::HistoryRow;
-use super::settings::check_lock_end;
 use super::{HistoryError, Point, Snapshot, SnapshotCopy, SnapshotName, copies};
 use crate::commands::Apply;
 use crate::error::MetadataError;

@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 
+use holdfast_model::history_settings::check_lock_end;
+
 use super::cuts::{self, Cut};
 use super::histories::{HistoryRow, has_uncut_changes};
 use super::named::{self, MAX_SNAPSHOTS, Named};
-use super::settings::check_lock_end;
 use super::{HistoryError, NewSnapshot, Schedule};
 use crate::commands::Apply;
 use crate::error::MetadataError;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt as _};
 use holdfast_erasure::FragmentCheck;
 use holdfast_metadata::audit::{BlobAudit, BlobPage};
+use holdfast_model::verification::{Depth, Finding, Invariant};
 use holdfast_types::{
     BlobId, BlobLocation, Drive, DriveId, FragmentHeader, FragmentId, FragmentIndex, Layout,
     Placement, StoreError,
@@ -18,7 +19,6 @@ use holdfast_types::{
 
 use super::judge::{self, Held, Judgement, Seen, Severity};
 use super::progress::Phase;
-use super::report::{Depth, Finding, Invariant};
 use super::{OWNERS, Run, VerifyError, concerned, record};
 use crate::file_check::FileCheck;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use holdfast_metadata::journal::{CheckPace, JournalCheck, Shelf, check};
+use holdfast_model::verification::{Depth, Finding, Invariant};
 use holdfast_types::DriveId;
 
 use super::judge::Severity;
-use super::report::{Depth, Finding, Invariant};
 use super::{Run, VerifyError};
 
 impl Run<'_> {

@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 
 use holdfast_metadata::audit::{BlobAudit, NamedDrive, PlacementAudit};
 use holdfast_metadata::model::DebtKind;
+use holdfast_model::verification::Invariant;
 use holdfast_types::{DriveId, FragmentId, FragmentIndex, Generation, Layout};
-
-use super::report::Invariant;
 
 /// What was seen of a fragment where its placement wants it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,9 +4,9 @@
 use holdfast_erasure::MemoryUse;
 use holdfast_metadata::audit::{ChangeAudit, OwnerName, Totals, UsageAudit};
 use holdfast_metadata::model::BucketId;
+use holdfast_model::verification::{Concerned, Invariant};
 
 use super::progress::Phase;
-use super::report::{Concerned, Invariant};
 use super::{Run, VerifyError, concerned};
 use crate::change_log::CHANGE_LOG_BOUNDS;
 

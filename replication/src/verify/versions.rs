@@ -2,8 +2,7 @@
 
 use holdfast_metadata::audit::VersionAudit;
 use holdfast_metadata::model::{Bypass, VersionLock};
-
-use super::report::Invariant;
+use holdfast_model::verification::Invariant;
 
 /// All that is wrong with a version's rows. They are of one snapshot.
 pub(super) fn judge(version: &VersionAudit, now_ms: u64) -> Vec<(Invariant, String)> {
@@ -12,7 +11,9 @@ pub(super) fn judge(version: &VersionAudit, now_ms: u64) -> Vec<(Invariant, Stri
     bytes(version, &mut wrong);
     lock(version, now_ms, &mut wrong);
     if version.is_altered {
-        rows(&mut wrong, "its row does not agree with its checksum");
+        let what = "its row is damaged, so reads fail. Delete nothing, and follow \"A row that does not agree with \
+                    its checksum\" in docs/backup-and-restore.md";
+        rows(&mut wrong, what);
     }
     if !version.is_logged {
         let sequence = version.at.sequence;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_metadata::{Metadata, MetadataConfig, PostgresUrl};
 use holdfast_types::{Region, SystemClock};
-
-use crate::config::DEFAULT_REGION;
 
 #[derive(Debug, Args)]
 pub(crate) struct TakeOverArgs {

@@ -6,7 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use holdfast_admin::backups::{BackupView, BackupsView};
+use holdfast_admin_api::backups::{BackupView, BackupsView};
+use holdfast_admin_cli::backups::backups_table;
+use holdfast_admin_cli::out;
+use holdfast_admin_cli::progress::{Position, Progress};
 use holdfast_metadata::backup::{Slip, Slips};
 use holdfast_metadata::image::ImageInfo;
 use holdfast_metadata::row_journal::{RebuildProgress, Survey, rebuild, rfc3339};
@@ -18,10 +21,7 @@ use uuid::Uuid;
 
 use super::nodes::{Nodes, NodesArgs};
 use super::{Drives, backup_from_drives, create_output};
-use crate::admin::metadata::{backups_table, read, tell};
-use crate::admin::out;
-use crate::progress::{Position, Progress};
-use crate::start::DataFolder;
+use crate::admin::metadata::{read, tell};
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -55,8 +55,7 @@ fn time_ms(text: &str) -> anyhow::Result<u64> {
 pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow::Result<()> {
     let drives = match Nodes::of(&args.nodes).await? {
         Some(nodes) => Drives::OnNodes(nodes),
-        // Held to the end: nothing moves meanwhile.
-        None => Drives::Here(DataFolder::take(data)?),
+        None => Drives::below(data).await?,
     };
     let (slips, (files, survey)) = (drives.slips().await?, drives.journal().await?);
     for why in &slips.bad {
@@ -77,17 +76,6 @@ pub(crate) async fn run(args: RecoverArgs, data: &Path, as_json: bool) -> anyhow
         Some(slip) if journal_ms <= Some(slip.taken_ms) => {
             backup_from_drives(&drives, slip, &to, as_json).await?;
             place_of(slip)
-        }
-        None if matches!(drives, Drives::Here(_))
-            && args.id.is_none()
-            && survey.files.is_empty() =>
-        {
-            bail!(
-                "no drive in {} has a manifest of such a backup, or a journal of PostgreSQL. If the data folder is new, run \
-                 `holdfast serve` with the store's drives once, which links them there. In a cluster, name the storage \
-                 nodes with --cluster-file or --node",
-                data.join("drives").display()
-            )
         }
         None if args.id.is_some() || survey.files.is_empty() => {
             bail!("no reachable drive has a manifest of such a backup, or a journal of PostgreSQL")

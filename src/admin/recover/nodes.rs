@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
+use holdfast_admin_cli::apply::nodes_in;
 use holdfast_remote::{Member, Members, NodeAddress, RemoteStore};
 
-use crate::admin::apply::nodes_in;
 use crate::config::Config;
 
 /// How a cluster's storage nodes are found without its database.

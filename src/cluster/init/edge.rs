@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use clap::{ArgAction, Args};
 use holdfast_admin::https::Expiry;
+use holdfast_admin_cli::https::warn_of_missing_chain;
 use holdfast_net::server::{TlsFiles, TlsPair};
 use holdfast_types::Region;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,6 @@ use super::folder::Files;
 use super::machine::Machine;
 use super::plan::Plan;
 use crate::admin::certs::folder::{PRIVATE, write_changed};
-use crate::admin::warn_of_missing_chain;
 
 #[derive(Debug, Args)]
 pub(super) struct EdgeArgs {
@@ -113,7 +113,11 @@ impl Edge {
         };
         let pair = read(cert, key).context("--https")?;
         warn_of_missing_chain(&pair, cert);
-        if let Some(expiry) = Expiry::of(pair.begins_ms, pair.ends_ms, crate::dates::now_ms()) {
+        if let Some(expiry) = Expiry::of(
+            pair.begins_ms,
+            pair.ends_ms,
+            holdfast_admin_cli::dates::now_ms(),
+        ) {
             ensure!(
                 !expiry.is_invalid,
                 "the certificate in {} {}: use a valid one",

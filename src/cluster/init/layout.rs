@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_erasure::room::{NodeRoom, room};
 use holdfast_erasure::what_if::{Unit, WhatIf, Writes};
 use holdfast_types::{
@@ -13,7 +14,6 @@ use holdfast_types::{
 };
 
 use super::machine::Machine;
-use crate::config::DEFAULT_REGION;
 
 /// Layouts to propose, cheapest first, and among equally cheap ones the more durable first. Each survives two
 /// drives, and three if it is wider than six. The last one works on any three machines.

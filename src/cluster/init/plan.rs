@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use holdfast_admin_api::DEFAULT_REGION;
 use holdfast_types::{FailureDomain, Layout, Region};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -14,7 +15,6 @@ use super::regions::{self, RegionLayout};
 use super::servers::{self, ServerChanges};
 use super::{InitArgs, secrets};
 use crate::admin::certs::folder::{PRIVATE, read, write_changed};
-use crate::config::DEFAULT_REGION;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

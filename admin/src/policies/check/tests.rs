@@ -1,7 +1,7 @@
 //! The words of a check.
 
 use holdfast_metadata::model::PolicyRule;
-use holdfast_types::{DriveId, Pool, Region, SizeRule};
+use holdfast_types::{DriveClass, DriveId, Pool, Region, SizeRule};
 
 use super::*;
 

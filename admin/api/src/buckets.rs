@@ -1,0 +1,86 @@
+//! The API for buckets.
+
+use holdfast_model::change::Versioning;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::endpoints;
+use crate::quotas::QuotaView;
+use crate::rate_limits::RateLimitView;
+use crate::route::DoneView;
+use crate::status::CountView;
+
+endpoints! {
+    /// Lists buckets by name, 100 a page.
+    ListBuckets(; after, limit, prefix): GET "/admin/v1/buckets",
+        () => BucketsView;
+    /// Creates a bucket. In another `account`, this also needs `admin:ManageAccount`.
+    CreateBucket: POST "/admin/v1/buckets",
+        BucketChange => DoneView, created();
+    /// Gives a bucket another storage policy.
+    SetBucketStoragePolicy(bucket): PUT "/admin/v1/buckets/{bucket}/policy",
+        BucketChange => DoneView;
+}
+
+/// `GET /admin/v1/buckets`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketsView {
+    /// Buckets by name.
+    pub buckets: Vec<BucketView>,
+    /// The value of `after` for the next page; `null` on the last.
+    pub next: Option<String>,
+}
+
+/// A bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BucketView {
+    /// Its name.
+    pub name: String,
+    /// When it was created, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// Whether it keeps old versions.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub versioning: Versioning,
+    /// The policy that new objects follow.
+    pub policy: String,
+    /// Object versions and their bytes.
+    pub objects: CountView,
+    /// Its quota.
+    pub quota: QuotaView,
+    /// The usage that counts against its quota, including parts of open uploads; `null` without a quota.
+    pub counted: Option<CountView>,
+    /// Its rate limit.
+    #[serde(default)]
+    pub rate_limit: RateLimitView,
+    /// Requests that this limit has refused since the server started or the limit was set.
+    #[serde(default)]
+    pub rate_refused: u64,
+    /// The regions that it is confined to; absent if it is not confined.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
+    /// Whether its bucket policy or its ACL grants something to everyone.
+    #[serde(default)]
+    pub public: bool,
+    /// The bucket is not `public`, but object ACLs or a policy for some networks can admit anonymous requests.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub conditionally_public: bool,
+    /// The name of the account that owns it; `null` while there is only one account.
+    #[serde(default)]
+    pub owner: Option<String>,
+}
+
+/// The body of `POST /admin/v1/buckets`, and with only `policy` of
+/// `PUT /admin/v1/buckets/NAME/policy`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct BucketChange {
+    /// The bucket's name; only at creation.
+    pub name: Option<String>,
+    /// Its storage policy. At creation the default is `default`.
+    pub policy: Option<String>,
+    /// The name or id of the owning account; only at creation. Default: the first account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+}

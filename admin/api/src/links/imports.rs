@@ -1,0 +1,192 @@
+//! The API for imports.
+
+use holdfast_model::links::ImportPhase;
+use serde::{Deserialize, Serialize};
+
+use super::registry::LinkFields;
+use super::routes::KeyProblem;
+use crate::endpoint::endpoints;
+
+endpoints! {
+    /// Lists the buckets of another store.
+    FindImportBuckets: POST "/admin/v1/import-source/buckets",
+        LinkFields => SourceBucketsView, all_rights(), slow();
+    /// Lists the buckets at a link; none if its key may not list them.
+    ListLinkBuckets(name): GET "/admin/v1/links/{name}/buckets",
+        () => SourceBucketsView, all_rights(), slow();
+    /// Checks one page of a bucket of another store, and changes nothing.
+    PreviewImport: POST "/admin/v1/import-source/preview",
+        PreviewRequest => PreviewView, all_rights(), slow();
+    /// Starts to import a bucket. Clients can use it from then on.
+    StartImport(name): PUT "/admin/v1/imports/{name}",
+        NewImport => StartedView, created(), all_rights(), slow();
+    /// Lists the imports with their progress.
+    ListImports: GET "/admin/v1/imports",
+        () => ImportsView;
+    /// Starts the next `step` of an import: `sync`, `verify`, `finish` or `stop`. `add` only names keys.
+    AdvanceImport(name): POST "/admin/v1/imports/{name}",
+        ImportOrder => ImportView, accepted(), all_rights(), slow();
+}
+
+/// The buckets of another store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SourceBucketsView {
+    /// Their names.
+    pub buckets: Vec<String>,
+}
+
+/// A page of a dry run to make.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PreviewRequest {
+    /// The other store.
+    pub source: LinkFields,
+    /// Its bucket.
+    pub bucket: String,
+    /// The bucket's name here, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_bucket: Option<String>,
+    /// Settings to leave out, such as `lifecycle`.
+    #[serde(default)]
+    pub skip_settings: Vec<String>,
+    /// Whether the import would have a mirror.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirror_back: bool,
+    /// The `next` of the page before.
+    pub after: Option<String>,
+}
+
+/// A page of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PreviewView {
+    /// How the bucket's settings will differ; only on the first page.
+    pub notes: Vec<String>,
+    /// Reasons why the import would not start; likewise.
+    pub obstacles: Vec<String>,
+    /// Versions and delete markers.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Those that can't be imported.
+    pub problems: Vec<KeyProblem>,
+    /// `null` on the last page.
+    pub next: Option<String>,
+}
+
+/// An import to start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewImport {
+    /// The link that has the bucket.
+    pub link: String,
+    /// The bucket's name there, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_bucket: Option<String>,
+    /// Settings to leave out, such as `lifecycle`.
+    #[serde(default)]
+    pub skip_settings: Vec<String>,
+    /// Whether writes and deletes are also sent to the source.
+    #[serde(default)]
+    pub mirror_back: bool,
+}
+
+/// An import that has started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StartedView {
+    /// How the bucket's settings differ from the source's.
+    pub notes: Vec<String>,
+}
+
+/// The next step of an import.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
+pub enum ImportOrder {
+    /// Copies what is missing or was changed at the source.
+    Sync {
+        /// Also compares metadata, tags, locks and bytes.
+        #[serde(default)]
+        deep: bool,
+        /// Removes imported versions that the source has deleted.
+        #[serde(default)]
+        delete: bool,
+        /// Accepts that the source's bucket has become empty.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        allow_empty: bool,
+        /// No client writes to the source any more, so reads need not consult it after this sync.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        switched: bool,
+    },
+    /// Makes later steps include keys that the source does not list.
+    Add {
+        /// The keys.
+        keys: Vec<String>,
+    },
+    /// Compares both sides.
+    Verify {
+        /// Only their listings.
+        #[serde(default)]
+        quick: bool,
+    },
+    /// After a verification: compares all but the bytes again, and makes the bucket an ordinary one.
+    Finish,
+    /// Ends the import and its mirror, even if objects have not arrived.
+    Stop,
+}
+
+/// All imports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ImportsView {
+    /// The oldest bucket first.
+    pub imports: Vec<ImportView>,
+}
+
+/// An import, with the results of its running or last pass.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ImportView {
+    /// The bucket.
+    pub bucket: String,
+    /// The source; `null` once it is no longer read.
+    pub link: Option<String>,
+    /// The source's address at the last step.
+    pub source_url: Option<String>,
+    /// The bucket's name at the source, if it differs.
+    pub source_bucket: Option<String>,
+    /// Whether the source serves keys that it does not list, as MinIO does.
+    #[serde(default)]
+    pub source_hides_keys: bool,
+    /// The region whose workers copy.
+    #[serde(default)]
+    pub region: String,
+    /// `counting`, `copying`, `copied`, `verifying`, `verified`, `differs`, `finishing`, `locking`, `finished` or `stopping`.
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub phase: ImportPhase,
+    /// Versions and delete markers that the pass has handled.
+    pub versions_done: u64,
+    /// All of the source; 0 while they are counted.
+    pub versions_total: u64,
+    /// The size of `versions_done`, and the bytes received of the next versions.
+    pub bytes_done: u64,
+    /// The size of `versions_total`.
+    pub bytes_total: u64,
+    /// An estimate, from the pass's speed in the last minute.
+    pub left_seconds: Option<u64>,
+    /// Imported versions that the source has deleted since, and that are still here.
+    pub deleted_at_source: u64,
+    /// Those that the pass has removed here.
+    #[serde(default)]
+    pub removed: u64,
+    /// Keys and settings that are missing or differ.
+    pub problems: u64,
+    /// The first of those. The bucket's differences have all.
+    pub first_problems: Vec<KeyProblem>,
+    /// Why the pass is waiting.
+    pub error: Option<String>,
+}

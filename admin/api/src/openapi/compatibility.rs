@@ -1,0 +1,300 @@
+//! Checks that today's admin API still has everything that a released OpenAPI document describes.
+//!
+//! Schemas are compared by structure, so a type may be renamed. A new field must be optional in responses too, because
+//! during an upgrade a new command line reads the responses of an old server.
+
+use serde_json::{Value, json};
+
+fn released() -> Value {
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/released/openapi-c434d29.json"
+    );
+    serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
+}
+
+/// One line for each change that can break a client of `old`.
+fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
+    let documents = Documents { old, new };
+    let mut changes = Vec::new();
+    for (path, methods) in entries(&old["paths"]) {
+        for (method, operation) in entries(methods) {
+            let at = format!("{method} {path}");
+            changes.extend(documents.operation(&at, operation, &new["paths"][path][method]));
+        }
+    }
+    changes
+}
+
+/// The documents in which references are resolved. Each method returns the breaking changes of one part, named `at`.
+struct Documents<'a> {
+    old: &'a Value,
+    new: &'a Value,
+}
+
+impl Documents<'_> {
+    fn operation(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
+        if new.is_null() {
+            return vec![format!("{at} was removed")];
+        }
+        let mut changes = self.parameters(at, &old["parameters"], &new["parameters"]);
+        // Stored policies name the action.
+        for key in [
+            "operationId",
+            "x-holdfast-action",
+            "x-holdfast-needs-all-rights",
+        ] {
+            if old[key] != new[key] {
+                changes.push(format!("{at} {key} changed"));
+            }
+        }
+        changes.extend(self.body(
+            &format!("{at} request"),
+            &old["requestBody"],
+            &new["requestBody"],
+        ));
+        for (status, response) in entries(&old["responses"]) {
+            changes.extend(self.body(
+                &format!("{at} {status}"),
+                response,
+                &new["responses"][status],
+            ));
+        }
+        changes
+    }
+
+    fn parameters(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
+        let find = |list: &Value, wanted: &Value| {
+            let found =
+                items(list).find(|it| it["name"] == wanted["name"] && it["in"] == wanted["in"]);
+            found.cloned().unwrap_or_default()
+        };
+        let mut changes = Vec::new();
+        for parameter in items(old) {
+            let at = format!("{at} {}", parameter["name"]);
+            changes.extend(self.schema(&at, &parameter["schema"], &find(new, parameter)["schema"]));
+        }
+        for parameter in items(new).filter(|it| became_required(&find(old, it), it)) {
+            changes.push(format!("{at} {} became required", parameter["name"]));
+        }
+        changes
+    }
+
+    fn body(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
+        let (old, new) = (resolve(self.old, old), resolve(self.new, new));
+        let mut changes = Vec::new();
+        if became_required(old, new) {
+            changes.push(format!("{at} became required"));
+        }
+        for (media_type, content) in entries(&old["content"]) {
+            changes.extend(self.schema(
+                at,
+                &content["schema"],
+                &new["content"][media_type]["schema"],
+            ));
+        }
+        changes
+    }
+
+    /// Each old variant must match a new one. Otherwise this reports its differences from the closest.
+    fn schema(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
+        let candidates = variants(self.new, new);
+        let compare = |old: &Value| {
+            let all = candidates.iter().map(|new| self.variant(at, old, new));
+            all.min_by_key(Vec::len)
+                .unwrap_or_else(|| vec![format!("{at} was removed")])
+        };
+        variants(self.old, old).iter().flat_map(compare).collect()
+    }
+
+    fn variant(&self, at: &str, old: &Value, new: &Value) -> Vec<String> {
+        for key in ["type", "format", "const"] {
+            if old[key] != new[key] {
+                return vec![format!("{at} lost the {key} {}", old[key])];
+            }
+        }
+        let mut changes = Vec::new();
+        for name in items(&new["required"]) {
+            if !items(&old["required"]).any(|it| it == name) {
+                changes.push(format!("{at} {name} became required"));
+            }
+        }
+        for key in ["properties", "patternProperties"] {
+            for (name, property) in entries(&old[key]) {
+                changes.extend(self.schema(&format!("{at}.{name}"), property, &new[key][name]));
+            }
+        }
+        for key in ["items", "additionalProperties"] {
+            changes.extend(self.schema(&format!("{at}[]"), &old[key], &new[key]));
+        }
+        for (index, item) in items(&old["prefixItems"]).enumerate() {
+            changes.extend(self.schema(
+                &format!("{at}[{index}]"),
+                item,
+                &new["prefixItems"][index],
+            ));
+        }
+        changes
+    }
+}
+
+/// Splits a schema into alternatives that each have one type and at most one value.
+fn variants(document: &Value, schema: &Value) -> Vec<Value> {
+    let schema = resolve(document, schema);
+    if let Some(list) = schema.get("oneOf").or_else(|| schema.get("anyOf")) {
+        assert!(
+            schema["properties"].is_null(),
+            "can't compare a flattened enum: {schema}"
+        );
+        return items(list).flat_map(|it| variants(document, it)).collect();
+    }
+    for (list, single) in [("type", "type"), ("enum", "const")] {
+        if schema[list].is_array() {
+            let narrow = |value: &Value| {
+                let mut variant = schema.clone();
+                variant[list] = Value::Null;
+                variant[single] = value.clone();
+                variants(document, &variant)
+            };
+            return items(&schema[list]).flat_map(narrow).collect();
+        }
+    }
+    match schema {
+        Value::Null | Value::Bool(false) => Vec::new(),
+        _ => vec![schema.clone()],
+    }
+}
+
+fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    match value["$ref"].as_str() {
+        Some(target) => resolve(document, document.pointer(&target[1..]).unwrap()),
+        None => value,
+    }
+}
+
+fn became_required(old: &Value, new: &Value) -> bool {
+    new["required"] == true && old["required"] != true
+}
+
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+#[test]
+fn nothing_released_is_removed_or_becomes_required() {
+    let changes = breaking_changes(&released(), &super::document());
+    assert!(changes.is_empty(), "{changes:#?}");
+}
+
+/// Sets the value at a JSON pointer, or removes it if `value` is null.
+fn edit(document: &mut Value, pointer: &str, value: Value) {
+    let (parent, key) = pointer.rsplit_once('/').unwrap();
+    let key = key.replace("~1", "/");
+    match (document.pointer_mut(parent).unwrap(), value) {
+        (Value::Array(array), Value::Null) => drop(array.remove(key.parse().unwrap())),
+        (Value::Array(array), value) => array.insert(key.parse().unwrap(), value),
+        (Value::Object(object), Value::Null) => drop(object.remove(&key).unwrap()),
+        (parent, value) => parent[key] = value,
+    }
+}
+
+fn assert_reported(pointer: &str, value: Value, expected: &str) {
+    let old = released();
+    let mut new = old.clone();
+    edit(&mut new, pointer, value);
+    let changes = breaking_changes(&old, &new);
+    assert!(
+        changes.iter().any(|it| it.ends_with(expected)),
+        "{pointer}: {changes:#?}"
+    );
+}
+
+const BUCKETS: &str = "/paths/~1admin~1v1~1buckets";
+const SCHEMAS: &str = "/components/schemas";
+
+#[test]
+fn a_breaking_change_of_a_route_is_reported() {
+    let required = json!({"name": "new", "in": "query", "required": true});
+    for (pointer, value, expected) in [
+        ("", Value::Null, "get /admin/v1/buckets was removed"),
+        ("/post", Value::Null, "post /admin/v1/buckets was removed"),
+        ("/post/requestBody", Value::Null, "request was removed"),
+        ("/get/responses/200", Value::Null, "200 was removed"),
+        ("/get/responses/default", Value::Null, "default was removed"),
+        ("/get/parameters/0", Value::Null, "\"after\" was removed"),
+        ("/get/parameters/0", required, "\"new\" became required"),
+        (
+            "/get/parameters/0/required",
+            json!(true),
+            "\"after\" became required",
+        ),
+        (
+            "/get/requestBody",
+            json!({"required": true}),
+            "request became required",
+        ),
+        ("/get/x-holdfast-action", json!("admin:X"), "action changed"),
+    ] {
+        assert_reported(&format!("{BUCKETS}{pointer}"), value, expected);
+    }
+}
+
+#[test]
+fn a_breaking_change_of_a_schema_is_reported() {
+    for (pointer, value, expected) in [
+        (
+            "QuotaView/properties/bytes",
+            Value::Null,
+            "200.buckets[].quota.bytes was removed",
+        ),
+        (
+            "QuotaView/required",
+            json!(["bytes"]),
+            "request \"bytes\" became required",
+        ),
+        (
+            "QuotaView/properties/bytes/type",
+            json!("integer"),
+            "lost the type \"null\"",
+        ),
+        (
+            "QuotaView/properties/bytes/format",
+            json!("uint32"),
+            "lost the format \"uint64\"",
+        ),
+        (
+            "OwedView/properties/blobs/type",
+            json!("string"),
+            "blobs lost the type \"integer\"",
+        ),
+        ("Code/enum/0", Value::Null, "const \"region-offline\""),
+        ("Verdict/oneOf/0", Value::Null, "const \"healthy\""),
+        ("IamRequest/oneOf/0", Value::Null, "\"create-account\""),
+    ] {
+        assert_reported(&format!("{SCHEMAS}/{pointer}"), value, expected);
+    }
+}
+
+#[test]
+fn optional_additions_and_renamed_types_are_compatible() {
+    let old = released();
+    let renamed = old.to_string().replace("QuotaView", "Limit");
+    let mut new: Value = serde_json::from_str(&renamed).unwrap();
+    for (parent, pointer, value) in [
+        (BUCKETS, "delete", json!({})),
+        (
+            BUCKETS,
+            "get/parameters/0",
+            json!({"name": "new", "in": "query"}),
+        ),
+        (SCHEMAS, "Limit/properties/new", json!({"type": "string"})),
+        (SCHEMAS, "Code/enum/0", json!("new")),
+    ] {
+        edit(&mut new, &format!("{parent}/{pointer}"), value);
+    }
+    assert_eq!(breaking_changes(&old, &new), Vec::<String>::new());
+}

@@ -1,0 +1,110 @@
+//! The API for webhooks.
+
+pub mod dead_letters;
+
+use holdfast_model::status::WebhookStatus;
+use serde::{Deserialize, Serialize};
+
+use self::dead_letters::DeadLetterView;
+use crate::endpoint::WorkerChoice;
+use crate::endpoint::endpoints;
+use crate::route::DeletedView;
+
+endpoints! {
+    /// Lists the webhooks.
+    ListWebhooks: GET "/admin/v1/webhooks",
+        () => WebhooksView, worker(WorkerChoice::Notifier);
+    /// Creates a webhook.
+    CreateWebhook: POST "/admin/v1/webhooks",
+        CreateWebhook => WebhookView, created(), worker(WorkerChoice::Notifier);
+    /// Shows a webhook and its newest 100 dead letters.
+    GetWebhook(webhook): GET "/admin/v1/webhooks/{webhook}",
+        () => WebhookStatusView, worker(WorkerChoice::Notifier);
+    /// Deletes a webhook that no bucket uses.
+    DeleteWebhook(webhook): DELETE "/admin/v1/webhooks/{webhook}",
+        () => DeletedView, worker(WorkerChoice::Notifier);
+    /// Posts a test event.
+    TestWebhook(webhook): POST "/admin/v1/webhooks/{webhook}/test",
+        () => WebhookTestView, worker(WorkerChoice::Notifier);
+}
+
+/// `GET /admin/v1/webhooks`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WebhooksView {
+    /// All webhooks, by name.
+    pub webhooks: Vec<WebhookView>,
+    /// The process that delivers the events and knows their status; `null` while none does.
+    #[serde(default)]
+    pub delivered_by: Option<String>,
+}
+
+/// A webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WebhookView {
+    /// Its name.
+    pub name: String,
+    /// The ARN to use in a bucket's notification configuration.
+    pub arn: String,
+    /// The URL that events are posted to.
+    pub url: String,
+    /// Whether a token is sent with them.
+    pub has_token: bool,
+    /// Whether it may be in a private network.
+    pub allow_private: bool,
+    /// Whether its address may be a loopback address.
+    pub allow_loopback: bool,
+    /// Whether its address may be link-local.
+    pub allow_link_local: bool,
+    /// When it was created, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// Its delivery status; `null` before delivery has started, and at a worker that does not
+    /// deliver.
+    #[cfg_attr(test, schemars(with = "Option<crate::api::JsonObject>"))]
+    pub delivery: Option<WebhookStatus>,
+}
+
+/// `GET /admin/v1/webhooks/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WebhookStatusView {
+    /// The webhook.
+    pub webhook: WebhookView,
+    /// The newest dead letters, newest first.
+    pub dead_letters: Vec<DeadLetterView>,
+    /// See [`WebhooksView::delivered_by`].
+    #[serde(default)]
+    pub delivered_by: Option<String>,
+}
+
+/// The body of `POST /admin/v1/webhooks`.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct CreateWebhook {
+    /// Its name.
+    pub name: String,
+    /// The URL that events are posted to.
+    pub url: String,
+    /// The bearer token to send.
+    pub token: Option<String>,
+    /// See [`WebhookView`].
+    pub allow_private: bool,
+    /// See [`WebhookView`].
+    pub allow_loopback: bool,
+    /// See [`WebhookView`].
+    pub allow_link_local: bool,
+}
+
+/// The response to `POST /admin/v1/webhooks/NAME/test`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WebhookTestView {
+    /// The webhook's name.
+    pub webhook: String,
+    /// Whether the target accepted the test event.
+    pub taken: bool,
+    /// The error, if it did not.
+    pub error: Option<String>,
+}

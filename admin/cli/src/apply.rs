@@ -1,0 +1,368 @@
+//! `holdfast admin apply`: brings a cluster to what a file says, over the admin API.
+//!
+//! It plans from what is there ([`plan`]), does one kind of change, looks again and plans anew, so a run
+//! that was cut is finished by the next. What failed keeps nothing else from being done.
+
+mod access;
+mod file;
+mod plan;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_admin_api::api;
+use holdfast_admin_api::applied::AppliedChange;
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::nodes::NodeView;
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use self::file::ClusterFile;
+use self::plan::history::BucketHistory;
+use self::plan::regions::remote_region;
+use self::plan::{Allowed, Change, Cluster, Plan, Stage, notes, plan};
+use self::report::{Outcome, Report};
+use super::Admin;
+use super::client::Answer;
+use super::snapshots::settings;
+
+#[derive(Debug, Args)]
+pub struct ApplyArgs {
+    /// The cluster file (TOML). `holdfast admin export` writes one.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Show what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Also override changes that were made by hand since the last run, and make changes that
+    /// delete history, such as a shorter window.
+    #[arg(long)]
+    yes: bool,
+    /// Drain and remove nodes and drives that are not in the file, and delete such policies, links and
+    /// bandwidth limits. Buckets are never deleted.
+    #[arg(long)]
+    prune: bool,
+    /// Accept policies even if there are too few drives for them. Writes then fail until there are enough.
+    #[arg(long)]
+    force: bool,
+    /// Succeed even if items are left that need a run in another region.
+    #[arg(long)]
+    partial: bool,
+}
+
+/// For all that is waited for together: processes and machines that are just starting.
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_secs(1);
+/// Between two lines that say what is waited for.
+const BETWEEN_LINES: Duration = Duration::from_secs(5);
+/// What was applied is noted in several requests if there is much: their bodies are 64 KiB at most.
+const NOTES_AT_ONCE: usize = 200;
+
+/// One run.
+struct Run<'a> {
+    admin: &'a Admin,
+    file: ClusterFile,
+    waiting: Waiting,
+}
+
+/// The storage nodes that a file describes: names, and addresses where it gives them.
+pub fn nodes_in(file: &std::path::Path) -> anyhow::Result<Vec<(String, Option<String>)>> {
+    let nodes = ClusterFile::read(file)?.node.into_iter();
+    Ok(nodes
+        .map(|node| (node.name().to_owned(), node.address))
+        .collect())
+}
+
+/// Checks the text of a cluster file.
+pub(super) fn validate(text: &str) -> Result<(), crate::invalid::Invalid> {
+    ClusterFile::parse(text).map(drop)
+}
+
+/// How long is still waited, and what was said of it.
+struct Waiting {
+    until: Instant,
+    next_line: Instant,
+}
+
+impl Waiting {
+    /// Whether there is time left; then it rests a moment, and says what for.
+    async fn goes_on(&mut self, what_for: &str) -> bool {
+        let now = Instant::now();
+        if now >= self.until {
+            return false;
+        }
+        if now >= self.next_line {
+            eprintln!("waiting: {what_for}");
+            self.next_line = now + BETWEEN_LINES;
+        }
+        sleep(PAUSE).await;
+        true
+    }
+}
+
+impl Admin {
+    pub(super) async fn apply(&self, args: &ApplyArgs) -> anyhow::Result<()> {
+        let file = ClusterFile::read(&args.file)?;
+        for warning in &file.warnings {
+            eprintln!("warning: {warning}");
+        }
+        let allowed = Allowed {
+            by_hand: args.yes,
+            prune: args.prune,
+            force: args.force,
+        };
+        let now = Instant::now();
+        let mut run = Run {
+            admin: self,
+            file,
+            waiting: Waiting {
+                until: now + PATIENCE,
+                next_line: now,
+            },
+        };
+        let mut report = Report::new(self.json, args.dry_run);
+        let mut last = if args.dry_run {
+            let cluster = run.look().await?;
+            plan(&run.file, &cluster, allowed)
+        } else {
+            run.bring_about(allowed, &mut report).await?
+        };
+        if args.partial {
+            plan::regions::defer_remote(&mut last);
+        }
+        report.finish(last)
+    }
+}
+
+impl Run<'_> {
+    /// Does what there is to do; what is still not as the file says.
+    async fn bring_about(&mut self, allowed: Allowed, report: &mut Report) -> anyhow::Result<Plan> {
+        let mut zones_are_fresh = false;
+        loop {
+            let mut cluster = self.look().await?;
+            cluster.zones_are_fresh = zones_are_fresh;
+            let plan = plan(&self.file, &cluster, allowed);
+            let untried = plan.changes.iter().filter(|it| !report.has(it));
+            let untried: Vec<Change> = untried.cloned().collect();
+            if let Some(node) = self.missed(&cluster, untried.is_empty()) {
+                let what_for = format!("node {} is offline: {}", node.name, node.reason);
+                if self.waiting.goes_on(&what_for).await {
+                    continue;
+                }
+            }
+            let Some(stage) = untried.first().map(|change| change.stage) else {
+                self.note(&cluster).await?;
+                return Ok(plan);
+            };
+            let next = untried.into_iter().filter(|it| it.stage == stage);
+            self.make(next.collect(), report).await?;
+            zones_are_fresh |= stage == Stage::Node;
+        }
+    }
+
+    /// A node that is waited for. One that has drives already holds up nothing else.
+    fn missed<'c>(&self, cluster: &'c Cluster, is_all_else_done: bool) -> Option<&'c NodeView> {
+        let is_named = |name: &str| {
+            let mut entries = self.file.node.iter();
+            entries.any(|it| it.name() == name && remote_region(it, cluster).is_none())
+        };
+        let mut away = cluster.nodes.iter().filter(|it| !it.online);
+        away.find(|it| is_named(&it.name) && (is_all_else_done || it.drives == 0))
+    }
+
+    /// Makes changes that don't need each other. Those that may work later are planned again, as long as
+    /// there is time.
+    async fn make(&mut self, changes: Vec<Change>, report: &mut Report) -> anyhow::Result<()> {
+        let mut later = Vec::new();
+        for change in changes {
+            match self.make_one(&change).await {
+                Outcome::Unavailable(reason) => later.push((change, reason)),
+                outcome => report.add(change, outcome)?,
+            }
+        }
+        let Some((change, reason)) = later.first() else {
+            return Ok(());
+        };
+        let what_for = format!("{}: {reason}", change.words);
+        if !self.waiting.goes_on(&what_for).await {
+            for (change, reason) in later {
+                report.add(change, Outcome::Failed(reason))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn make_one(&self, change: &Change) -> Outcome {
+        let mut request = change.request.clone();
+        // Pruning reads how much is left on the drives, and a link is tested. Other changes time out early and are tried again.
+        request.is_slow = matches!(change.stage, Stage::Link | Stage::Prune);
+        let answer = match self.admin.client.send(request).await {
+            Ok(answer) => answer,
+            Err(error) => return Outcome::Unavailable(format!("{error:#}")),
+        };
+        let is_unavailable = answer.is_unavailable();
+        let is_too_early = answer.is_conflict() && change.request.method == Method::DELETE;
+        match answer.good() {
+            Ok(answer) => {
+                self.print_warnings(change, &answer.text());
+                Outcome::Done
+            }
+            Err(error) if is_unavailable => Outcome::Unavailable(format!("{error:#}")),
+            Err(error) if is_too_early => Outcome::TooEarly(format!("{error:#}")),
+            Err(error) => Outcome::Failed(format!("{error:#}")),
+        }
+    }
+
+    /// Prints the warnings of a response, except those that reading the file has shown.
+    fn print_warnings(&self, change: &Change, response: &str) {
+        let response: Value = serde_json::from_str(response).unwrap_or_default();
+        let warnings = response["warnings"].as_array().into_iter().flatten();
+        for warning in warnings.filter_map(Value::as_str) {
+            if !self.file.warnings.iter().any(|it| it.ends_with(warning)) {
+                eprintln!("warning: {}: {warning}", change.words);
+            }
+        }
+    }
+
+    async fn look(&mut self) -> anyhow::Result<Cluster> {
+        let applied = self.get(api::GetApplied.request()).await?;
+        let nodes = self.get(api::ListNodes.request()).await?;
+        let drives = self.get(api::ListDrives.request()).await?;
+        let policies = self.get(api::ListStoragePolicies.request()).await?;
+        let mut cluster = Cluster {
+            applied: applied.applied,
+            nodes: nodes.nodes,
+            drives: drives.drives,
+            policies: policies.policies,
+            buckets: self.admin.all_buckets().await?.buckets,
+            ..Cluster::default()
+        };
+        self.read_optional(&mut cluster).await?;
+        self.read_histories(&mut cluster).await?;
+        self.read_access(&mut cluster).await?;
+        Ok(cluster)
+    }
+
+    /// Reads only what the file mentions, so that a simpler file needs no further rights.
+    async fn read_optional(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        // Only this region's drives are listed. Nodes of other regions must not be taken for empty.
+        let has_remote_nodes = cluster.nodes.iter().any(|node| {
+            node.drives > 0 && cluster.drives.iter().all(|drive| drive.node != node.name)
+        });
+        if self.file.has_regions() || (has_remote_nodes && !self.file.node.is_empty()) {
+            cluster.regions = Some(self.get(api::ListRegions.request()).await?);
+        }
+        if !self.file.link.is_empty() {
+            self.read_links(cluster).await?;
+        }
+        if self.file.has_bandwidth() {
+            let limits = self.get(api::ListBandwidthLimits.request()).await?;
+            cluster.bandwidth_limits = Some(limits.limits);
+        }
+        if !self.file.worker.is_empty() {
+            cluster.workers = Some(self.get(api::ListWorkers.request()).await?);
+        }
+        for bucket in &cluster.buckets {
+            let mut entries = self.file.bucket.iter();
+            if entries.any(|it| it.read_mode.is_some() && it.name() == bucket.name) {
+                let view = self.get(api::GetBucketReadMode::new(&bucket.name).request());
+                cluster
+                    .read_modes
+                    .insert(bucket.name.clone(), view.await?.mode);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_links(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let links = self.get(api::ListLinks.request()).await?.links;
+        for entry in self.file.link.clone() {
+            let (name, fields) = (entry.name(), entry.fields());
+            let has_its_key = links.iter().any(|it| {
+                it.name == name
+                    && fields
+                        .access_key
+                        .as_ref()
+                        .is_none_or(|key| *key == it.access_key)
+            });
+            if has_its_key && fields.secret_key.is_some() {
+                let secret = plan::links::only(fields, &["secret"]);
+                if !self
+                    .get(api::CompareLinkSecret::new(name).with(&secret))
+                    .await?
+                    .is_equal
+                {
+                    cluster.outdated_secrets.push(name.to_owned());
+                }
+            }
+        }
+        cluster.links = Some(links);
+        Ok(())
+    }
+
+    async fn read_histories(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let exists = |name: &str| cluster.buckets.iter().any(|it| it.name == name);
+        let entries = self
+            .file
+            .bucket
+            .iter()
+            .filter(|it| it.has_history() && exists(it.name()));
+        for entry in entries.cloned().collect::<Vec<_>>() {
+            let name = entry.name();
+            let now = self.get(api::GetHistory::new(name).request()).await?;
+            let mut wanted = entry.snapshot_schedules.iter().flatten();
+            let adds_schedule =
+                wanted.any(|it| settings::find(&now.settings, it.every_seconds).is_none());
+            let history = BucketHistory {
+                snapshots: match adds_schedule && now.snapshots > 0 {
+                    true => self.admin.all_snapshots(name).await?,
+                    false => Vec::new(),
+                },
+                settings: now.settings,
+            };
+            cluster.histories.insert(name.to_owned(), history);
+        }
+        Ok(())
+    }
+
+    /// Asks until the admin API answers.
+    async fn get<V: DeserializeOwned + Clone>(
+        &mut self,
+        request: ApiRequest<V>,
+    ) -> anyhow::Result<V> {
+        loop {
+            let client = &self.admin.client;
+            let answer = client.send(request.clone()).await;
+            let is_there = answer.as_ref().is_ok_and(|it| !it.is_unavailable());
+            match answer.and_then(Answer::good) {
+                Ok(answer) => return answer.json(),
+                Err(error) if is_there => return Err(error),
+                Err(error) => {
+                    if !self.waiting.goes_on(&format!("{error:#}")).await {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn note(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        let mut notes = notes(&self.file, cluster).into_iter();
+        loop {
+            let applied: BTreeMap<_, _> = notes.by_ref().take(NOTES_AT_ONCE).collect();
+            if applied.is_empty() {
+                return Ok(());
+            }
+            let change = AppliedChange { applied };
+            let request = api::ChangeApplied.with(&change);
+            self.admin.client.call(request).await?;
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Reads the IAM entities and the access settings of buckets that a cluster file is about.
+//!
+//! A file without such entries causes no request, so it needs neither the rights nor a server of 0.6 or later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
+
+use super::Run;
+use super::plan::Cluster;
+use super::plan::iam::note_of;
+
+impl Run<'_> {
+    pub(super) async fn read_access(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        let entries = self.file.bucket.iter();
+        let names: Vec<String> = entries
+            .filter(|it| it.public.is_some() || it.access_policy.is_some())
+            .filter(|entry| cluster.buckets.iter().any(|it| it.name == entry.name()))
+            .map(|entry| entry.name().to_owned())
+            .collect();
+        for name in names {
+            let access = self.get(api::GetBucketAccess::new(&name).request()).await?;
+            cluster.access.insert(name, access);
+        }
+        if self.file.bucket.iter().any(|it| it.account.is_some()) {
+            let accounts = self.admin.all_entities(EntityKind::Account, None).await?;
+            cluster.accounts = accounts.entities;
+        }
+        if self.file.has_iam() {
+            cluster.iam = Some(self.read_entities(&cluster.applied).await?);
+        }
+        let entries = self.file.account.iter();
+        let limited: Vec<String> = entries
+            .filter(|it| it.quota.is_some() || it.rate_limit.is_some())
+            .map(|it| it.name.get_ref().clone())
+            .filter(|name| cluster.entity(&note_of("account", None, name)).is_some())
+            .collect();
+        for name in limited {
+            let limits = self
+                .get(api::GetAccountLimits::new(&name).request())
+                .await?;
+            cluster.account_limits.insert(name, limits);
+        }
+        Ok(())
+    }
+
+    /// The entities of all accounts that the file or an earlier run names.
+    async fn read_entities(
+        &self,
+        applied: &BTreeMap<String, String>,
+    ) -> anyhow::Result<BTreeMap<String, EntityView>> {
+        let noted = applied
+            .keys()
+            .filter_map(|note| note.strip_prefix("iam/")?.split('/').next());
+        let named = self
+            .file
+            .iam_names()
+            .map(|(_, account, _)| account.unwrap_or_default());
+        let wanted: BTreeSet<String> = noted.chain(named).map(str::to_lowercase).collect();
+        let accounts = self
+            .admin
+            .all_entities(EntityKind::Account, None)
+            .await?
+            .entities;
+        let mut kinds = vec![EntityKind::User, EntityKind::Group, EntityKind::Policy];
+        // Older servers don't have these, and older callers may lack the rights.
+        let is_used = |kind: &EntityKind| {
+            let kind = kind.to_string();
+            let mut notes = applied.keys().filter(|it| it.starts_with("iam/"));
+            self.file.iam_names().any(|it| it.0 == kind)
+                || notes.any(|it| it.split('/').nth(2) == Some(&kind))
+        };
+        kinds.extend(
+            [EntityKind::Role, EntityKind::OidcProvider]
+                .into_iter()
+                .filter(is_used),
+        );
+        let mut entities = BTreeMap::new();
+        for name in &wanted {
+            let account = Some(name.as_str()).filter(|it| !it.is_empty());
+            let is_it = |it: &EntityView| it.id == *name || it.name.eq_ignore_ascii_case(name);
+            if account.is_some() && !accounts.iter().any(is_it) {
+                continue;
+            }
+            for &kind in &kinds {
+                for entity in self.admin.all_entities(kind, account).await?.entities {
+                    entities.insert(note_of(&kind.to_string(), account, &entity.name), entity);
+                }
+            }
+        }
+        entities.extend(
+            accounts
+                .into_iter()
+                .map(|it| (note_of("account", None, &it.name), it)),
+        );
+        Ok(entities)
+    }
+}

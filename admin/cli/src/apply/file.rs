@@ -1,0 +1,517 @@
+//! The file that describes a cluster: what may stand in it, and what is wrong with it, with the line.
+
+mod history;
+mod iam;
+mod links;
+mod regions;
+mod roles;
+mod values;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use holdfast_admin_api::policies::{DemandRuleView, PolicyChange, PolicyRegionView, RuleView};
+use holdfast_admin_api::quotas::QuotaView;
+use holdfast_admin_api::rate_limits::RateLimitView;
+use holdfast_admin_api::snapshots::history::{HistorySettingsView, ScheduleView};
+use holdfast_model::bucket_name::is_bucket_name;
+use holdfast_model::policy::CommitMode;
+use holdfast_model::read_mode::ReadMode;
+use holdfast_model::regions::ObjectFilter;
+use holdfast_net::node_address::NodeAddress;
+use holdfast_types::{DriveClass, FailureDomain, Layout, Region};
+use serde::Deserialize;
+use toml::Spanned;
+
+use self::iam::IamPolicyEntry;
+pub(super) use self::iam::{AccountEntry, HolderEntry};
+pub(super) use self::links::LinkEntry;
+pub(super) use self::regions::BandwidthEntry;
+use self::regions::RegionEntry;
+pub(super) use self::roles::{ProviderEntry, RoleEntry};
+use crate::iam::document::decode;
+use crate::invalid::{Invalid, position};
+use crate::snapshots::OrOff;
+
+/// The whole file. What a section does not say stays as it is.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct ClusterFile {
+    pub(super) region: Vec<RegionEntry>,
+    pub(super) node: Vec<NodeEntry>,
+    pub(super) bandwidth_limit: Vec<BandwidthEntry>,
+    pub(super) worker: Vec<WorkerEntry>,
+    pub(super) link: Vec<LinkEntry>,
+    pub(super) policy: Vec<PolicyEntry>,
+    pub(super) bucket: Vec<BucketEntry>,
+    pub(super) account: Vec<AccountEntry>,
+    pub(super) user: Vec<HolderEntry>,
+    pub(super) group: Vec<HolderEntry>,
+    pub(super) iam_policy: Vec<IamPolicyEntry>,
+    pub(super) role: Vec<RoleEntry>,
+    pub(super) oidc_provider: Vec<ProviderEntry>,
+    /// The parts of its access policies that can never match, as far as their text shows.
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
+}
+
+/// `[[node]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NodeEntry {
+    name: Spanned<String>,
+    /// As the store keeps it: with a port.
+    #[serde(default, deserialize_with = "values::canonical::<_, NodeAddress>")]
+    pub(super) address: Option<String>,
+    /// `None`: the region that `apply` talks to.
+    pub(super) region: Option<Region>,
+    pub(super) zone: Option<String>,
+    /// `None`: all folders that the node's configuration names.
+    #[serde(default, deserialize_with = "values::folders")]
+    pub(super) drives: Option<Vec<String>>,
+    /// The class of the drives that `drive_classes` does not name.
+    drive_class: Option<DriveClass>,
+    /// Classes by folder.
+    #[serde(default, deserialize_with = "values::drive_classes")]
+    pub(super) drive_classes: BTreeMap<String, DriveClass>,
+}
+
+/// `[[policy]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PolicyEntry {
+    name: Spanned<String>,
+    #[serde(deserialize_with = "values::parsed")]
+    pub(super) layout: Layout,
+    #[serde(default, deserialize_with = "values::size")]
+    pub(super) small_objects_below: Option<u64>,
+    pub(super) small_copies: Option<u8>,
+    pub(super) quorum: Option<u8>,
+    pub(super) protect: Option<FailureDomain>,
+    pub(super) drive_class: Option<DriveClass>,
+    #[serde(default, deserialize_with = "values::rules")]
+    pub(super) rules: Option<Vec<RuleView>>,
+    #[serde(default, deserialize_with = "values::region_copies")]
+    pub(super) region_copies: Option<Vec<PolicyRegionView>>,
+    #[serde(default, deserialize_with = "values::canonical::<_, CommitMode>")]
+    pub(super) commit: Option<String>,
+    #[serde(default, deserialize_with = "values::copy_filters")]
+    pub(super) copy_filters: Option<Vec<ObjectFilter>>,
+    /// In seconds; 0 removes it.
+    #[serde(default, deserialize_with = "values::objective")]
+    pub(super) objective: Option<u64>,
+    #[serde(default, deserialize_with = "values::copies_on_demand")]
+    pub(super) copies_on_demand: Option<Vec<DemandRuleView>>,
+}
+
+/// `[[worker]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WorkerEntry {
+    name: Spanned<String>,
+    /// In percent.
+    pub(super) pace: u8,
+}
+
+impl WorkerEntry {
+    pub(super) fn name(&self) -> &str {
+        self.name.get_ref()
+    }
+}
+
+/// `[[bucket]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BucketEntry {
+    name: Spanned<String>,
+    /// Its owner, by name or id. It can't be changed later.
+    pub(super) account: Option<String>,
+    pub(super) policy: Option<String>,
+    #[serde(default, deserialize_with = "values::quota")]
+    pub(super) quota: Option<QuotaView>,
+    #[serde(default, deserialize_with = "values::rate_limit")]
+    pub(super) rate_limit: Option<RateLimitView>,
+    #[serde(default, deserialize_with = "values::canonical::<_, ReadMode>")]
+    pub(super) read_mode: Option<String>,
+    /// The regions that its bytes never leave; empty: they may be anywhere.
+    pub(super) regions: Option<BTreeSet<Region>>,
+    /// The published prefixes. The empty one stands for the whole bucket.
+    #[serde(default, deserialize_with = "iam::public")]
+    pub(super) public: Option<BTreeSet<String>>,
+    /// Its bucket policy, apart from the published prefixes; empty: none.
+    pub(super) access_policy: Option<String>,
+    #[serde(default, deserialize_with = "history::period")]
+    pub(super) history_window: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::max_size")]
+    pub(super) history_max_size: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::period")]
+    pub(super) change_feed: Option<OrOff>,
+    #[serde(default, deserialize_with = "history::schedules")]
+    pub(super) snapshot_schedules: Option<Vec<ScheduleView>>,
+}
+
+impl NodeEntry {
+    /// The class of the drive in a folder; `None` if the file does not say.
+    pub(super) fn class_of(&self, folder: &str) -> Option<&DriveClass> {
+        self.drive_classes.get(folder).or(self.drive_class.as_ref())
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.name.get_ref()
+    }
+}
+
+impl PolicyEntry {
+    pub(super) fn name(&self) -> &str {
+        self.name.get_ref()
+    }
+
+    /// All that the file says of it.
+    pub(super) fn whole(&self) -> PolicyChange {
+        PolicyChange {
+            name: Some(self.name().to_owned()),
+            layout: Some(self.layout.to_string()),
+            small_below_bytes: self.small_objects_below,
+            small_copies: self.small_copies,
+            quorum: self.quorum,
+            protect: self.protect,
+            drive_class: self.drive_class.clone(),
+            rules: self.rules.clone(),
+            regions: self.region_copies.clone(),
+            commit: self.commit.clone(),
+            filters: self.copy_filters.clone(),
+            objective_seconds: self.objective,
+            on_demand: self.copies_on_demand.clone(),
+            force: false,
+        }
+    }
+}
+
+impl BucketEntry {
+    pub(super) fn name(&self) -> &str {
+        self.name.get_ref()
+    }
+}
+
+impl ClusterFile {
+    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
+        let name = file.display();
+        let bytes =
+            std::fs::read(file).map_err(|error| anyhow::anyhow!("can't read {name}: {error}"))?;
+        let text = decode(&bytes).ok_or_else(|| {
+            anyhow::anyhow!("{name} is not text in UTF-8 or UTF-16; save it as UTF-8")
+        })?;
+        let mut parsed =
+            Self::parse(&text).map_err(|invalid| anyhow::anyhow!("{name}: {invalid}"))?;
+        let folder = file.parent().unwrap_or(Path::new("."));
+        let loaded = parsed
+            .load_documents(folder)
+            .and_then(|()| parsed.load_links(folder));
+        loaded.map_err(|error| anyhow::anyhow!("{name}: {error:#}"))?;
+        Ok(parsed)
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, Invalid> {
+        // Some editors begin a file with a byte order mark.
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        // The parser would keep the editor's line endings inside multi-line documents.
+        let text = &text.replace("\r\n", "\n");
+        let file: Self = toml::from_str(text).map_err(|error| Invalid {
+            at: error.span().map(|span| position(text, span.start)),
+            reason: in_words(error.message()),
+        })?;
+        if file.node.is_empty()
+            && file.policy.is_empty()
+            && file.bucket.is_empty()
+            && file.worker.is_empty()
+            && file.link.is_empty()
+            && !file.has_bandwidth()
+            && !file.has_iam()
+        {
+            return Err(Invalid {
+                at: None,
+                reason: format!("the file describes nothing. For example:\n\n{SAMPLE}"),
+            });
+        }
+        file.check(text)?;
+        Ok(file)
+    }
+
+    fn check(&self, text: &str) -> Result<(), Invalid> {
+        once("node", text, self.node.iter().map(|it| &it.name))?;
+        once("policy", text, self.policy.iter().map(|it| &it.name))?;
+        once("bucket", text, self.bucket.iter().map(|it| &it.name))?;
+        once("worker", text, self.worker.iter().map(|it| &it.name))?;
+        once("link", text, self.link.iter().map(|it| &it.name))?;
+        self.check_regions(text)?;
+        self.check_iam(text)?;
+        self.check_roles(text)?;
+        if let Some(worker) = self.worker.iter().find(|it| !(1..=100).contains(&it.pace)) {
+            let reason = "`pace` is a percentage from 1 to 100".to_owned();
+            return Err(at(text, &worker.name, reason));
+        }
+        for policy in &self.policy {
+            let checked = policy.whole().new_policy();
+            checked.map_err(|error| at(text, &policy.name, error.to_string()))?;
+        }
+        for bucket in &self.bucket {
+            if !is_bucket_name(bucket.name()) {
+                let name = bucket.name();
+                let reason = format!(
+                    "`{name}` is not a valid bucket name: use 3 to 63 of a-z, 0-9, `.` and `-`"
+                );
+                return Err(at(text, &bucket.name, reason));
+            }
+            let history = bucket.history(&HistorySettingsView::default()).validate();
+            history.map_err(|error| at(text, &bucket.name, error.to_string()))?;
+            if bucket.account.as_deref() == Some("") {
+                let reason = "`account` is empty; leave it out for the first account".to_owned();
+                return Err(at(text, &bucket.name, reason));
+            }
+        }
+        for node in &self.node {
+            if node.zone.as_deref() == Some("") {
+                let reason = format!("the zone of node {} is empty", node.name());
+                return Err(at(text, &node.name, reason));
+            }
+            let is_listed = |folder: &&String| node.drives.iter().flatten().any(|it| it == *folder);
+            if let Some(folder) = node.drive_classes.keys().find(|it| !is_listed(it)) {
+                let reason = format!(
+                    "`drive_classes` of node {} names `{folder}`: list it under `drives` too",
+                    node.name()
+                );
+                return Err(at(text, &node.name, reason));
+            }
+            let mut seen = BTreeSet::new();
+            for drive in node.drives.iter().flatten() {
+                let reason = match drive {
+                    path if !path.starts_with('/') => "is not an absolute path",
+                    path if !seen.insert(path) => "is listed twice",
+                    _ => continue,
+                };
+                let reason = format!("drive `{drive}` of node {} {reason}", node.name());
+                return Err(at(text, &node.name, reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Each name is there, and once.
+fn once<'a>(
+    kind: &str,
+    text: &str,
+    names: impl Iterator<Item = &'a Spanned<String>>,
+) -> Result<(), Invalid> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        let plain = name.get_ref();
+        if plain.is_empty() || plain.contains(|it: char| it == '/' || it.is_whitespace()) {
+            return Err(at(
+                text,
+                name,
+                format!("`{plain}` is not a valid {kind} name"),
+            ));
+        }
+        if !seen.insert(plain) {
+            let reason = format!("{kind} {plain} is defined twice");
+            return Err(at(text, name, reason));
+        }
+    }
+    Ok(())
+}
+
+fn at(text: &str, place: &Spanned<String>, reason: String) -> Invalid {
+    Invalid {
+        at: Some(position(text, place.span().start)),
+        reason,
+    }
+}
+
+/// The parser's words for some frequent mistakes help nobody.
+fn in_words(message: &str) -> String {
+    for (said, better) in [
+        (
+            "invalid type: map, expected a sequence",
+            "write the section with two brackets, like [[node]], [[policy]] or [[bucket]]",
+        ),
+        ("expected a sequence", "expected a list: [ ... ]"),
+        // Of `name = n1`.
+        ("expected `nan`", "put text in quotes, like \"n1\""),
+    ] {
+        if message.contains(said) {
+            return better.to_owned();
+        }
+    }
+    message.to_owned()
+}
+
+const SAMPLE: &str = r#"[[node]]
+name = "n1"
+address = "n1:9100"
+zone = "a"
+
+[[policy]]
+name = "video"
+layout = "4+2"
+protect = "zone"
+
+[[bucket]]
+name = "films"
+policy = "video"
+quota = { bytes = "500GiB" }
+"#;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(text: &str) -> String {
+        ClusterFile::parse(text).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn the_manuals_file_and_the_sample_are_good() {
+        let manual = include_str!("../../../../docs/cluster-file.md");
+        let examples: Vec<&str> = manual.split("```toml\n").skip(1).collect();
+        assert!(examples.len() >= 3);
+        for example in examples {
+            let mut file = ClusterFile::parse(example.split_once("```").unwrap().0).unwrap();
+            file.load_documents(Path::new(".")).unwrap();
+        }
+        let sample = ClusterFile::parse(SAMPLE).unwrap();
+        assert_eq!(sample.bucket[0].quota.unwrap().bytes, Some(500 << 30));
+    }
+
+    #[test]
+    fn a_file_from_another_editor_is_the_same_file() {
+        let windows = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
+        let file = ClusterFile::parse(&windows).unwrap();
+        assert_eq!(file.node[0].name(), "n1");
+        let wrong = format!("\u{feff}{}", "[[node]]\r\nname = \"n1\"\r\nzne = \"a\"\r\n");
+        assert!(refused(&wrong).starts_with("line 3, column 1: unknown field `zne`"));
+    }
+
+    #[test]
+    fn an_empty_file_is_told_what_one_looks_like() {
+        for text in ["", "\u{feff}", "# later\r\n", "node = []"] {
+            let message = refused(text);
+            assert!(message.contains("describes nothing"), "{message}");
+            assert!(message.contains("[[node]]\nname = \"n1\""), "{message}");
+        }
+    }
+
+    #[test]
+    fn what_is_wrong_is_named_with_its_line() {
+        let node = "[[node]]\nname = \"n1\"\n";
+        for (text, expected) in [
+            ("[[nodes]]", "line 1, column 3: unknown field `nodes`"),
+            ("[node]\nname = \"a\"", "line 1, column "),
+            (
+                format!("{node}{node}").as_str(),
+                "line 4, column 8: node n1 is defined twice",
+            ),
+            (
+                format!("{node}drives = [\"/a\", \"/a/\"]").as_str(),
+                "line 2, column 8: drive `/a` of node n1 is listed twice",
+            ),
+            (
+                format!("{node}drives = [\"a\"]").as_str(),
+                "line 2, column 8: drive `a` of node n1 is not an absolute path",
+            ),
+            (
+                format!("{node}address = \"n1/x\"").as_str(),
+                "line 3, column 11: `n1/x` is not a storage node address",
+            ),
+            (
+                "[[policy]]\nname = \"v\"\nlayout = \"4x2\"",
+                "line 3, column 10: `4x2` is not a layout",
+            ),
+            ("[[region]]\nname = \"West\"", "line 2, column 8: "),
+            (
+                "[[policy]]\nname = \"v\"\nlayout = \"4+2\"\ncommit = \"synch\"",
+                "line 4, column 10: ",
+            ),
+            (
+                "[[policy]]\nname = \"v\"\nlayout = \"4+2\"\nobjective = \"soon\"",
+                "line 4, column 13: not a duration",
+            ),
+            (
+                "[[bandwidth_limit]]\nfrom = \"a\"\nto = \"a\"\nbytes_per_second = \"1MiB/s\"",
+                "line 2, column 8: `from` and `to` must be different",
+            ),
+            (
+                "[[worker]]\nname = \"repair\"\npace = 0",
+                "line 2, column 8: `pace` is a percentage",
+            ),
+            (
+                "[[policy]]\nname = \"v\"",
+                "line 1, column 1: missing field `layout`",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nquota = { bytes = \"much\" }",
+                "line 3, column 19: not a size",
+            ),
+            (
+                "[[bucket]]\nname = \"b\"\nquota = { byte = 1 }",
+                "line 3, column 11: unknown field `byte`",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nhistory_window = \"7\"",
+                "line 3, column 18: give a unit",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nsnapshot_schedules = [{ every = \"1h\", keep = 0 }]",
+                "line 2, column 8: a schedule keeps 1 to",
+            ),
+            (
+                "[[user]]\nname = \"a\"\n[[user]]\nname = \"A\"",
+                "line 4, column 8: user A is defined twice",
+            ),
+            (
+                "[[user]]\nname = \"a\"\nsecret_key = \"s\"",
+                "line 3, column 1: unknown field `secret_key`",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\npublic = [\"\"]",
+                "line 3, column 10: a prefix is empty",
+            ),
+            (
+                "[[bucket]]\nname = \"\"",
+                "line 2, column 8: `` is not a valid bucket name",
+            ),
+            (
+                "[[node]]\nname = \"n 1\"",
+                "line 2, column 8: `n 1` is not a valid node name",
+            ),
+            (
+                "[[node]]\nname = n1",
+                "line 2, column 8: put text in quotes",
+            ),
+            (
+                format!("{node}zone = \"\"").as_str(),
+                "line 2, column 8: the zone of node n1 is empty",
+            ),
+            (
+                format!("{node}drives = \"/a\"").as_str(),
+                "line 3, column 10: expected a list",
+            ),
+            (
+                "[[bucket]]\nname = \"Films\"",
+                "line 2, column 8: `Films` is not a valid bucket name",
+            ),
+            (
+                "[[bucket]]\nname = \"films\"\nquota = \"5GiB\"",
+                "line 3, column 9: invalid type: string \"5GiB\", expected { bytes = ",
+            ),
+            (
+                "[[policy]]\nname = \"MyPolicy\"\nlayout = \"4+2\"",
+                "line 2, column 8: a policy name has",
+            ),
+        ] {
+            let message = refused(text);
+            assert!(message.starts_with(expected), "{text:?}: {message}");
+        }
+        assert!(refused("[node]\nname = \"a\"").contains("two brackets"));
+    }
+}

@@ -1,0 +1,229 @@
+//! The parts of a cluster file about access: accounts, users, groups and policies. It never holds a secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow};
+use holdfast_admin_api::quotas::QuotaView;
+use holdfast_admin_api::rate_limits::RateLimitView;
+use holdfast_identity::arn::provider_name;
+use holdfast_identity::{AccessPolicy, Impact, PolicyKind, StoreFacts, builtin};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+
+use super::{ClusterFile, at};
+use crate::iam::document::read_text;
+use crate::invalid::Invalid;
+
+/// The kind of an OpenID Connect provider, whose name is its issuer.
+const PROVIDER: &str = "oidc-provider";
+
+/// `[[account]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct AccountEntry {
+    pub(in crate::apply) name: Spanned<String>,
+    #[serde(default, deserialize_with = "super::values::quota")]
+    pub(in crate::apply) quota: Option<QuotaView>,
+    #[serde(default, deserialize_with = "super::values::rate_limit")]
+    pub(in crate::apply) rate_limit: Option<RateLimitView>,
+}
+
+/// `[[user]]` or `[[group]]`. A list that is given is complete; one that is left out stays as it is.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct HolderEntry {
+    pub(in crate::apply) name: Spanned<String>,
+    pub(in crate::apply) account: Option<String>,
+    /// Only for users.
+    pub(in crate::apply) groups: Option<Vec<String>>,
+    pub(in crate::apply) policies: Option<Vec<String>>,
+    /// Documents by name.
+    pub(in crate::apply) inline: Option<BTreeMap<String, String>>,
+}
+
+/// `[[iam_policy]]`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct IamPolicyEntry {
+    pub(in crate::apply) name: Spanned<String>,
+    pub(in crate::apply) account: Option<String>,
+    pub(in crate::apply) document: String,
+}
+
+impl ClusterFile {
+    /// Whether it names an account, a user, a group, a role, a provider or an IAM policy.
+    pub(in crate::apply) fn has_iam(&self) -> bool {
+        self.iam_names().next().is_some()
+    }
+
+    /// The kind, the account and the name of each entry.
+    pub(in crate::apply) fn iam_names(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, Option<&str>, &Spanned<String>)> {
+        let accounts = self.account.iter().map(|it| ("account", None, &it.name));
+        let users = self
+            .user
+            .iter()
+            .map(|it| ("user", it.account.as_deref(), &it.name));
+        let groups = self
+            .group
+            .iter()
+            .map(|it| ("group", it.account.as_deref(), &it.name));
+        let policies = self
+            .iam_policy
+            .iter()
+            .map(|it| ("policy", it.account.as_deref(), &it.name));
+        let roles = self
+            .role
+            .iter()
+            .map(|it| ("role", it.account.as_deref(), &it.name));
+        let providers = self
+            .oidc_provider
+            .iter()
+            .map(|it| (PROVIDER, it.account.as_deref(), &it.issuer));
+        accounts
+            .chain(users)
+            .chain(groups)
+            .chain(policies)
+            .chain(roles)
+            .chain(providers)
+    }
+
+    pub(super) fn check_iam(&self, text: &str) -> Result<(), Invalid> {
+        let is_name = |name: &str| {
+            let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+=,.@_-".contains(it);
+            !name.is_empty() && name.chars().all(is_allowed)
+        };
+        let mut seen = BTreeSet::new();
+        for (kind, account, place) in self.iam_names() {
+            let name = match kind {
+                PROVIDER => provider_name(place.get_ref()),
+                _ => place.get_ref(),
+            };
+            let reason = if let Some(bad) = (kind != PROVIDER)
+                .then_some(name)
+                .into_iter()
+                .chain(account)
+                .find(|it| !is_name(it))
+            {
+                format!("`{bad}` is not a valid name: use letters, digits and +=,.@_-")
+            } else if !seen.insert((kind, account.map(str::to_lowercase), name.to_lowercase())) {
+                format!("{kind} {name} is defined twice; names are not case-sensitive")
+            } else if kind == "policy" && builtin::find(name).is_some() {
+                format!("{name} is the name of a built-in policy: choose another")
+            } else {
+                continue;
+            };
+            return Err(at(text, place, reason));
+        }
+        match self.group.iter().find(|it| it.groups.is_some()) {
+            Some(group) => Err(at(
+                text,
+                &group.name,
+                "only a [[user]] can have `groups`".to_owned(),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the names of policy files by their contents, and validates all documents.
+    pub(super) fn load_documents(&mut self, folder: &Path) -> anyhow::Result<()> {
+        for policy in &mut self.iam_policy {
+            let title = format!("IAM policy {}", policy.name.get_ref());
+            load(
+                &title,
+                &mut policy.document,
+                folder,
+                PolicyKind::Identity,
+                &mut self.warnings,
+            )?;
+        }
+        let holders = self
+            .user
+            .iter_mut()
+            .chain(&mut self.group)
+            .map(|it| (&it.name, &mut it.inline));
+        for (holder, inline) in
+            holders.chain(self.role.iter_mut().map(|it| (&it.name, &mut it.inline)))
+        {
+            for (name, document) in inline.iter_mut().flatten() {
+                let title = format!("inline policy {name} of {}", holder.get_ref());
+                load(
+                    &title,
+                    document,
+                    folder,
+                    PolicyKind::Identity,
+                    &mut self.warnings,
+                )?;
+            }
+        }
+        self.load_trust(folder)?;
+        for bucket in &mut self.bucket {
+            let name = bucket.name.get_ref();
+            if let Some(document) = bucket.access_policy.as_mut().filter(|it| !it.is_empty()) {
+                let title = format!("access_policy of bucket {name}");
+                let policy = load(
+                    &title,
+                    document,
+                    folder,
+                    PolicyKind::Bucket,
+                    &mut self.warnings,
+                )?;
+                policy.check_bucket(name).context(title)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A text that begins with `{` is the document itself. Any other is a path, relative to `folder`.
+pub(super) fn load(
+    title: &str,
+    document: &mut String,
+    folder: &Path,
+    kind: PolicyKind,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<AccessPolicy> {
+    if !document
+        .trim_start_matches('\u{feff}')
+        .trim_start()
+        .starts_with('{')
+    {
+        *document = read_text(&folder.join(&*document)).with_context(|| title.to_owned())?;
+    }
+    let policy =
+        AccessPolicy::parse(document, kind).map_err(|error| anyhow!("{title}: {error}"))?;
+    warnings.extend(policy.warnings(&StoreFacts::default()).iter().map(|it| {
+        match (kind, it.impact) {
+            (PolicyKind::Bucket, Impact::Invalid) => {
+                format!("{title} will be refused, unless it already has this statement: {it}")
+            }
+            _ => format!("{title}: {it}"),
+        }
+    }));
+    Ok(policy)
+}
+
+/// The published prefixes of a bucket. The empty one stands for the whole bucket, and only `true` yields it.
+pub(super) fn public<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<BTreeSet<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(
+        untagged,
+        expecting = "`public` is true, false or a list of prefixes such as [\"posters/\"]"
+    )]
+    enum Public {
+        Whole(bool),
+        Prefixes(BTreeSet<String>),
+    }
+    match Public::deserialize(deserializer)? {
+        Public::Whole(is_public) => Ok(Some(is_public.then(String::new).into_iter().collect())),
+        Public::Prefixes(prefixes) if prefixes.contains("") => Err(D::Error::custom(
+            "a prefix is empty; for the whole bucket, write `public = true`",
+        )),
+        Public::Prefixes(prefixes) => Ok(Some(prefixes)),
+    }
+}

@@ -1,0 +1,88 @@
+//! Bandwidth limits between regions.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::bandwidth::{BandwidthLimitView, SetBandwidthLimit};
+use holdfast_admin_api::endpoint::Endpoint as _;
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use crate::apply::file::{BandwidthEntry, ClusterFile};
+
+const NONE: &str = "no limit";
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in &file.bandwidth_limit {
+        let (what, settings) = (describe(&entry.key()), [setting(entry, cluster)]);
+        for setting in plan.changing(&what, &settings, cluster, allowed) {
+            let [from, to, during] = entry.key();
+            let limit = SetBandwidthLimit {
+                bytes_per_second: entry.bytes_per_second,
+                during: Some(during),
+            };
+            let request = api::SetBandwidthLimit::new(from, to).with(&limit);
+            let words = format!("set the {what}: {}", setting.wanted());
+            plan.changes.push(change(Stage::Policy, words, request));
+        }
+    }
+    if allowed.prune {
+        prune(file, cluster, allowed, plan);
+    }
+}
+
+fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for key in cluster.bandwidth_limits.iter().flatten().map(key_of) {
+        let (what, note) = (describe(&key), note_of(&key));
+        if is_named(file, &note) {
+            continue;
+        }
+        if !allowed.by_hand && !cluster.was_applied(&note) {
+            plan.leave_by_hand(what, "it was set by hand");
+            continue;
+        }
+        let [from, to, during] = key;
+        let remove = api::RemoveBandwidthLimit::new(from, to).during(Some(during));
+        let words = format!("remove the {what}");
+        plan.changes
+            .push(change(Stage::Prune, words, remove.request()));
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.bandwidth_limit {
+        setting(entry, cluster).note(cluster, notes);
+    }
+}
+
+pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
+    let mut entries = file.bandwidth_limit.iter();
+    entries.any(|entry| note_of(&entry.key()) == note)
+}
+
+/// Also true if the limits were not read.
+pub(super) fn may_exist(cluster: &Cluster, note: &str) -> bool {
+    let limits = cluster.bandwidth_limits.as_ref();
+    limits.is_none_or(|all| all.iter().any(|limit| note_of(&key_of(limit)) == note))
+}
+
+fn setting(entry: &BandwidthEntry, cluster: &Cluster) -> Setting {
+    let rate = |bytes: u64| format!("{bytes} bytes a second");
+    let mut limits = cluster.bandwidth_limits.iter().flatten();
+    let found = limits.find(|limit| key_of(limit) == entry.key());
+    Setting {
+        note: note_of(&entry.key()),
+        now: found.map_or_else(|| NONE.to_owned(), |it| rate(it.bytes_per_second)),
+        wanted: Some(rate(entry.bytes_per_second)),
+        untouched: Some(NONE.to_owned()),
+    }
+}
+
+fn key_of(limit: &BandwidthLimitView) -> [String; 3] {
+    [&limit.from, &limit.to, &limit.during].map(String::clone)
+}
+
+fn note_of([from, to, during]: &[String; 3]) -> String {
+    format!("bandwidth/{from}/{to}/{during}/bytes_per_second")
+}
+
+fn describe([from, to, during]: &[String; 3]) -> String {
+    format!("bandwidth limit from {from} to {to} during {during}")
+}

@@ -1,0 +1,99 @@
+//! The published prefixes and the bucket policy of buckets. Both change in one request.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::bucket_access::{BucketAccessRequest, BucketAccessView};
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use crate::apply::file::{BucketEntry, ClusterFile};
+
+const NONE: &str = "none";
+
+/// Runs after the buckets are planned.
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in &file.bucket {
+        let (name, new) = (entry.name(), BucketAccessView::default());
+        let what = format!("bucket {name}");
+        // It may belong to another account.
+        if plan.has_problem(&what) {
+            continue;
+        }
+        let is_not_created = plan.left.iter().any(|it| it.what == what);
+        let now = match cluster.access.get(name) {
+            Some(now) => now,
+            None if is_not_created => continue,
+            None => &new,
+        };
+        let settings = settings(entry, now);
+        let (mut request, mut words) = (BucketAccessRequest::default(), Vec::new());
+        for setting in plan.changing(&what, &settings, cluster, allowed) {
+            words.push(format!("{} = {}", setting.name(), setting.wanted()));
+            if setting.name() == "public" {
+                request.unpublish_all = true;
+                request.publish = entry.public.iter().flatten().cloned().collect();
+            } else {
+                request.policy.clone_from(&entry.access_policy);
+            }
+        }
+        if !words.is_empty() {
+            let words = format!("set the access to {what}: {}", words.join(", "));
+            let request = api::ChangeBucketAccess::new(name).with(&request);
+            plan.changes
+                .push(change(Stage::BucketAccess, words, request));
+        }
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.bucket {
+        let found = cluster.access.get(entry.name());
+        for setting in found.into_iter().flat_map(|now| settings(entry, now)) {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+fn settings(entry: &BucketEntry, now: &BucketAccessView) -> Vec<Setting> {
+    let setting = |name: &str, now: String, wanted: String, untouched: &str| Setting {
+        note: format!("bucket/{}/{name}", entry.name()),
+        now,
+        wanted: Some(wanted),
+        untouched: Some(untouched.to_owned()),
+    };
+    let public = entry.public.as_ref().map(|wanted| {
+        let blocked = if now.blocked { " but blocked" } else { "" };
+        let wanted: Vec<String> = wanted.iter().cloned().collect();
+        setting(
+            "public",
+            prefixes(&now.published) + blocked,
+            prefixes(&wanted),
+            "false",
+        )
+    });
+    let policy = entry.access_policy.as_deref().map(|wanted| {
+        setting(
+            "access_policy",
+            document(now.policy.as_deref()),
+            document(Some(wanted)),
+            NONE,
+        )
+    });
+    public.into_iter().chain(policy).collect()
+}
+
+/// As the file spells it.
+fn prefixes(published: &[String]) -> String {
+    match published {
+        [] => "false".to_owned(),
+        [only] if only.is_empty() => "true".to_owned(),
+        _ => format!("{published:?}"),
+    }
+}
+
+fn document(text: Option<&str>) -> String {
+    let text = text.filter(|it| !it.is_empty());
+    text.map_or_else(
+        || NONE.to_owned(),
+        |text| format!("document {}", digest(text)),
+    )
+}

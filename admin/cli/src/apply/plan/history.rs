@@ -1,0 +1,229 @@
+//! The history settings of buckets. All of a bucket's change in one request.
+//!
+//! A setting that the file does not have stays as it is. A change that destroys history needs `--yes`, also if the
+//! setting came from the file: an old or mistyped file must not erase a bucket's past.
+
+use holdfast_admin_api::snapshots::history::HistorySettingsView;
+use holdfast_admin_api::snapshots::named::SnapshotView;
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use crate::apply::file::{BucketEntry, ClusterFile};
+use crate::snapshots::settings::{exact, losses, replace, schedule};
+
+/// The history of a bucket for which the file has settings.
+#[derive(Debug, Clone, Default)]
+pub(in crate::apply) struct BucketHistory {
+    pub(in crate::apply) settings: HistorySettingsView,
+    /// Read only if the file adds a schedule.
+    pub(in crate::apply) snapshots: Vec<SnapshotView>,
+}
+
+/// A key of `[[bucket]]`.
+struct Key {
+    name: &'static str,
+    is_given: fn(&BucketEntry) -> bool,
+    /// Without rounding, which could hide a change.
+    text: fn(&HistorySettingsView) -> String,
+    /// Copies its value from the second argument to the first.
+    copy: fn(&mut HistorySettingsView, &HistorySettingsView),
+}
+
+const KEYS: [Key; 4] = [
+    Key {
+        name: "history_window",
+        is_given: |entry| entry.history_window.is_some(),
+        text: |it| it.window_seconds.map_or_else(off, exact),
+        copy: |to, from| {
+            to.window_seconds = from.window_seconds;
+            // A lock needs a window. The server refuses to remove a lock that has not ended.
+            to.window_locked_until_ms = from.window_seconds.and(to.window_locked_until_ms);
+        },
+    },
+    Key {
+        name: "history_max_size",
+        is_given: |entry| entry.history_max_size.is_some(),
+        text: |it| {
+            it.max_bytes
+                .map_or_else(off, |bytes| format!("{bytes} bytes"))
+        },
+        copy: |to, from| to.max_bytes = from.max_bytes,
+    },
+    Key {
+        name: "change_feed",
+        is_given: |entry| entry.change_feed.is_some(),
+        text: |it| it.feed_seconds.map_or_else(off, exact),
+        copy: |to, from| to.feed_seconds = from.feed_seconds,
+    },
+    Key {
+        name: "snapshot_schedules",
+        is_given: |entry| entry.snapshot_schedules.is_some(),
+        text: |it| {
+            format!(
+                "[{}]",
+                Vec::from_iter(it.schedules.iter().map(schedule)).join("; ")
+            )
+        },
+        copy: |to, from| to.schedules.clone_from(&from.schedules),
+    },
+];
+
+fn off() -> String {
+    "off".to_owned()
+}
+
+/// Runs after the buckets are planned.
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in file.bucket.iter().filter(|it| it.has_history()) {
+        let what = format!("bucket {}", entry.name());
+        // It may belong to another account.
+        if plan.has_problem(&what) {
+            continue;
+        }
+        match cluster.histories.get(entry.name()) {
+            Some(now) => update(entry, now, cluster, allowed, plan),
+            // The bucket was deleted by hand.
+            None if plan.left.iter().any(|it| it.what == what) => {}
+            None => update(entry, &BucketHistory::default(), cluster, allowed, plan),
+        }
+    }
+}
+
+fn update(
+    entry: &BucketEntry,
+    now: &BucketHistory,
+    cluster: &Cluster,
+    allowed: Allowed,
+    plan: &mut Plan,
+) {
+    let what = format!("the history of bucket {}", entry.name());
+    let (settings, wanted) = (settings(entry, &now.settings), entry.history(&now.settings));
+    let changing = plan.changing(&what, &settings, cluster, allowed);
+    let (mut new, mut words) = (now.settings.clone(), Vec::new());
+    for key in KEYS
+        .iter()
+        .filter(|key| changing.iter().any(|it| it.name() == key.name))
+    {
+        let mut next = new.clone();
+        (key.copy)(&mut next, &wanted);
+        let assignment = format!("{} = {}", key.name, (key.text)(&next));
+        match losses(&new, &next, &now.snapshots).join("; ") {
+            lost if lost.is_empty() => words.push(assignment),
+            lost if allowed.by_hand => words.push(format!("{assignment} ({lost})")),
+            lost => {
+                plan.warn(
+                    what.clone(),
+                    format!("with {assignment}, {lost} (confirm with --yes)"),
+                );
+                continue;
+            }
+        }
+        new = next;
+    }
+    if !words.is_empty() {
+        let words = format!("set {what}: {}", words.join(", "));
+        let request = replace(entry.name(), &now.settings, &new);
+        plan.changes
+            .push(change(Stage::BucketSetting, words, request));
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.bucket {
+        let found = cluster.histories.get(entry.name());
+        for setting in found
+            .into_iter()
+            .flat_map(|now| settings(entry, &now.settings))
+        {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+fn settings(entry: &BucketEntry, now: &HistorySettingsView) -> Vec<Setting> {
+    let (wanted, untouched) = (entry.history(now), HistorySettingsView::default());
+    let setting = |key: &Key| Setting {
+        note: format!("bucket/{}/{}", entry.name(), key.name),
+        now: (key.text)(now),
+        wanted: Some((key.text)(&wanted)),
+        untouched: Some((key.text)(&untouched)),
+    };
+    let given = KEYS.iter().filter(|key| (key.is_given)(entry));
+    given.map(setting).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: HistorySettingsView = HistorySettingsView {
+        window_seconds: Some(7 * 86_400),
+        window_locked_until_ms: Some(5),
+        schedules: Vec::new(),
+        max_bytes: None,
+        feed_seconds: None,
+    };
+
+    /// Plans `keys` for a bucket that got a window of a week from an earlier run.
+    fn planned(keys: &str, by_hand: bool) -> (Option<HistorySettingsView>, Plan) {
+        let file = ClusterFile::parse(&format!("[[bucket]]\nname = \"films\"\n{keys}")).unwrap();
+        let history = BucketHistory {
+            settings: WEEK,
+            snapshots: Vec::new(),
+        };
+        let cluster = Cluster {
+            histories: [("films".to_owned(), history)].into(),
+            applied: [("bucket/films/history_window".to_owned(), "7d".to_owned())].into(),
+            ..Cluster::default()
+        };
+        let (allowed, mut result) = (
+            Allowed {
+                by_hand,
+                prune: true,
+                force: true,
+            },
+            Plan::default(),
+        );
+        plan(&file, &cluster, allowed, &mut result);
+        let sent = result
+            .changes
+            .first()
+            .map(|it| serde_json::from_slice(&it.request.body).unwrap());
+        (sent, result)
+    }
+
+    #[test]
+    fn settings_that_the_file_lacks_stay() {
+        assert_eq!(planned("", true).0, None);
+        assert_eq!(planned("history_window = \"168h\"", true).0, None);
+        let expected = HistorySettingsView {
+            max_bytes: Some(1024),
+            ..WEEK
+        };
+        assert_eq!(
+            planned("history_max_size = \"1KiB\"", true).0,
+            Some(expected)
+        );
+    }
+
+    #[test]
+    fn a_shorter_window_needs_confirmation_and_holds_up_nothing_else() {
+        let keys = "history_window = \"off\"\nchange_feed = \"1m\"";
+        let (sent, plan) = planned(keys, false);
+        assert_eq!(
+            sent,
+            Some(HistorySettingsView {
+                feed_seconds: Some(60),
+                ..WEEK
+            })
+        );
+        assert_eq!(
+            plan.problems[0].reason,
+            "with history_window = off, the history window is deleted (confirm with --yes)"
+        );
+        let only_feed = HistorySettingsView {
+            feed_seconds: Some(60),
+            ..HistorySettingsView::default()
+        };
+        assert_eq!(planned(keys, true).0, Some(only_feed));
+    }
+}

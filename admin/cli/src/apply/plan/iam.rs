@@ -1,0 +1,320 @@
+//! Accounts, users, groups, roles, providers and IAM policies. None is ever deleted, but memberships and policies are taken away.
+//!
+//! Each membership, attachment and inline policy is a setting of its own, because each is changed by its own
+//! request. A run that is interrupted between two of them is then not mistaken for a change by hand.
+
+mod roles;
+
+use std::collections::BTreeMap;
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::{HolderName, IamRequest};
+use holdfast_admin_api::iam::entities::EntityView;
+use holdfast_identity::arn::provider_name;
+use holdfast_identity::builtin;
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change, digest};
+use crate::apply::file::{ClusterFile, HolderEntry};
+
+const PRESENT: &str = "present";
+const ABSENT: &str = "absent";
+
+/// The name of an entity in notes and in [`Cluster::iam`]. The first account's name is empty.
+pub(in crate::apply) fn note_of(kind: &str, account: Option<&str>, name: &str) -> String {
+    // Only the name of a provider has slashes.
+    let name = provider_name(name).replace('/', "|");
+    format!("iam/{}/{kind}/{name}", account.unwrap_or_default()).to_lowercase()
+}
+
+/// The note of the entity that a note is about, which may be that of one of its settings.
+pub(super) fn entity_of(note: &str) -> &str {
+    note.match_indices('/')
+        .nth(3)
+        .map_or(note, |(end, _)| &note[..end])
+}
+
+pub(super) fn is_named(file: &ClusterFile, note: &str) -> bool {
+    let mut names = file.iam_names();
+    names.any(|(kind, account, name)| note_of(kind, account, name.get_ref()) == entity_of(note))
+}
+
+/// An entry of the file.
+struct Wanted {
+    note: String,
+    account: Option<String>,
+    create: IamRequest,
+    /// Each with the request that makes it as wanted, if it is not.
+    settings: Vec<(Setting, Option<IamRequest>)>,
+}
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in wanted(file, cluster) {
+        let place = entry
+            .account
+            .as_ref()
+            .map(|it| format!(" in account {it}"))
+            .unwrap_or_default();
+        let planned = |stage, request: &IamRequest| {
+            let call = api::ChangeIam::new()
+                .account(entry.account.as_ref())
+                .with(request);
+            change(stage, format!("{request}{place}"), call)
+        };
+        let what = describe(&entry.note);
+        if cluster.entity(&entry.note).is_none() {
+            if cluster.was_applied(&entry.note) && !allowed.by_hand {
+                plan.leave_by_hand(what, "it was deleted by hand");
+                continue;
+            }
+            let is_account = matches!(entry.create, IamRequest::CreateAccount { .. });
+            let stage = if is_account {
+                Stage::Account
+            } else {
+                Stage::Identity
+            };
+            plan.changes.push(planned(stage, &entry.create));
+        }
+        for (setting, request) in &entry.settings {
+            let Some(request) = request.as_ref().filter(|_| !setting.is_as_wanted()) else {
+                continue;
+            };
+            if setting.may_change(cluster, allowed) {
+                // Removals come last, so that there is no gap when one Deny replaces another.
+                let stage = if setting.wanted() == ABSENT {
+                    Stage::Revoke
+                } else {
+                    Stage::Grant
+                };
+                plan.changes.push(planned(stage, request));
+            } else {
+                let reason = format!("it was changed by hand, and the file would {request}");
+                plan.leave_by_hand(what.clone(), &reason);
+            }
+        }
+    }
+    if allowed.prune {
+        let is_dropped = |note: &&String| cluster.entity(note).is_some() && !is_named(file, note);
+        for note in cluster.applied.keys().filter(is_dropped) {
+            let reason = "it is no longer in the file and keeps its rights; delete it with `holdfast admin iam`";
+            plan.leave(describe(note), reason);
+        }
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in wanted(file, cluster) {
+        if cluster.entity(&entry.note).is_some() {
+            notes.insert(entry.note, String::new());
+            for (setting, _) in entry.settings {
+                setting.note(cluster, notes);
+            }
+        }
+    }
+}
+
+fn describe(note: &str) -> String {
+    let text = match note.split('/').collect::<Vec<_>>()[..] {
+        [_, "", kind, name] => format!("IAM {kind} {name}"),
+        [_, account, kind, name] => format!("IAM {kind} {name} in account {account}"),
+        _ => note.to_owned(),
+    };
+    text.replace('|', "/")
+}
+
+fn wanted(file: &ClusterFile, cluster: &Cluster) -> Vec<Wanted> {
+    let mut all = Vec::new();
+    for entry in &file.account {
+        let name = entry.name.get_ref().clone();
+        all.push(Wanted {
+            note: note_of("account", None, &name),
+            account: None,
+            create: IamRequest::CreateAccount {
+                name,
+                without_key: true,
+            },
+            settings: Vec::new(),
+        });
+    }
+    for entry in &file.iam_policy {
+        let (name, account) = (entry.name.get_ref().clone(), entry.account.as_deref());
+        let (note, document) = (note_of("policy", account, &name), entry.document.clone());
+        let stored = cluster.entity(&note).and_then(|it| it.document.as_deref());
+        let setting = stored.map(|stored| {
+            let setting = Setting {
+                note: format!("{note}/document"),
+                now: digest(stored),
+                wanted: Some(digest(&document)),
+                untouched: None,
+            };
+            let (policy, document) = (name.clone(), document.clone());
+            (setting, Some(IamRequest::UpdatePolicy { policy, document }))
+        });
+        let create = IamRequest::CreatePolicy { name, document };
+        all.push(Wanted {
+            note,
+            account: entry.account.clone(),
+            create,
+            settings: setting.into_iter().collect(),
+        });
+    }
+    all.extend(
+        file.group
+            .iter()
+            .map(|it| holder(it, HolderName::Group, cluster)),
+    );
+    all.extend(
+        file.user
+            .iter()
+            .map(|it| holder(it, HolderName::User, cluster)),
+    );
+    all.extend(
+        file.oidc_provider
+            .iter()
+            .map(|it| roles::provider(it, cluster)),
+    );
+    all.extend(file.role.iter().map(|it| roles::role(it, cluster)));
+    all
+}
+
+/// An item of a list: its value for comparing, and the request that adds it (in the file) or removes it (in the
+/// cluster).
+type Item = (String, IamRequest);
+
+fn holder(entry: &HolderEntry, kind: fn(String) -> HolderName, cluster: &Cluster) -> Wanted {
+    let (name, account) = (entry.name.get_ref(), entry.account.as_deref());
+    let holder = || kind(name.clone());
+    let (note, create) = match holder() {
+        HolderName::User(name) => (
+            note_of("user", account, &name),
+            IamRequest::CreateUser { name },
+        ),
+        HolderName::Group(name) => (
+            note_of("group", account, &name),
+            IamRequest::CreateGroup { name },
+        ),
+        HolderName::Role(name) => (
+            note_of("role", account, &name),
+            IamRequest::CreateRole {
+                name,
+                settings: Default::default(),
+            },
+        ),
+    };
+    let new = EntityView::default();
+    let now = cluster.entity(&note).unwrap_or(&new);
+    let present = |key: String, request| (key, (PRESENT.to_owned(), request));
+    let mut settings = Vec::new();
+    if let Some(groups) = &entry.groups {
+        let add = |it: &String| IamRequest::AddMember {
+            group: it.clone(),
+            user: name.clone(),
+        };
+        let remove = |it: &String| IamRequest::RemoveMember {
+            group: it.clone(),
+            user: name.clone(),
+        };
+        let wanted = groups.iter().map(|it| present(it.to_lowercase(), add(it)));
+        let found = now
+            .groups
+            .iter()
+            .map(|it| present(it.to_lowercase(), remove(it)));
+        settings.extend(compare(
+            &format!("{note}/group/"),
+            found.collect(),
+            wanted.collect(),
+            cluster,
+        ));
+    }
+    if let Some(policies) = &entry.policies {
+        let attach = |it: &String| IamRequest::Attach {
+            holder: holder(),
+            policy: builtin::find(it).map_or(it, |found| &found.arn).clone(),
+        };
+        let detach = |it: &String| IamRequest::Detach {
+            holder: holder(),
+            policy: it.clone(),
+        };
+        let wanted = policies
+            .iter()
+            .map(|it| present(policy_key(it), attach(it)));
+        let found = now
+            .policies
+            .iter()
+            .map(|it| present(policy_key(it), detach(it)));
+        settings.extend(compare(
+            &format!("{note}/policy/"),
+            found.collect(),
+            wanted.collect(),
+            cluster,
+        ));
+    }
+    if let Some(inline) = &entry.inline {
+        let wanted = inline.iter().map(|(name, document)| {
+            let put = IamRequest::PutInline {
+                holder: holder(),
+                name: name.clone(),
+                document: document.clone(),
+            };
+            (name.to_lowercase(), (digest(document), put))
+        });
+        let found = now.inline.iter().map(|(name, document)| {
+            let delete = IamRequest::DeleteInline {
+                holder: holder(),
+                name: name.clone(),
+            };
+            (name.to_lowercase(), (digest(document), delete))
+        });
+        settings.extend(compare(
+            &format!("{note}/inline/"),
+            found.collect(),
+            wanted.collect(),
+            cluster,
+        ));
+    }
+    Wanted {
+        note,
+        account: entry.account.clone(),
+        create,
+        settings,
+    }
+}
+
+/// The same text for each way to name a policy.
+fn policy_key(policy: &str) -> String {
+    match builtin::find(policy) {
+        Some(found) => format!("aws:{}", found.name),
+        None => policy.rsplit('/').next().unwrap_or(policy).to_lowercase(),
+    }
+}
+
+/// One setting for each item that the cluster has, the file has, or an earlier run has noted.
+fn compare(
+    prefix: &str,
+    mut found: BTreeMap<String, Item>,
+    mut wanted: BTreeMap<String, Item>,
+    cluster: &Cluster,
+) -> Vec<(Setting, Option<IamRequest>)> {
+    let later = cluster.applied.range(prefix.to_owned()..);
+    let noted = later.map_while(|(note, _)| note.strip_prefix(prefix).map(str::to_owned));
+    let mut keys: Vec<String> = found
+        .keys()
+        .chain(wanted.keys())
+        .cloned()
+        .chain(noted)
+        .collect();
+    keys.sort();
+    keys.dedup();
+    let setting = |key: String| {
+        let ((now, remove), (wanted, add)) =
+            (found.remove(&key).unzip(), wanted.remove(&key).unzip());
+        let setting = Setting {
+            note: format!("{prefix}{key}"),
+            now: now.unwrap_or_else(|| ABSENT.to_owned()),
+            wanted: Some(wanted.unwrap_or_else(|| ABSENT.to_owned())),
+            untouched: Some(ABSENT.to_owned()),
+        };
+        (setting, add.or(remove))
+    };
+    keys.into_iter().map(setting).collect()
+}

@@ -1,0 +1,275 @@
+//! Policies.
+
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::policies::{PolicyChange, PolicyRegionView, PolicyView, RuleView};
+use holdfast_admin_api::{DEFAULT_POLICY, api};
+use holdfast_model::policy::CommitMode;
+use holdfast_model::regions::ObjectFilter;
+use holdfast_types::{DriveClass, FailureDomain, Layout, SizeRule};
+
+use super::{Allowed, Change, Cluster, Notes, Plan, Setting, Stage, change, regions};
+use crate::apply::file::{ClusterFile, PolicyEntry};
+use crate::policies::copies::region_copy_text;
+use crate::policies::on_demand::rules_text;
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    for entry in &file.policy {
+        let name = entry.name();
+        let what = format!("policy {name}");
+        let needed = match cluster.policies.iter().find(|it| it.name == name) {
+            Some(policy) => update(entry, policy, cluster, allowed, plan),
+            None if !allowed.by_hand && cluster.was_applied(&note_of(name)) => {
+                plan.leave_by_hand(what, "it was deleted by hand");
+                continue;
+            }
+            None => {
+                let words = format!("create {what}: {}", in_words(entry));
+                let body = PolicyChange {
+                    force: allowed.force,
+                    ..entry.whole()
+                };
+                let request = api::CreateStoragePolicy.with(&body);
+                Some(change(Stage::Policy, words, request))
+            }
+        };
+        match regions::obstacle(file, entry, cluster) {
+            Some(reason) if needed.is_some() => plan.warn(what, reason),
+            _ => plan.changes.extend(needed),
+        }
+    }
+    if allowed.prune && !file.policy.is_empty() {
+        prune(file, cluster, allowed, plan);
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.policy {
+        let mut policies = cluster.policies.iter();
+        let Some(policy) = policies.find(|it| it.name == entry.name()) else {
+            continue;
+        };
+        notes.insert(note_of(entry.name()), String::new());
+        for setting in settings(entry, policy) {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+fn note_of(policy: &str) -> String {
+    format!("policy/{policy}")
+}
+
+fn in_words(entry: &PolicyEntry) -> String {
+    let mut words = format!("layout {}", entry.layout);
+    if let Some(class) = &entry.drive_class {
+        words += &format!(" on {class}");
+    }
+    if let Some(protect) = entry.protect {
+        words += &format!(", protects a {}", domain(protect));
+    }
+    if let Some(copies) = entry.region_copies.as_ref().filter(|it| !it.is_empty()) {
+        words += &format!(", copies in {}", region_list(copies));
+    }
+    if let Some(commit) = &entry.commit {
+        words += &format!(", commit {commit}");
+    }
+    words
+}
+
+/// Sorted, because the order has no effect.
+fn region_list(copies: &[PolicyRegionView]) -> String {
+    let mut texts: Vec<String> = copies.iter().map(region_copy_text).collect();
+    texts.sort();
+    format!("[{}]", texts.join(", "))
+}
+
+fn domain(domain: FailureDomain) -> &'static str {
+    match domain {
+        FailureDomain::Drive => "drive",
+        FailureDomain::Node => "node",
+        FailureDomain::Zone => "zone",
+    }
+}
+
+fn settings(entry: &PolicyEntry, policy: &PolicyView) -> Vec<Setting> {
+    let layout = layout_settings(entry, policy).into_iter();
+    let class = Setting {
+        note: format!("{}/drive_class", note_of(&policy.name)),
+        now: policy.drive_class.to_string(),
+        wanted: entry.drive_class.as_ref().map(DriveClass::to_string),
+        untouched: Some(DriveClass::DEFAULT.to_string()),
+    };
+    layout
+        .chain([class])
+        .chain(copy_settings(entry, policy))
+        .collect()
+}
+
+fn copy_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 5] {
+    let setting = |name: &str, now, wanted, untouched| Setting {
+        note: format!("{}/{name}", note_of(&policy.name)),
+        now,
+        wanted,
+        untouched: Some(untouched),
+    };
+    let json = |filters: &[ObjectFilter]| serde_json::to_string(filters).expect("filters are JSON");
+    let objective = |seconds: u64| match seconds {
+        0 => "none".to_owned(),
+        seconds => format!("{seconds} s"),
+    };
+    [
+        setting(
+            "region_copies",
+            region_list(&policy.regions),
+            entry.region_copies.as_deref().map(region_list),
+            region_list(&[]),
+        ),
+        setting(
+            "commit",
+            policy.commit.clone(),
+            entry.commit.clone(),
+            CommitMode::Async.to_string(),
+        ),
+        setting(
+            "copy_filters",
+            json(&policy.filters),
+            entry.copy_filters.as_deref().map(json),
+            json(&[]),
+        ),
+        setting(
+            "objective",
+            objective(policy.objective_seconds.unwrap_or(0)),
+            entry.objective.map(objective),
+            objective(0),
+        ),
+        setting(
+            "copies_on_demand",
+            rules_text(&policy.on_demand),
+            entry.copies_on_demand.as_deref().map(rules_text),
+            rules_text(&[]),
+        ),
+    ]
+}
+
+fn layout_settings(entry: &PolicyEntry, policy: &PolicyView) -> [Setting; 6] {
+    // The store makes the default policy itself, and counts the changes since.
+    let is_untouched = policy.name == DEFAULT_POLICY && policy.generation == 1;
+    let setting = |name: &str, now: String, wanted: Option<String>| Setting {
+        note: format!("{}/{name}", note_of(&policy.name)),
+        untouched: is_untouched.then(|| now.clone()),
+        now,
+        wanted,
+    };
+    // The store keeps the largest size, not the one above it.
+    let up_to = entry.small_objects_below.map(|it| it.saturating_sub(1));
+    let small_layout = |copies: u8| -> Layout {
+        let rule = SizeRule {
+            layout: entry.layout,
+            copies_up_to_bytes: up_to.unwrap_or(policy.copies_up_to_bytes),
+            small_copies: (copies > 0).then_some(copies),
+        };
+        rule.layout_for(1)
+    };
+    let below = |up_to: u64| if up_to == 0 { 0 } else { up_to + 1 }.to_string();
+    let quorum = |quorum: u8| match quorum {
+        0 => "that of the layout".to_owned(),
+        quorum => quorum.to_string(),
+    };
+    let json = |rules: &Vec<RuleView>| serde_json::to_string(rules).expect("rules are JSON");
+    [
+        setting(
+            "layout",
+            policy.layout.clone(),
+            Some(entry.layout.to_string()),
+        ),
+        setting(
+            "protect",
+            domain(policy.protect).to_owned(),
+            entry.protect.map(|it| domain(it).to_owned()),
+        ),
+        setting(
+            "small_objects_below",
+            below(policy.copies_up_to_bytes),
+            up_to.map(below),
+        ),
+        setting(
+            "small_copies",
+            policy.small_layout.clone(),
+            entry.small_copies.map(|it| small_layout(it).to_string()),
+        ),
+        setting(
+            "quorum",
+            quorum(policy.quorum.unwrap_or(0)),
+            entry.quorum.map(quorum),
+        ),
+        setting("rules", json(&policy.rules), entry.rules.as_ref().map(json)),
+    ]
+}
+
+fn update(
+    entry: &PolicyEntry,
+    policy: &PolicyView,
+    cluster: &Cluster,
+    allowed: Allowed,
+    plan: &mut Plan,
+) -> Option<Change> {
+    let name = entry.name();
+    let what = format!("policy {name}");
+    let settings = settings(entry, policy);
+    let changing = plan.changing(&what, &settings, cluster, allowed);
+    if changing.is_empty() {
+        return None;
+    }
+    let has = |name: &str| changing.iter().any(|it| it.name() == name);
+    let all = entry.whole();
+    let body = PolicyChange {
+        layout: all.layout.filter(|_| has("layout")),
+        protect: all.protect.filter(|_| has("protect")),
+        small_below_bytes: all.small_below_bytes.filter(|_| has("small_objects_below")),
+        small_copies: all.small_copies.filter(|_| has("small_copies")),
+        // Another layout takes the quorum back.
+        quorum: all.quorum.filter(|_| has("quorum") || has("layout")),
+        drive_class: all.drive_class.filter(|_| has("drive_class")),
+        rules: all.rules.filter(|_| has("rules")),
+        regions: all.regions.filter(|_| has("region_copies")),
+        commit: all.commit.filter(|_| has("commit")),
+        filters: all.filters.filter(|_| has("copy_filters")),
+        objective_seconds: all.objective_seconds.filter(|_| has("objective")),
+        on_demand: all.on_demand.filter(|_| has("copies_on_demand")),
+        force: allowed.force,
+        name: None,
+    };
+    let words = changing.iter().map(|it| {
+        let (name, now, wanted) = (it.name(), &it.now, it.wanted());
+        format!("{name} {wanted} instead of {now}")
+    });
+    let words: Vec<String> = words.collect();
+    let words = format!("change {what}: {}", words.join(", "));
+    let request = api::UpdateStoragePolicy::new(name).with(&body);
+    Some(change(Stage::Policy, words, request))
+}
+
+fn prune(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    let is_named = |policy: &PolicyView| file.policy.iter().any(|it| it.name() == policy.name);
+    let others = cluster.policies.iter().filter(|it| !is_named(it));
+    for policy in others.filter(|it| it.name != DEFAULT_POLICY) {
+        let name = &policy.name;
+        let what = format!("policy {name}");
+        // Buckets that the file gives another policy have it by the time that this is done.
+        let stays = |bucket: &&String| {
+            let entry = file.bucket.iter().find(|it| it.name() == bucket.as_str());
+            entry.is_none_or(|it| it.policy.as_ref().is_none_or(|it| it == name))
+        };
+        let buckets = cluster.buckets.iter().filter(|it| it.policy == *name);
+        if let Some(bucket) = buckets.map(|it| &it.name).find(stays) {
+            plan.leave(what, format!("bucket {bucket} uses it"));
+        } else if !allowed.by_hand && !cluster.was_applied(&note_of(name)) {
+            plan.leave_by_hand(what, "it was created by hand");
+        } else {
+            let request = api::DeleteStoragePolicy::new(name).request();
+            let words = format!("delete {what}");
+            let delete = change(Stage::Prune, words, request);
+            plan.changes.push(delete);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The pace of background workers.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::workers::{SetPace, WorkersView};
+
+use super::{Allowed, Cluster, Notes, Plan, Setting, Stage, change};
+use crate::apply::file::{ClusterFile, WorkerEntry};
+
+pub(super) fn plan(file: &ClusterFile, cluster: &Cluster, allowed: Allowed, plan: &mut Plan) {
+    let Some(workers) = &cluster.workers else {
+        return;
+    };
+    for entry in &file.worker {
+        let (name, percent) = (entry.name(), entry.pace);
+        let what = format!("worker {name}");
+        let Some(setting) = setting(entry, workers) else {
+            let reason = "there is no such worker: see `holdfast admin worker list`";
+            plan.warn(what, reason);
+            continue;
+        };
+        if !plan
+            .changing(&what, &[setting], cluster, allowed)
+            .is_empty()
+        {
+            let request = api::SetWorkerPace::new(name).with(&SetPace { percent });
+            let words = format!("set the pace of {what}: {percent} %");
+            plan.changes.push(change(Stage::Policy, words, request));
+        }
+    }
+}
+
+pub(super) fn note(file: &ClusterFile, cluster: &Cluster, notes: &mut Notes) {
+    for entry in &file.worker {
+        if let Some(setting) = cluster.workers.as_ref().and_then(|it| setting(entry, it)) {
+            setting.note(cluster, notes);
+        }
+    }
+}
+
+fn setting(entry: &WorkerEntry, workers: &WorkersView) -> Option<Setting> {
+    const DEFAULT: &str = "the default";
+    let worker = workers.workers.iter().find(|it| it.name == entry.name())?;
+    let (now, untouched) = match &workers.paces {
+        Some(paces) => {
+            let chosen = paces.get(entry.name());
+            let now = chosen.map_or_else(|| DEFAULT.to_owned(), u8::to_string);
+            (now, Some(DEFAULT.to_owned()))
+        }
+        // An older server does not report whether the pace was set by hand.
+        None => (worker.pace_percent.to_string(), None),
+    };
+    Some(Setting {
+        note: format!("worker/{}/pace", entry.name()),
+        now,
+        wanted: Some(entry.pace.to_string()),
+        untouched,
+    })
+}

@@ -1,0 +1,149 @@
+//! What a run says: each change as it is made, then what is left; or all at once, for programs.
+
+use anyhow::bail;
+use serde::Serialize;
+
+use super::plan::{Change, Plan, Remark};
+use crate::out;
+
+/// What became of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Done,
+    /// It may work a little later.
+    Unavailable(String),
+    /// It has to wait for work that goes on in the background.
+    TooEarly(String),
+    Failed(String),
+}
+
+pub(super) struct Report {
+    is_json: bool,
+    is_dry: bool,
+    changes: Vec<(Change, Outcome)>,
+}
+
+/// All of it, for programs.
+#[derive(Debug, Serialize)]
+struct View {
+    dry_run: bool,
+    changes: Vec<ChangeView>,
+    /// What is not as the file says, and was left so.
+    left: Vec<Remark>,
+    /// What only a person can change.
+    problems: Vec<Remark>,
+}
+
+#[derive(Debug, Serialize)]
+struct ChangeView {
+    what: String,
+    /// `planned`, `done`, `too-early` or `failed`.
+    state: &'static str,
+    reason: Option<String>,
+}
+
+impl Report {
+    pub(super) fn new(is_json: bool, is_dry: bool) -> Self {
+        Self {
+            is_json,
+            is_dry,
+            changes: Vec::new(),
+        }
+    }
+
+    /// Whether a change was tried.
+    pub(super) fn has(&self, change: &Change) -> bool {
+        self.changes.iter().any(|(it, _)| it.words == change.words)
+    }
+
+    pub(super) fn add(&mut self, change: Change, outcome: Outcome) -> anyhow::Result<()> {
+        let words = &change.words;
+        self.say(&match &outcome {
+            Outcome::Done => format!("{words}: done"),
+            Outcome::TooEarly(reason) => format!("{words}: not yet: {reason}"),
+            Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
+                format!("{words}: FAILED: {reason}")
+            }
+        })?;
+        self.changes.push((change, outcome));
+        Ok(())
+    }
+
+    fn say(&self, line: &str) -> anyhow::Result<()> {
+        if self.is_json {
+            return Ok(());
+        }
+        out(&format!("{line}\n"))
+    }
+
+    /// `last` is what is not as the file says in the end.
+    pub(super) fn finish(mut self, last: Plan) -> anyhow::Result<()> {
+        if self.is_dry {
+            for change in &last.changes {
+                self.say(&format!("would {}{}", change.words, change.then))?;
+            }
+        }
+        for Remark { what, reason } in &last.left {
+            self.say(&format!("not changed: {what}: {reason}"))?;
+        }
+        for Remark { what, reason } in &last.problems {
+            self.say(&format!("! {what}: {reason}"))?;
+        }
+        // What was asked for twice, because the first answer was lost or somebody else did the same, is done
+        // all the same.
+        let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
+        let is_open = |change: &Change| last.changes.iter().any(|it| it.words == change.words);
+        let mut changes = std::mem::take(&mut self.changes);
+        for (change, outcome) in changes.iter_mut().filter(|(it, _)| !is_open(it)) {
+            if has_failed(outcome) {
+                self.say(&format!("{}: done after all", change.words))?;
+            }
+            *outcome = Outcome::Done;
+        }
+        self.changes = changes;
+        let failed = self.changes.iter().filter(|(_, it)| has_failed(it)).count();
+        let failed = failed + last.problems.len();
+        let is_idle = self.changes.is_empty() && last.changes.is_empty();
+        if is_idle && failed == 0 {
+            self.say(match last.left.is_empty() {
+                true => "nothing to do: the store matches the file",
+                false => "nothing else to do",
+            })?;
+        }
+        if self.is_json {
+            out(&format!("{}\n", serde_json::to_string(&self.view(last))?))?;
+        }
+        match failed {
+            0 => Ok(()),
+            1 => bail!("one item could not be applied: see above"),
+            _ => bail!("{failed} items could not be applied: see above"),
+        }
+    }
+
+    fn view(self, last: Plan) -> View {
+        let tried = self.changes.into_iter().map(|(change, outcome)| {
+            let (state, reason) = match outcome {
+                Outcome::Done => ("done", None),
+                Outcome::TooEarly(reason) => ("too-early", Some(reason)),
+                Outcome::Failed(reason) | Outcome::Unavailable(reason) => ("failed", Some(reason)),
+            };
+            ChangeView {
+                what: change.words,
+                state,
+                reason,
+            }
+        });
+        let planned = last.changes.into_iter().filter(|_| self.is_dry);
+        let planned = planned.map(|change| ChangeView {
+            what: change.words + &change.then,
+            state: "planned",
+            reason: None,
+        });
+        View {
+            dry_run: self.is_dry,
+            changes: tried.chain(planned).collect(),
+            left: last.left,
+            problems: last.problems,
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The commands of `holdfast admin metadata` that call a running store.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use clap::{Args, Subcommand};
+use comfy_table::Cell;
+use holdfast_admin_api::api;
+use holdfast_admin_api::backups::{BackupView, BackupsView, TakeBackup};
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::units::bytes;
+
+use crate::progress::Progress;
+use crate::show::headed;
+use crate::verify::AdminVerifyArgs;
+use crate::{Admin, dates, done, out};
+
+#[derive(Debug, Subcommand)]
+pub enum BackupsCommand {
+    /// List the backups, and until when each pins the data that it refers to.
+    List,
+    /// Forget a backup, so that the data it pinned may be deleted.
+    Forget(ForgetArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// The new file: an absolute path on the server's machine.
+    #[arg(long, value_name = "FILE", required_unless_present = "to_bucket")]
+    to: Option<PathBuf>,
+    /// A bucket of this store and the key of a new object in it [default key: one with the current
+    /// time].
+    #[arg(long, value_name = "BUCKET[/KEY]", conflicts_with = "to")]
+    to_bucket: Option<String>,
+    /// Keep all object data that the backup refers to for this many days.
+    #[arg(long, value_name = "DAYS", default_value_t = 7)]
+    keep_days: u32,
+}
+
+#[derive(Debug, Args)]
+pub struct ForgetArgs {
+    /// The backup's id, as `backups list` shows it.
+    #[arg(value_name = "ID")]
+    id: String,
+}
+
+#[derive(Debug, Args)]
+pub struct ReconcileArgs {
+    /// Accept the result of the last comparison. Unknown fragments may be deleted from then on.
+    #[arg(long)]
+    confirm: bool,
+}
+
+impl Admin {
+    #[boxed(?Send)]
+    pub async fn backups(&self, command: BackupsCommand) -> anyhow::Result<()> {
+        match command {
+            BackupsCommand::List => self.show(api::ListBackups.request(), backups_table).await,
+            BackupsCommand::Forget(ForgetArgs { id }) => {
+                self.show(api::ForgetBackup::new(id).request(), done).await
+            }
+        }
+    }
+
+    #[boxed(?Send)]
+    pub async fn backup(&self, args: BackupArgs) -> anyhow::Result<()> {
+        let keep = Duration::from_secs(u64::from(args.keep_days) * 24 * 3600);
+        let (bucket, key) = match args.to_bucket.as_deref().map(|to| to.split_once('/')) {
+            Some(Some((bucket, key))) => (Some(bucket.to_owned()), Some(key.to_owned())),
+            Some(None) => (args.to_bucket, None),
+            None => (None, None),
+        };
+        let request = api::TakeBackup.with(&TakeBackup {
+            file: args.to.map(|to| to.display().to_string()),
+            bucket,
+            key,
+            keep_seconds: Some(keep.as_secs()),
+        });
+        // One request does all of it, so only the elapsed time is known.
+        let progress = Progress::start(self.json, "backing up the metadata");
+        let answer = self.client.call(request).await?;
+        progress.stop();
+        self.print(&answer, |taken: &BackupView| {
+            format!(
+                "{}: {}; the data that it refers to is kept until {}\n",
+                taken.place,
+                bytes(taken.bytes),
+                dates::minute(taken.expires_ms)
+            )
+        })
+    }
+
+    #[boxed(?Send)]
+    pub async fn reconcile(&self, args: ReconcileArgs) -> anyhow::Result<()> {
+        if args.confirm {
+            return self.show(api::ConfirmRestore.request(), done).await;
+        }
+        let view = self.fetch(api::ListBackups.request()).await?;
+        if view.reconcile_pending_since_ms.is_none() {
+            return match self.json {
+                true => out("{\"reconcile_pending_since_ms\":null}\n"),
+                false => out("there is no restore to reconcile\n"),
+            };
+        }
+        eprintln!(
+            "comparing the restored metadata with the drives. BROKEN marks data that the backup \
+             refers to but the drives lack. Fragments that are unknown to the restored metadata \
+             belong to newer or deleted objects, and are deleted some time after `--confirm`."
+        );
+        self.verify(&AdminVerifyArgs::default()).await
+    }
+}
+
+pub fn backups_table(view: &BackupsView) -> String {
+    let mut table = headed(&["id", "taken", "pins until", "holds", "size", "place"]);
+    for backup in &view.backups {
+        let size = match backup.bytes {
+            0 => "incomplete".to_owned(),
+            len => bytes(len),
+        };
+        table.add_row([
+            Cell::new(&backup.id),
+            Cell::new(dates::minute(backup.taken_ms)),
+            Cell::new(dates::minute(backup.expires_ms)),
+            Cell::new(backup.holds_bytes.map_or_else(String::new, bytes)),
+            Cell::new(size),
+            Cell::new(&backup.place),
+        ]);
+    }
+    let pending = match view.reconcile_pending_since_ms {
+        None => String::new(),
+        Some(since) => format!(
+            "restored {}: no data is deleted until `holdfast admin metadata reconcile --confirm`\n",
+            dates::minute(since)
+        ),
+    };
+    format!("{table}\n{pending}")
+}

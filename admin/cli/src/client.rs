@@ -1,0 +1,252 @@
+//! One signed request to the admin API over one connection, with a deadline.
+
+use std::marker::PhantomData;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use holdfast_admin_api::endpoint::ApiRequest;
+use holdfast_admin_api::error::ErrorView;
+use holdfast_admin_api::{ADMIN_SERVICE, DEFAULT_REGION};
+use holdfast_s3_client::{Key, Signing};
+use http::header::{CONTENT_TYPE, HOST};
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+
+use crate::endpoint::Endpoint;
+
+/// The global options of a command. The binary implements it, because it can read a local server's configuration.
+pub trait Connection {
+    /// The admin listener. If a file lists the trusted certificates, the one in `also_trusted` is added.
+    fn endpoint(&self, also_trusted: Option<&Path>) -> anyhow::Result<Endpoint>;
+    /// The key to sign with.
+    fn credentials(&self) -> anyhow::Result<Credentials>;
+    /// The region to sign for, if the user named one.
+    fn region(&self) -> Option<String>;
+    /// Whether to print responses as JSON.
+    fn wants_json(&self) -> bool;
+}
+
+/// Sends requests to one server, signed if there is a key.
+pub(super) struct Client {
+    pub(super) endpoint: Endpoint,
+    /// The region that was given, or that the server has asked for.
+    region: OnceLock<String>,
+    credentials: Option<Credentials>,
+}
+
+/// A response, which holds a `V` if it reports success.
+pub(super) struct Answer<V> {
+    status: StatusCode,
+    body: Bytes,
+    /// For a 403: which key was refused, and where it was found.
+    signer: Option<String>,
+    view: PhantomData<fn() -> V>,
+}
+
+impl Client {
+    pub(super) fn new(
+        connection: &dyn Connection,
+        credentials: Option<Credentials>,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            endpoint: connection.endpoint(None)?,
+            region: connection.region().map(OnceLock::from).unwrap_or_default(),
+            credentials,
+        })
+    }
+
+    /// Sends a request, and fails unless the server reports success.
+    pub(super) async fn call<V>(&self, request: ApiRequest<V>) -> anyhow::Result<Answer<V>> {
+        self.send(request).await?.good()
+    }
+
+    /// Sends a request and returns the response, whatever its status.
+    pub(super) async fn send<V>(&self, request: ApiRequest<V>) -> anyhow::Result<Answer<V>> {
+        let had_region = self.region.get().is_some();
+        let answer = self.send_once(&request).await?;
+        // The server refused the signature, so it did nothing and the request can be sent again.
+        match answer.expected_region().filter(|_| !had_region) {
+            Some(region) => self.region.get_or_init(|| region),
+            None => return Ok(answer),
+        };
+        self.send_once(&request).await
+    }
+
+    async fn send_once<V>(&self, request: &ApiRequest<V>) -> anyhow::Result<Answer<V>> {
+        let deadline = if request.is_slow {
+            LONG_DEADLINE
+        } else {
+            DEADLINE
+        };
+        let what = format!("the admin API at {}", self.endpoint);
+        let exchange = self.exchange(request.method.clone(), &request.path, request.body.clone());
+        let Ok(answer) = tokio::time::timeout(deadline, exchange).await else {
+            bail!("{what} did not respond in {} s", deadline.as_secs());
+        };
+        let (status, body) = answer.with_context(|| format!("can't reach {what}"))?;
+        let refused = self.credentials.as_ref();
+        let refused = refused.filter(|_| status == StatusCode::FORBIDDEN);
+        Ok(Answer {
+            status,
+            body,
+            signer: refused.map(|it| format!("{} from {}", it.key.access_key, it.source)),
+            view: PhantomData,
+        })
+    }
+
+    async fn exchange(
+        &self,
+        method: Method,
+        path_and_query: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let request = self.request(method, path_and_query, body)?;
+        let stream = self.endpoint.connect().await?;
+        let (mut sender, _) = holdfast_net::client::open(stream, &http1::Builder::new()).await?;
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_ANSWER_LEN)
+            .collect()
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
+        Ok((head.status, body.to_bytes()))
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path_and_query: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<Request<Full<Bytes>>> {
+        let (path, query) = path_and_query
+            .split_once('?')
+            .unwrap_or((path_and_query, ""));
+        let payload_hash = hex::encode(Sha256::digest(&body));
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path_and_query)
+            .header(HOST, self.endpoint.authority())
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(body)))?;
+        if let Some(Credentials { key, token, .. }) = &self.credentials {
+            if let Some(token) = token {
+                request
+                    .headers_mut()
+                    .insert("x-amz-security-token", token.trim().parse()?);
+            }
+            let signing = Signing {
+                // A name's encoded slash is signed as a plain one.
+                url: &format!("{}?{query}", path.replace("%2F", "/")),
+                payload_hash: &payload_hash,
+                service: ADMIN_SERVICE,
+                region: self.region.get().map_or(DEFAULT_REGION, String::as_str),
+                now: SystemTime::now(),
+            };
+            key.sign(&mut request, &signing)?;
+        }
+        Ok(request)
+    }
+}
+
+impl<V> Answer<V> {
+    /// Whether the key lacks the right for the route, or the server is too old to have it.
+    pub(super) fn is_denied_or_missing(&self) -> bool {
+        [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND].contains(&self.status)
+    }
+
+    /// The answer if it is no refusal; else what the server said of it.
+    pub(super) fn good(self) -> anyhow::Result<Self> {
+        if self.status.is_success() {
+            return Ok(self);
+        }
+        let signer = self.signer.as_ref();
+        let signer = signer.map(|it| format!(". The request was signed with the key {it}"));
+        let signer = signer.unwrap_or_default();
+        match serde_json::from_slice::<ErrorView>(&self.body) {
+            Ok(view) => bail!(
+                "{} ({}, request {}){signer}",
+                view.error.message,
+                view.error.code,
+                view.error.request_id
+            ),
+            Err(_) if self.body.starts_with(b"<?xml") => bail!(
+                "the endpoint answered {} like an S3 server: give --endpoint the admin port (9001 by \
+                 default), not the S3 port",
+                self.status
+            ),
+            Err(_) => bail!("the server answered {}: {}", self.status, self.text()),
+        }
+    }
+
+    /// The region that the server names when it refuses a signature for another. The wording is that of AWS.
+    fn expected_region(&self) -> Option<String> {
+        self.signer.as_ref()?;
+        let error = serde_json::from_slice::<ErrorView>(&self.body).ok()?.error;
+        let (_, rest) = error.message.split_once("' is wrong; expecting '")?;
+        let (region, _) = rest.split_once('\'')?;
+        (error.code == "AuthorizationHeaderMalformed").then(|| region.to_owned())
+    }
+
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
+    pub(super) fn is_invalid(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST
+    }
+
+    pub(super) fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
+    /// Whether it failed, and may be tried again.
+    pub(super) fn is_unavailable(&self) -> bool {
+        matches!(
+            self.status,
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_GATEWAY
+        )
+    }
+
+    /// Whether it can't be done as things are.
+    pub(super) fn is_conflict(&self) -> bool {
+        self.status == StatusCode::CONFLICT
+    }
+
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    pub(super) fn json(&self) -> anyhow::Result<V>
+    where
+        V: DeserializeOwned,
+    {
+        serde_json::from_slice(&self.body).with_context(|| {
+            format!(
+                "unexpected response (is the endpoint the admin port?): {}: {}",
+                self.status,
+                self.text()
+            )
+        })
+    }
+}
+
+/// For connecting, asking and the whole answer.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// For an answer that takes a walk over all placements: some hundred million of them.
+const LONG_DEADLINE: Duration = Duration::from_secs(3600);
+/// A status with a hundred drives is far below.
+const MAX_ANSWER_LEN: usize = 16 << 20;
+
+/// A key and where it was found.
+pub struct Credentials {
+    pub key: Key,
+    /// The session token, if the key is temporary.
+    pub token: Option<String>,
+    /// Completes "the key from ...".
+    pub source: String,
+}

@@ -1,0 +1,291 @@
+//! The subcommands of `holdfast admin`, and their dispatch.
+
+use std::path::PathBuf;
+
+use anyhow::bail;
+use async_recursion::async_recursion as boxed;
+use clap::{Args, Subcommand};
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::probes::ReadyView;
+
+use crate::apply::ApplyArgs;
+use crate::client::{Answer, Client, Connection};
+use crate::clock::ClockArgs;
+use crate::https::HttpsCommand;
+use crate::iam::IamArgs;
+use crate::nodes::NodeCommand;
+use crate::policies::{BucketCommand, PolicyCommand};
+use crate::rate_limit::KeyRateArgs;
+use crate::regions::{RegionCommand, ReplicationCommand};
+use crate::snapshots::SnapshotCommand;
+use crate::snapshots::forks::ForkCommand;
+use crate::snapshots::history::HistoryCommand;
+use crate::upkeep::{DriveCommand, RepairCommand, WorkerCommand};
+use crate::verify::AdminVerifyArgs;
+use crate::webhook::WebhookCommand;
+use crate::{Admin, done, out, show};
+
+// The commands about the whole store, which the help lists first.
+#[derive(Debug, Subcommand)]
+pub enum StoreCommand {
+    /// Make the store match a cluster file: regions, nodes, policies, buckets, limits, users.
+    Apply(ApplyArgs),
+    /// Print the cluster file of the running store, without secrets.
+    Export,
+    /// Show a verdict, each problem with its next step, and the state of every part of the store.
+    Status(crate::status::StatusArgs),
+    /// Exit 0 if the server is ready. From another machine you need a key to see why it is not.
+    Ready(ReadyArgs),
+    /// Check a running store for damage, and queue bad fragments for repair.
+    Verify(AdminVerifyArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TopicCommand {
+    /// Show whether the server's clock is trusted, or confirm that it is correct.
+    Clock(ClockArgs),
+    /// Show or replace the HTTPS certificate.
+    #[command(subcommand)]
+    Https(HttpsCommand),
+    /// Manage storage nodes, the machines that hold a cluster's drives.
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Manage regions: sites with their own drives and gateways that share one namespace.
+    #[command(subcommand)]
+    Region(RegionCommand),
+    /// Inspect and control replication between regions.
+    #[command(subcommand)]
+    Replication(ReplicationCommand),
+    /// List, add, drain and remove drives.
+    #[command(subcommand)]
+    Drive(DriveCommand),
+    /// List, pause and throttle background work.
+    #[command(subcommand)]
+    Worker(WorkerCommand),
+    /// Show pending repairs, or start a repair pass.
+    #[command(subcommand)]
+    Repair(RepairCommand),
+    /// Manage buckets and their policies, quotas and limits.
+    #[command(subcommand)]
+    Bucket(BucketCommand),
+    /// Take, compare, restore and schedule snapshots of buckets.
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Manage a bucket's history window, size limit and change feed.
+    #[command(subcommand)]
+    History(HistoryCommand),
+    /// Manage forks: writable buckets that start as a past state of another bucket.
+    #[command(subcommand)]
+    Fork(ForkCommand),
+    /// Manage storage policies: the layout of objects and their copies in other regions.
+    #[command(subcommand)]
+    Policy(PolicyCommand),
+    /// Manage accounts, users, groups, roles, their policies and keys; explain why a request is denied.
+    Iam(IamArgs),
+    /// Move buckets in from another S3 store, and users and keys from a MinIO.
+    #[command(subcommand)]
+    Import(crate::import::ImportCommand),
+    /// Replicate buckets to other S3 services.
+    #[command(subcommand)]
+    Link(crate::link::LinkCommand),
+    /// Show the requests of all gateways as they happen.
+    Trace(crate::trace::TraceArgs),
+    /// Manage access keys.
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Check the webhook that gets the findings.
+    #[command(subcommand)]
+    Alert(AlertCommand),
+    /// Manage webhooks, which receive bucket events.
+    #[command(subcommand)]
+    Webhook(WebhookCommand),
+    /// Manage the master keys that protect the keys of encrypted objects.
+    #[command(subcommand)]
+    MasterKey(MasterKeyCommand),
+}
+
+#[derive(Debug, Args)]
+pub struct ReadyArgs {
+    /// Require that writes work too. By default, reads are enough.
+    #[arg(long)]
+    pub(crate) writes: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AlertCommand {
+    /// Have the server post a test message.
+    Test,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum KeyCommand {
+    /// Create a key or import a key pair. Prints the secret once.
+    Create(KeyCreateArgs),
+    /// List the keys. Secrets are never shown.
+    List,
+    /// Set a key's rate limits. A limit that you omit is removed.
+    RateLimit(KeyRateArgs),
+    /// Delete a key. Requests signed with it are refused from then on.
+    Delete(KeyDeleteArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum MasterKeyCommand {
+    /// List the master keys and how many data keys each wraps. The keys themselves are never shown.
+    List,
+    /// Create a new master key and rewrap existing data keys with it in the background. Back up the
+    /// key file afterwards. In a cluster, this prints the steps to follow.
+    Rotate,
+    /// Remove an old master key that no longer wraps any data key.
+    Retire(MasterKeyRetireArgs),
+    /// Encrypt the secrets of access keys after a cluster's upgrade. Releases before 0.6.0 no longer start
+    /// afterwards.
+    EncryptSecrets,
+}
+
+#[derive(Debug, Args)]
+pub struct MasterKeyRetireArgs {
+    /// The master key's id, as `list` shows it.
+    #[arg(value_name = "ID")]
+    pub(crate) id: String,
+    /// Declare the key permanently lost. All objects encrypted under it stay unreadable.
+    #[arg(long)]
+    pub(crate) lost: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct KeyCreateArgs {
+    /// Import this access key instead of generating one.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) access_key: Option<String>,
+    /// The secret of the imported key. Other users of this machine can see it while the command
+    /// runs: prefer --secret-key-file.
+    #[arg(
+        long,
+        value_name = "SECRET",
+        requires = "access_key",
+        conflicts_with = "secret_key_file"
+    )]
+    pub(crate) secret_key: Option<String>,
+    /// A file whose first line is the secret of the imported key; `-` is standard input.
+    #[arg(long, value_name = "FILE", requires = "access_key")]
+    pub(crate) secret_key_file: Option<PathBuf>,
+    /// What the key is for.
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    pub(crate) description: String,
+    /// Limit the key to S3: it can't use the admin API, so it can't create other keys.
+    #[arg(long)]
+    pub(crate) s3_only: bool,
+    /// Limit the key to reading and listing. Implies --s3-only.
+    #[arg(long)]
+    pub(crate) read_only: bool,
+    /// Limit the key to this bucket. Implies --s3-only. May be given several times.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) bucket: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct KeyDeleteArgs {
+    /// The access key.
+    #[arg(value_name = "KEY")]
+    pub(crate) access_key: String,
+}
+
+impl StoreCommand {
+    #[boxed(?Send)]
+    pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
+        let admin = || Admin::new(connection);
+        match self {
+            Self::Apply(args) => admin()?.apply(&args).await,
+            Self::Export => admin()?.export().await,
+            Self::Status(args) => admin()?.status(&args, connection).await,
+            Self::Ready(args) => ready(connection, &args).await,
+            Self::Verify(args) => admin()?.verify(&args).await,
+        }
+    }
+}
+
+impl TopicCommand {
+    #[boxed(?Send)]
+    pub async fn run(self, connection: &dyn Connection) -> anyhow::Result<()> {
+        let admin = Admin::new(connection)?;
+        match self {
+            Self::Alert(AlertCommand::Test) => admin.show(api::TestAlerts.request(), done).await,
+            Self::Webhook(command) => admin.webhook(command).await,
+            Self::Clock(args) => admin.clock(&args).await,
+            Self::Https(command) => admin.https(command, connection).await,
+            Self::Node(command) => admin.node(command).await,
+            Self::Region(command) => admin.region(command).await,
+            Self::Replication(command) => admin.replication(command).await,
+            Self::Drive(command) => admin.drive(command).await,
+            Self::Worker(command) => admin.worker(command).await,
+            Self::Repair(command) => admin.repair(command).await,
+            Self::Bucket(command) => admin.bucket(command).await,
+            Self::Snapshot(command) => admin.snapshot(command).await,
+            Self::History(command) => admin.history(command).await,
+            Self::Fork(command) => admin.fork(command).await,
+            Self::Iam(args) => admin.iam(args).await,
+            Self::Import(command) => admin.import(command).await,
+            Self::Link(command) => admin.link(command).await,
+            Self::Trace(args) => admin.trace(args).await,
+            Self::Policy(command) => admin.policy(command).await,
+            Self::MasterKey(MasterKeyCommand::List) => {
+                admin
+                    .show(api::ListMasterKeys.request(), show::master_keys)
+                    .await
+            }
+            Self::MasterKey(MasterKeyCommand::EncryptSecrets) => {
+                admin
+                    .show(api::EncryptSecrets.request(), show::master_keys)
+                    .await
+            }
+            Self::MasterKey(MasterKeyCommand::Rotate) => admin.rotate_master_key().await,
+            Self::MasterKey(MasterKeyCommand::Retire(key)) => admin.retire_master_key(&key).await,
+            Self::Key(KeyCommand::List) => admin.show(api::ListKeys.request(), show::keys).await,
+            Self::Key(KeyCommand::Create(key)) => admin.create_key(key).await,
+            Self::Key(KeyCommand::RateLimit(args)) => admin.limit_key(args).await,
+            Self::Key(KeyCommand::Delete(key)) => admin.delete_key(&key.access_key).await,
+        }
+    }
+}
+
+/// Asks without a key first: that is enough, but for the reasons where the server is on another
+/// machine.
+async fn ready(connection: &dyn Connection, args: &ReadyArgs) -> anyhow::Result<()> {
+    let readiness = api::GetReadiness::new().writes(args.writes.then_some(""));
+    let open = Client::new(connection, None)?;
+    let mut answer = open.send(readiness.request()).await?;
+    let says_why = |answer: &Answer<ReadyView>| {
+        let view = answer.json();
+        view.is_ok_and(|it| it.readiness.writes || !it.readiness.reasons.is_empty())
+    };
+    if answer.is_forbidden() || !says_why(&answer) {
+        match connection.credentials() {
+            Ok(key) => {
+                let signed = Client::new(connection, Some(key))?;
+                let with_reasons = signed.send(readiness.request()).await?;
+                // A key that may not ask takes nothing from what everybody is told.
+                if answer.is_forbidden() || !with_reasons.is_forbidden() {
+                    answer = with_reasons;
+                }
+            }
+            Err(error) if answer.is_forbidden() => return Err(error),
+            Err(_) => {}
+        }
+    }
+    if answer.is_forbidden() {
+        return answer.good().map(drop);
+    }
+    let view: ReadyView = answer.json()?;
+    if connection.wants_json() {
+        out(&answer.text())?;
+    } else {
+        out(&show::ready(&view))?;
+    }
+    if view.ready {
+        Ok(())
+    } else {
+        bail!("not ready")
+    }
+}

@@ -1,0 +1,131 @@
+//! Exports accounts, IAM policies, groups, users, providers and roles, without their keys.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::entities::{EntityKind, EntityView};
+use holdfast_identity::{FIRST_NAME, builtin};
+use holdfast_model::oidc::OidcSettings;
+use toml::Value;
+
+use super::document::{Document, Entry, duration, list, quota, rate_limit};
+use super::texts_by_name;
+use crate::Admin;
+
+impl Admin {
+    pub(super) async fn export_access(&self, file: &mut Document) -> anyhow::Result<()> {
+        for account in self.sorted_entities(EntityKind::Account, None).await? {
+            let name = account.name.as_str();
+            let limits = self
+                .fetch(api::GetAccountLimits::new(name).request())
+                .await?;
+            let (quota, rate_limit) = (quota(limits.quota), rate_limit(limits.rate_limit));
+            if name != FIRST_NAME || quota.is_some() || rate_limit.is_some() {
+                let entry = Entry::named("account", name).with("quota", quota);
+                file.push(entry.with("rate_limit", rate_limit));
+            }
+            self.export_account(name, file).await?;
+        }
+        Ok(())
+    }
+
+    async fn export_account(&self, name: &str, file: &mut Document) -> anyhow::Result<()> {
+        let account = Some(name).filter(|it| *it != FIRST_NAME);
+        for policy in self.sorted_entities(EntityKind::Policy, Some(name)).await? {
+            if builtin::find(&policy.arn).is_none() {
+                let entry = Entry::named("iam_policy", &policy.name).with("account", account);
+                file.push(entry.with("document", policy.document));
+            }
+        }
+        let mut kinds = vec![("group", EntityKind::Group), ("user", EntityKind::User)];
+        if self.can_list(EntityKind::OidcProvider, name).await? {
+            let providers = self
+                .sorted_entities(EntityKind::OidcProvider, Some(name))
+                .await?;
+            for settings in providers.into_iter().filter_map(|it| it.provider) {
+                file.push(provider(settings, account));
+            }
+        }
+        if self.can_list(EntityKind::Role, name).await? {
+            kinds.push(("role", EntityKind::Role));
+        }
+        for (section, kind) in kinds {
+            for holder in self.sorted_entities(kind, Some(name)).await? {
+                let policies = holder.policies.iter().map(|arn| policy_name(arn));
+                let role = holder.role.unwrap_or_default();
+                let entry = Entry::named(section, &holder.name)
+                    .with("account", account)
+                    .with("groups", sorted(holder.groups.iter().map(String::as_str)))
+                    .with("policies", sorted(policies))
+                    .with("inline", texts_by_name(&holder.inline))
+                    .with("description", role.description.filter(|it| !it.is_empty()))
+                    .with(
+                        "max_session",
+                        role.max_session_seconds.map(|it| duration(it.into())),
+                    )
+                    .with("trust", role.trust);
+                file.push(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// A server before 0.10 has no roles or providers, and a key that exported from it may lack the rights for them.
+    async fn can_list(&self, kind: EntityKind, account: &str) -> anyhow::Result<bool> {
+        let list = api::ListIamEntities::new(kind).account(Some(account));
+        let response = self.client.send(list.request()).await?;
+        if response.is_forbidden() {
+            eprintln!(
+                "holdfast: warning: the export has no {kind}s of account {account}: this key may not list them"
+            );
+        }
+        Ok(!response.is_forbidden() && !response.is_not_found())
+    }
+
+    async fn sorted_entities(
+        &self,
+        kind: EntityKind,
+        account: Option<&str>,
+    ) -> anyhow::Result<Vec<EntityView>> {
+        let mut entities = self.all_entities(kind, account).await?.entities;
+        entities.sort_by_key(|entity| entity.name.to_lowercase());
+        Ok(entities)
+    }
+}
+
+fn provider(it: OidcSettings, account: Option<&str>) -> Entry {
+    let names =
+        |arns: &[String]| Value::from(arns.iter().map(|arn| policy_name(arn)).collect::<Vec<_>>());
+    let groups: toml::Table = it
+        .groups
+        .iter()
+        .map(|(group, arns)| (group.clone(), names(arns)))
+        .collect();
+    Entry::new("oidc_provider")
+        .with("issuer", Some(it.issuer))
+        .with("account", account)
+        .with("audiences", list(it.audiences))
+        .with("keys_url", it.keys_url)
+        .with("token_file", it.token_file)
+        .with("console_client", it.console_client)
+        .with("client_secret_file", it.client_secret_file)
+        .with("scopes", list(it.scopes))
+        .with("groups_claim", it.groups_claim)
+        .with("subject_claims", list(it.subject_claims))
+        .with("userinfo", it.userinfo.then_some(true))
+        .with("groups", Some(groups).filter(|it| !it.is_empty()))
+        .with("ca", it.ca)
+}
+
+/// An ARN holds the account's id, which differs in another store.
+fn policy_name(arn: &str) -> &str {
+    match builtin::find(arn) {
+        Some(found) => found.short_name.unwrap_or(found.name),
+        None => arn.rsplit('/').next().unwrap_or(arn),
+    }
+}
+
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Option<Value> {
+    let mut names: Vec<&str> = names.collect();
+    names.sort_unstable();
+    list(names)
+}

@@ -1,0 +1,49 @@
+//! The `[[link]]` entries of an export, without their secrets.
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::links::registry::{DEFAULT_PARALLEL, DEFAULT_REGION, LinkView, LinksView};
+
+use super::document::{Document, Entry, size};
+use crate::Admin;
+
+impl Admin {
+    /// An export must still work with a key or a server that has no such action.
+    pub(super) async fn export_links(&self, file: &mut Document) -> anyhow::Result<()> {
+        let response = self.client.send(api::ListLinks.request()).await?;
+        if response.is_forbidden() {
+            eprintln!("warning: the export has no links, because this key lacks admin:ListLinks");
+        } else if !response.is_not_found() {
+            let view: LinksView = response.good()?.json()?;
+            for link in view.links {
+                file.push(entry(link)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn entry(link: LinkView) -> anyhow::Result<Entry> {
+    let parallel = Some(link.parallel).filter(|it| *it != DEFAULT_PARALLEL);
+    let comment = match link.is_temporary {
+        true => "To create this link in another store, add access_key, secret_file and token_file.",
+        false => "To create this link in another store, add secret_file.",
+    };
+    Ok(Entry::named("link", &link.name)
+        .with("url", Some(link.url))
+        .with(
+            "region",
+            Some(link.region).filter(|it| it != DEFAULT_REGION),
+        )
+        .with(
+            "access_key",
+            Some(link.access_key).filter(|_| !link.is_temporary),
+        )
+        .with("addressing", link.virtual_hosted.then_some("virtual"))
+        .with("ca", link.ca_pem)
+        .with("allow_private", link.allow_private.filter(|it| *it))
+        .with("allow_loopback", link.allow_loopback.filter(|it| *it))
+        .with("limit", link.bytes_per_second.map(size))
+        .with("parallel", parallel.map(u32::try_from).transpose()?)
+        .with_comment(Some(comment)))
+}

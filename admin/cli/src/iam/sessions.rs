@@ -1,0 +1,124 @@
+//! `holdfast admin iam session`: temporary credentials.
+
+use clap::{Args, Subcommand};
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::sessions::{RevokeRequest, SessionsView};
+
+use crate::Admin;
+use crate::dates::minute;
+use crate::show::headed;
+use crate::snapshots::text::printable;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum SessionCommand {
+    /// List the temporary credentials, console sign-ins and share links that are valid.
+    List(Selector),
+    /// End sessions at once. Whoever still has the key or token that obtained them can get new ones.
+    Revoke {
+        #[command(flatten)]
+        selector: Selector,
+        /// All sessions of the account, with its console sign-ins and share links.
+        #[arg(
+            long,
+            conflicts_with = "Selector",
+            required_unless_present = "Selector"
+        )]
+        all: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Selector {
+    /// The first column of `list`, or the permanent key that sessions were obtained with.
+    access_key: Option<String>,
+    /// The sessions of a role.
+    #[arg(long, value_name = "ROLE")]
+    role: Option<String>,
+    /// The sessions that were obtained with tokens of this subject (the claim `sub`).
+    #[arg(long, value_name = "SUBJECT")]
+    subject: Option<String>,
+}
+
+impl Admin {
+    pub(super) async fn iam_session(
+        &self,
+        account: Option<&str>,
+        command: SessionCommand,
+    ) -> anyhow::Result<()> {
+        match command {
+            SessionCommand::List(Selector {
+                access_key,
+                role,
+                subject,
+            }) => {
+                let mut list = api::ListSessions::new()
+                    .account(account)
+                    .access_key(access_key)
+                    .role(role)
+                    .subject(subject);
+                let mut all = SessionsView::default();
+                loop {
+                    let page = self.fetch(list.request()).await?;
+                    all.sessions.extend(page.sessions);
+                    list.after = page.next;
+                    if list.after.is_none() {
+                        return self.print_value(&all, table);
+                    }
+                }
+            }
+            SessionCommand::Revoke {
+                selector:
+                    Selector {
+                        access_key,
+                        role,
+                        subject,
+                    },
+                all,
+            } => {
+                let request = api::RevokeSessions::new()
+                    .account(account)
+                    .with(&RevokeRequest {
+                        access_key,
+                        role,
+                        subject,
+                        all,
+                    });
+                self.show(request, |it| {
+                    match it.revoked {
+ 0 => "revoked 0 sessions: none matches. `iam session list` shows those that exist\n".to_owned(),
+ count => format!("revoked {count} session(s)\n"),
+ }
+                })
+                .await
+            }
+        }
+    }
+}
+
+fn table(view: &SessionsView) -> String {
+    let mut table = headed(&[
+        "ACCESS KEY",
+        "ACTS AS",
+        "OBTAINED WITH",
+        "CREATED",
+        "EXPIRES",
+        "KIND",
+    ]);
+    for it in &view.sessions {
+        let source = match (&it.provider, &it.subject) {
+            (Some(provider), Some(subject)) => format!("{subject} of {provider}"),
+            _ => it.source_key.clone().unwrap_or_default(),
+        };
+        let name = it.arn.splitn(6, ':').last().unwrap_or_default();
+        table.add_row([
+            it.access_key.clone(),
+            printable(name),
+            printable(&source),
+            minute(it.created_ms),
+            minute(it.expires_ms),
+            it.kind.as_deref().unwrap_or("temporary key").to_owned(),
+        ]);
+    }
+    format!("{table}\n")
+}

@@ -1,0 +1,441 @@
+//! Creates the entries of a MinIO export through the admin API: policies, then groups, then each user with its keys.
+//!
+//! A key is created only after all policies and groups of its user, so neither a refusal nor an interruption leaves
+//! a key without a Deny. Nothing is replaced or deleted. An existing entry is completed only if it has nothing that the
+//! export lacks: otherwise it may be another person's, and the two would get each other's rights. The rights of
+//! a user with keys and of a group with members never change, because they could not change in one step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, ensure};
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::iam::changes::{HolderName, IamRequest, ImportedKey};
+use holdfast_admin_api::iam::entities::{EntityKind, EntityView, IamKeyView};
+use holdfast_identity::PolicyKind;
+use holdfast_identity::limits::{
+    ATTACHED_POLICIES, GROUPS_PER_USER, KEY_LIMIT_CHARS, MANAGED_POLICY_CHARS, check_migrated_key,
+};
+use holdfast_identity::minio_policy::translate;
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::ImportIamArgs;
+use super::minio_export::{Export, Group, Key, User};
+use super::report::{Remark, Report};
+use crate::Admin;
+use crate::progress::{Position, Progress};
+
+/// A user can have only two keys without a policy, and MinIO's users often have more service accounts.
+const UNLIMITED: &str =
+    r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
+/// The start of each imported key's description.
+const ORIGIN: &str = "from MinIO";
+const DIFFERS: &str = "it differs from the export, and stays in effect here as it is. Change it with `holdfast admin iam`, or delete it and import again";
+
+/// Marks an error that is not about one entry.
+#[derive(Debug, thiserror::Error)]
+#[error("the import was interrupted; run the command again to continue")]
+struct Interrupted;
+
+struct Importer<'a> {
+    admin: &'a Admin,
+    account: Option<&'a str>,
+    /// The store's entities before the import, by [`entry`].
+    existing: BTreeMap<String, EntityView>,
+    /// The name here of each imported policy, by its name in MinIO.
+    policies: BTreeMap<&'a str, String>,
+    skipped: BTreeSet<String>,
+    report: Report,
+}
+
+pub(super) async fn import(
+    admin: &Admin,
+    args: &ImportIamArgs,
+    export: &Export,
+) -> anyhow::Result<Report> {
+    let progress = Progress::start(admin.json, "reading the store's users");
+    let mut importer = Importer::new(admin, args).await?;
+    let show = |step, done: usize, total: usize| {
+        progress.set(Position::new(step, done as u64, total as u64))
+    };
+    for (done, (name, policy)) in export.policies.iter().enumerate() {
+        show("policies", done, export.policies.len());
+        let outcome = importer.policy(name, policy).await;
+        importer.record(entry("policy", name), outcome)?;
+    }
+    for (done, (name, group)) in export.groups.iter().enumerate() {
+        show("groups", done, export.groups.len());
+        let outcome = importer.group(name, group).await;
+        importer.record(entry("group", name), outcome)?;
+    }
+    for (done, (name, user)) in export.users.iter().enumerate() {
+        show("users", done, export.users.len());
+        let outcome = importer.user(name, user).await;
+        importer.record(entry("user", name), outcome)?;
+    }
+    importer.report.skipped.extend(export.external.iter().map(|name| Remark {
+        entry: entry("identity", name),
+        text: "it has service accounts or policies, but is not in the export. If it is MinIO's root user, give \
+               --root-user. LDAP and OpenID Connect identities need new keys or a role".to_owned(),
+    }));
+    importer.report_deleted_users(export).await?;
+    Ok(importer.report)
+}
+
+enum Outcome {
+    Imported,
+    /// It grants nothing, for this reason.
+    Unneeded(&'static str),
+}
+
+impl<'a> Importer<'a> {
+    async fn new(admin: &'a Admin, args: &'a ImportIamArgs) -> anyhow::Result<Self> {
+        let (account, mut existing) = (args.account.as_deref(), BTreeMap::new());
+        for kind in [EntityKind::Policy, EntityKind::Group, EntityKind::User] {
+            let entities = admin.all_entities(kind, account).await?.entities;
+            existing.extend(
+                entities
+                    .into_iter()
+                    .map(|it| (entry(&kind.to_string(), &it.name), it)),
+            );
+        }
+        Ok(Self {
+            admin,
+            account,
+            existing,
+            policies: BTreeMap::new(),
+            skipped: BTreeSet::new(),
+            report: Report {
+                dry_run: args.dry_run,
+                ..Report::default()
+            },
+        })
+    }
+
+    async fn policy(&mut self, source: &'a str, policy: &Value) -> anyhow::Result<Outcome> {
+        let Some(document) =
+            self.translate(entry("policy", source), policy, MANAGED_POLICY_CHARS)?
+        else {
+            return Ok(Outcome::Unneeded("it has no S3 rights"));
+        };
+        // The prefix keeps it apart from the built-in policies: `read-only` may list, and `readonly` may not.
+        let name = format!("minio-{}", valid_name(source));
+        match self.existing.get(&entry("policy", &name)) {
+            Some(found) => ensure!(found.document == Some(document), "as {name}, {DIFFERS}"),
+            None => {
+                self.change(IamRequest::CreatePolicy {
+                    name: name.clone(),
+                    document,
+                })
+                .await?
+            }
+        }
+        self.policies.insert(source, name);
+        Ok(Outcome::Imported)
+    }
+
+    async fn group(&mut self, source: &str, group: &Group) -> anyhow::Result<Outcome> {
+        let policies = if group.is_disabled() {
+            self.note(
+                entry("group", source),
+                "it is disabled in MinIO, so it gets no policies, and the keys of its members are disabled".to_owned(),
+            );
+            BTreeSet::new()
+        } else {
+            self.imported_policies(&group.policies)?
+        };
+        let name = valid_name(source);
+        // Removed, so that a second group whose name becomes the same is refused.
+        let found = self.existing.remove(&entry("group", &name));
+        let is_member = |user| group.members.as_ref().is_some_and(|it| it.contains(user));
+        match &found {
+            Some(found) => {
+                ensure!(found.members.iter().all(is_member), DIFFERS);
+                ensure!(
+                    found.members.is_empty() || found.policies.len() == policies.len(),
+                    DIFFERS
+                );
+            }
+            None => {
+                self.change(IamRequest::CreateGroup { name: name.clone() })
+                    .await?
+            }
+        }
+        self.attach(
+            HolderName::Group(name),
+            &found.unwrap_or_default(),
+            policies,
+        )
+        .await?;
+        Ok(Outcome::Imported)
+    }
+
+    async fn user(&mut self, name: &str, user: &User) -> anyhow::Result<Outcome> {
+        // Not renamed, because policies use it as `${aws:username}`.
+        ensure!(
+            valid_name(name) == name && name.len() <= 64,
+            "a user's name is up to 64 of A-Z, a-z, 0-9 and +=,.@_-. Create it under another name"
+        );
+        let policies = self.imported_policies(&user.policies)?;
+        self.require("group", &user.groups)?;
+        let groups: BTreeSet<String> = user.groups.iter().map(|it| valid_name(it)).collect();
+        ensure!(
+            groups.len() <= GROUPS_PER_USER,
+            "it is in more than {GROUPS_PER_USER} groups. Merge some in MinIO"
+        );
+        let (found, keys) = self.find_or_create_user(name).await?;
+        ensure!(found.groups.iter().all(|it| groups.contains(it)), DIFFERS);
+        ensure!(
+            keys.iter().all(|it| user.keys.contains_key(&it.access_key)),
+            DIFFERS
+        );
+        let is_complete =
+            (found.policies.len(), found.groups.len()) == (policies.len(), groups.len());
+        ensure!(keys.is_empty() || is_complete, DIFFERS);
+        self.attach(HolderName::User(name.to_owned()), &found, policies)
+            .await?;
+        for group in groups.into_iter().filter(|it| !found.groups.contains(it)) {
+            self.change(IamRequest::AddMember {
+                group,
+                user: name.to_owned(),
+            })
+            .await?;
+        }
+        for (id, key) in &user.keys {
+            let found = keys.iter().find(|it| it.access_key == *id);
+            let outcome = self.key((name, user), (id, key), found).await;
+            self.record(entry("key", id), outcome)?;
+        }
+        Ok(Outcome::Imported)
+    }
+
+    async fn find_or_create_user(
+        &mut self,
+        name: &str,
+    ) -> anyhow::Result<(EntityView, Vec<IamKeyView>)> {
+        let Some(found) = self.existing.remove(&entry("user", name)) else {
+            self.change(IamRequest::CreateUser {
+                name: name.to_owned(),
+            })
+            .await?;
+            return Ok(Default::default());
+        };
+        Ok((found, self.keys_of(name).await?))
+    }
+
+    async fn keys_of(&self, user: &str) -> anyhow::Result<Vec<IamKeyView>> {
+        let list = api::ListIamKeys::new()
+            .account(self.account)
+            .user(Some(user));
+        Ok(self
+            .admin
+            .fetch(list.request())
+            .await
+            .context(Interrupted)?
+            .keys)
+    }
+
+    /// Reports users that an earlier run imported and that MinIO has deleted since.
+    async fn report_deleted_users(&mut self, export: &Export) -> anyhow::Result<()> {
+        for name in self
+            .existing
+            .keys()
+            .filter_map(|it| it.strip_prefix("user "))
+        {
+            let is_imported =
+                |key: &IamKeyView| key.state == "enabled" && key.description.starts_with(ORIGIN);
+            if !export.users.contains_key(name) && self.keys_of(name).await?.iter().any(is_imported)
+            {
+                self.report.skipped.push(Remark {
+                    entry: entry("user", name),
+                    text: "it is not in this export, but its keys from MinIO still work here. If it was deleted there, \
+                           disable them with `holdfast admin iam key disable`".to_owned(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    async fn key(
+        &mut self,
+        (name, user): (&str, &User),
+        (id, key): (&str, &Key),
+        found: Option<&IamKeyView>,
+    ) -> anyhow::Result<Outcome> {
+        let unneeded = |reason| {
+            ensure!(found.is_none_or(|it| it.state != "enabled"), DIFFERS);
+            Ok(Outcome::Unneeded(reason))
+        };
+        let expiry = expiry(key)?;
+        if expiry.is_some_and(|at| at <= OffsetDateTime::now_utc()) {
+            return unneeded("it has expired");
+        }
+        let document = match key.policy() {
+            None => key.parent.as_ref().map(|_| UNLIMITED.to_owned()),
+            Some(policy) => match self.translate(entry("key", id), policy, KEY_LIMIT_CHARS)? {
+                None => return unneeded("its policy has no S3 rights"),
+                document => document,
+            },
+        };
+        check_migrated_key(id, &key.secret_key)?;
+        let key = ImportedKey {
+            access_key: id.to_owned(),
+            secret_key: key.secret_key.clone(),
+            description: description(key),
+            expires_ms: expiry.map(|at| at.unix_timestamp().unsigned_abs() * 1000),
+            document,
+            disabled: user.is_disabled || key.is_disabled(),
+        };
+        match found {
+            Some(found) => ensure!(
+                (&found.policy, found.expires_ms, found.state == "disabled")
+                    == (&key.document, key.expires_ms, key.disabled),
+                DIFFERS
+            ),
+            None => {
+                self.change(IamRequest::ImportKey {
+                    user: name.to_owned(),
+                    key,
+                })
+                .await?
+            }
+        }
+        Ok(Outcome::Imported)
+    }
+
+    /// The names here of these policies. As in MinIO, a policy that does not exist has no effect.
+    fn imported_policies(&self, sources: &BTreeSet<String>) -> anyhow::Result<BTreeSet<String>> {
+        self.require("policy", sources)?;
+        let names: BTreeSet<String> = sources
+            .iter()
+            .filter_map(|it| self.policies.get(it.as_str()).cloned())
+            .collect();
+        ensure!(
+            names.len() <= ATTACHED_POLICIES,
+            "it has more than {ATTACHED_POLICIES} policies. In MinIO, merge some or move them to another group"
+        );
+        Ok(names)
+    }
+
+    fn require(&self, kind: &str, names: &BTreeSet<String>) -> anyhow::Result<()> {
+        for needed in names.iter().map(|name| entry(kind, name)) {
+            ensure!(
+                !self.skipped.contains(&needed),
+                "it needs {needed}, which was skipped"
+            );
+        }
+        Ok(())
+    }
+
+    async fn attach(
+        &mut self,
+        holder: HolderName,
+        found: &EntityView,
+        mut policies: BTreeSet<String>,
+    ) -> anyhow::Result<()> {
+        let mut attached = found
+            .policies
+            .iter()
+            .filter_map(|arn| arn.rsplit('/').next());
+        ensure!(
+            found.inline.is_empty() && attached.all(|it| policies.remove(it)),
+            DIFFERS
+        );
+        for policy in policies {
+            self.change(IamRequest::Attach {
+                holder: holder.clone(),
+                policy,
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    fn translate(
+        &mut self,
+        entry: String,
+        policy: &Value,
+        max_chars: usize,
+    ) -> anyhow::Result<Option<String>> {
+        let translation = translate(policy, PolicyKind::Identity, max_chars)?;
+        if !translation.dropped.is_empty() {
+            self.note(
+                entry,
+                format!("dropped {}", Vec::from_iter(translation.dropped).join(", ")),
+            );
+        }
+        Ok(translation.document)
+    }
+
+    async fn change(&mut self, change: IamRequest) -> anyhow::Result<()> {
+        if !self.report.dry_run {
+            let request = api::ChangeIam::new().account(self.account).with(&change);
+            let response = self.admin.client.send(request).await.context(Interrupted)?;
+            let changed = match response.is_invalid() || response.is_conflict() {
+                true => response.good()?,
+                false => response.good().context(Interrupted)?,
+            };
+            for warning in changed.json()?.warnings {
+                eprintln!("warning: {change}: {warning}");
+            }
+        }
+        self.report.changes += 1;
+        Ok(())
+    }
+
+    fn note(&mut self, entry: String, text: String) {
+        self.report.notes.push(Remark { entry, text });
+    }
+
+    /// Fails only if the import was interrupted.
+    fn record(&mut self, entry: String, outcome: anyhow::Result<Outcome>) -> anyhow::Result<()> {
+        match outcome {
+            Ok(Outcome::Imported) => self.report.imported.push(entry),
+            Ok(Outcome::Unneeded(reason)) => {
+                self.note(entry, format!("left out, because {reason}"))
+            }
+            Err(error) if error.is::<Interrupted>() => return Err(error),
+            Err(error) => {
+                self.skipped.insert(entry.clone());
+                self.report.skipped.push(Remark {
+                    entry,
+                    text: format!("{error:#}"),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn entry(kind: &str, name: &str) -> String {
+    format!("{kind} {name}")
+}
+
+fn valid_name(name: &str) -> String {
+    name.replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_-".contains(it),
+        "-",
+    )
+}
+
+/// MinIO writes "never" as the start of 1970 or of the year 1.
+fn expiry(key: &Key) -> anyhow::Result<Option<OffsetDateTime>> {
+    let parsed = key
+        .expiration
+        .as_ref()
+        .map(|it| OffsetDateTime::parse(it, &Rfc3339));
+    let expiry = parsed.transpose().context("its expiration is not a date")?;
+    Ok(expiry.filter(|at| at.unix_timestamp() > 0))
+}
+
+fn description(key: &Key) -> String {
+    let texts = [
+        Some(ORIGIN),
+        key.name.as_deref(),
+        key.description.as_deref(),
+    ];
+    let text = Vec::from_iter(texts.into_iter().flatten().filter(|it| !it.is_empty())).join(": ");
+    format!("{:.200}", text.replace(char::is_control, " "))
+}

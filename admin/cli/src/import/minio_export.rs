@@ -1,0 +1,199 @@
+//! Reads the ZIP file of `mc admin cluster iam export`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Value, json};
+use zip::ZipArchive;
+
+/// Of one unpacked file: more than 100,000 service accounts with a policy each.
+const MAX_FILE_BYTES: u64 = 256 << 20;
+/// The policy that stands for the rights of MinIO's root user.
+const ROOT_POLICY: &str = "root-user";
+
+/// The entries of an export, by name.
+pub(super) struct Export {
+    pub(super) policies: BTreeMap<String, Value>,
+    pub(super) groups: BTreeMap<String, Group>,
+    pub(super) users: BTreeMap<String, User>,
+    /// The parents of service accounts and the holders of policies that are no built-in user or group.
+    pub(super) external: BTreeSet<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Group {
+    status: String,
+    pub(super) members: Option<BTreeSet<String>>,
+    #[serde(skip)]
+    pub(super) policies: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct User {
+    pub(super) is_disabled: bool,
+    pub(super) policies: BTreeSet<String>,
+    pub(super) groups: BTreeSet<String>,
+    /// Its own key, which has its name, and its service accounts.
+    pub(super) keys: BTreeMap<String, Key>,
+}
+
+/// An entry of `users.json` or `svcaccts.json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Key {
+    pub(super) secret_key: String,
+    status: String,
+    /// The user of a service account.
+    pub(super) parent: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) description: Option<String>,
+    /// In RFC 3339.
+    pub(super) expiration: Option<String>,
+    session_policy: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct Mapping {
+    /// Names, separated by commas.
+    policy: String,
+}
+
+impl Export {
+    pub(super) fn read(path: &Path, root_user: Option<&str>) -> anyhow::Result<Self> {
+        let name = path.display();
+        let file = File::open(path).with_context(|| format!("can't read {name}"))?;
+        let mut export = (ZipArchive::new(file).map_err(anyhow::Error::from))
+            .and_then(|mut zip| Self::parse(&mut zip, root_user))
+            .with_context(|| {
+                format!("{name} is not a complete ZIP file of `mc admin cluster iam export`")
+            })?;
+        if let Some(root) = root_user {
+            export.grant_root_rights(root)?;
+        }
+        Ok(export)
+    }
+
+    fn parse(zip: &mut ZipArchive<File>, root_user: Option<&str>) -> anyhow::Result<Self> {
+        let mut users = BTreeMap::from_iter(root_user.map(|it| (it.to_owned(), User::default())));
+        for (name, key) in entries::<Key>(zip, "users.json")? {
+            let user = users.entry(name.clone()).or_default();
+            user.is_disabled = key.is_disabled();
+            user.keys.insert(name, key);
+        }
+        let mut external = BTreeSet::new();
+        for (id, key) in entries::<Key>(zip, "svcaccts.json")? {
+            let parent = key.parent.clone().unwrap_or_default();
+            match users.get_mut(&parent) {
+                Some(user) => drop(user.keys.insert(id, key)),
+                None => drop(external.insert(parent)),
+            }
+        }
+        for (name, mapping) in entries::<Mapping>(zip, "user_mappings.json")? {
+            match users.get_mut(&name) {
+                Some(user) => user.policies = mapping.names(),
+                None => drop(external.insert(name)),
+            }
+        }
+        let mut groups = entries::<Group>(zip, "groups.json")?;
+        for (name, mapping) in entries::<Mapping>(zip, "group_mappings.json")? {
+            match groups.get_mut(&name) {
+                Some(group) => group.policies = mapping.names(),
+                None => drop(external.insert(name)),
+            }
+        }
+        for (name, group) in &groups {
+            for member in group.members.iter().flatten() {
+                if let Some(user) = users.get_mut(member) {
+                    user.groups.insert(name.clone());
+                    // MinIO then refuses the user's own policies too.
+                    user.is_disabled |= group.is_disabled();
+                }
+            }
+        }
+        external.extend(entries::<IgnoredAny>(zip, "stsuser_mappings.json")?.into_keys());
+        Ok(Self {
+            policies: entries(zip, "policies.json")?,
+            groups,
+            users,
+            external,
+        })
+    }
+
+    fn grant_root_rights(&mut self, name: &str) -> anyhow::Result<()> {
+        let user = self.users.entry(name.to_owned()).or_default();
+        ensure!(
+            !user.keys.contains_key(name),
+            "--root-user: {name} is an ordinary user. Give MinIO's MINIO_ROOT_USER"
+        );
+        ensure!(
+            !user.keys.is_empty(),
+            "--root-user: the export has no service account of {name}. Check the name, or leave the option out"
+        );
+        ensure!(
+            !self.policies.contains_key(ROOT_POLICY),
+            "--root-user needs the policy name {ROOT_POLICY}. Rename that policy in MinIO"
+        );
+        user.policies = [ROOT_POLICY.to_owned()].into();
+        let all = json!({"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]});
+        self.policies
+            .insert(ROOT_POLICY.to_owned(), json!({"Statement": [all]}));
+        Ok(())
+    }
+}
+
+impl Group {
+    pub(super) fn is_disabled(&self) -> bool {
+        self.status == "disabled"
+    }
+}
+
+impl Key {
+    pub(super) fn is_disabled(&self) -> bool {
+        !matches!(self.status.as_str(), "enabled" | "on")
+    }
+
+    /// `None` if it has all rights of its user. MinIO also writes that as a policy without a version and statements.
+    pub(super) fn policy(&self) -> Option<&Value> {
+        let is_blank = |it: &Value| it["Version"] == "" && it["Statement"].is_null();
+        self.session_policy.as_ref().filter(|it| !is_blank(it))
+    }
+}
+
+impl Mapping {
+    fn names(&self) -> BTreeSet<String> {
+        let names = self.policy.split(',').filter(|it| !it.trim().is_empty());
+        names.map(str::to_owned).collect()
+    }
+}
+
+/// Every file is required: without the groups or a mapping, a user could lose a Deny.
+fn entries<T: DeserializeOwned>(
+    zip: &mut ZipArchive<File>,
+    name: &str,
+) -> anyhow::Result<BTreeMap<String, T>> {
+    let (path, mut bytes) = (format!("iam-assets/{name}"), Vec::new());
+    let file = zip.by_name(&path).with_context(|| path.clone())?;
+    file.take(MAX_FILE_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .with_context(|| path.clone())?;
+    ensure!(
+        bytes.len() as u64 <= MAX_FILE_BYTES,
+        "{path} is larger than 256 MiB"
+    );
+    let text =
+        crate::iam::document::decode(&bytes).with_context(|| format!("{path} is not text"))?;
+    // The parser's own message can quote a secret.
+    let parsed: Option<_> = serde_json::from_str(&text).map_err(|it| {
+        anyhow!(
+            "{path} has unexpected JSON at line {}, column {}",
+            it.line(),
+            it.column()
+        )
+    })?;
+    Ok(parsed.unwrap_or_default())
+}

@@ -1,0 +1,387 @@
+//! The steps of an import after its start. The server does the work: these commands order it and wait.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::links::imports::{ImportOrder, ImportView, ImportsView};
+use holdfast_admin_api::route::DoneView;
+use holdfast_admin_api::units::{bytes, count, duration};
+use holdfast_model::links::ImportPhase;
+
+use super::Buckets;
+use crate::iam::document::decode;
+use crate::link::problem_lines;
+use crate::progress::{Position, Progress};
+use crate::show::headed;
+use crate::snapshots::text::printable;
+use crate::{Admin, done};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The keys of one request. Escaped as JSON, they stay below the limit of a body.
+const KEY_BYTES_AT_ONCE: usize = 8 << 10;
+
+impl Admin {
+    /// Those of these buckets, or all.
+    async fn imports_of(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let mut view = self
+            .poll(|| api::ListImports.request())
+            .await?
+            .good()?
+            .json()?;
+        view.imports
+            .retain(|it| buckets.is_empty() || buckets.contains(&it.bucket));
+        Ok(view)
+    }
+
+    async fn existing_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let view = self.imports_of(buckets).await?;
+        match buckets
+            .iter()
+            .find(|name| view.imports.iter().all(|it| it.bucket != **name))
+        {
+            Some(name) => bail!("bucket {name} has no import: see `holdfast admin import status`"),
+            None => Ok(view),
+        }
+    }
+
+    /// The named buckets, or with `--all` those whose import `is_meant` selects.
+    async fn chosen(
+        &self,
+        buckets: Buckets,
+        is_meant: fn(&ImportView) -> bool,
+    ) -> anyhow::Result<Vec<String>> {
+        let imports = self
+            .existing_imports(&buckets.names)
+            .await?
+            .imports
+            .into_iter();
+        let names: Vec<_> = imports
+            .filter(|it| !buckets.all || is_meant(it))
+            .map(|it| it.bucket)
+            .collect();
+        ensure!(!names.is_empty(), "no bucket is being imported");
+        Ok(names)
+    }
+
+    pub(super) async fn import_status(
+        &self,
+        buckets: &[String],
+        watch: bool,
+    ) -> anyhow::Result<()> {
+        let view = self.existing_imports(buckets).await?;
+        if !watch {
+            return self.print_value(&view, table);
+        }
+        self.report(&self.wait_for_imports(buckets).await?)
+    }
+
+    pub(super) async fn add_import_keys(
+        &self,
+        buckets: &Buckets,
+        file: &Path,
+    ) -> anyhow::Result<()> {
+        let [bucket] = &buckets.names[..] else {
+            bail!("--keys is for one bucket: sync each by itself");
+        };
+        let content =
+            std::fs::read(file).with_context(|| format!("can't read {}", file.display()))?;
+        let text = decode(&content)
+            .with_context(|| format!("{} is not text: save it as UTF-8", file.display()))?;
+        let mut lines = text.lines().filter(|it| !it.is_empty()).peekable();
+        while lines.peek().is_some() {
+            let (mut keys, mut len) = (Vec::new(), 0);
+            while let Some(key) = lines.next_if(|_| len < KEY_BYTES_AT_ONCE) {
+                len += key.len() + 1;
+                keys.push(key.to_owned());
+            }
+            self.fetch(api::AdvanceImport::new(bucket).with(&ImportOrder::Add { keys }))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless all buckets reach the phase `goal`.
+    pub(super) async fn advance_imports(
+        &self,
+        buckets: Buckets,
+        order: ImportOrder,
+        goal: ImportPhase,
+    ) -> anyhow::Result<()> {
+        if buckets.all {
+            self.warn_of_other_buckets().await?;
+        }
+        let buckets = self
+            .chosen(buckets, |it| it.phase != ImportPhase::Finished)
+            .await?;
+        let view = self.order_imports(&buckets, order).await?;
+        self.report(&view)?;
+        let is_reached = |name: &String| {
+            view.imports
+                .iter()
+                .any(|it| it.bucket == *name && it.phase == goal)
+        };
+        ensure!(
+            buckets.iter().all(is_reached),
+            "another command has changed the import meanwhile"
+        );
+        let remedy = match goal {
+            ImportPhase::Verified => {
+                "Add any others with `holdfast admin import sync BUCKET --keys FILE`"
+            }
+            ImportPhase::Finished => "Copy any others with a client before you turn MinIO off",
+            _ => return Ok(()),
+        };
+        if view.imports.iter().any(|it| it.source_hides_keys) {
+            eprintln!(
+                "note: MinIO does not list a key a/b while it has a key a. Such keys are here only if a client read them \
+                 or --keys named them. {remedy}; docs/migrate.md shows how to find them"
+            );
+        }
+        Ok(())
+    }
+
+    /// A source may have buckets that were created after the start.
+    async fn warn_of_other_buckets(&self) -> anyhow::Result<()> {
+        let imports = self.imports_of(&[]).await?.imports;
+        for link in BTreeSet::from_iter(imports.iter().filter_map(|it| it.link.as_ref())) {
+            let mut others = self
+                .fetch(api::ListLinkBuckets::new(link).request())
+                .await?
+                .buckets;
+            others.retain(|name| {
+                let mut of_link = imports
+                    .iter()
+                    .filter(|it| it.link.as_ref().is_none_or(|it| it == link));
+                of_link.all(|it| it.source_bucket.as_ref().unwrap_or(&it.bucket) != name)
+            });
+            if !others.is_empty() {
+                eprintln!(
+                    "warning: these buckets of {link} have no import: {}. `holdfast admin import start` adds them",
+                    printable(&others.join(", "))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn stop_imports(&self, buckets: Buckets, yes: bool) -> anyhow::Result<()> {
+        let buckets = self.chosen(buckets, |_| true).await?;
+        if let Some(open) = self
+            .imports_of(&buckets)
+            .await?
+            .imports
+            .iter()
+            .find(|it| it.link.is_some() && !yes)
+        {
+            bail!(
+                "nothing was changed: the import of bucket {} is not finished. With --yes, objects that have not arrived \
+                 disappear from it, COMPLIANCE locks stay GOVERNANCE, and writes that were not mirrored stay only here",
+                open.bucket
+            );
+        }
+        self.report_failed_keys(&buckets, yes).await?;
+        self.order_imports(&buckets, ImportOrder::Stop).await?;
+        self.print_value(
+            &DoneView {
+                done: format!("no longer importing or mirroring {}", buckets.join(", ")),
+            },
+            done,
+        )
+    }
+
+    /// A mirror's list of failed keys ends with the mirror.
+    async fn report_failed_keys(&self, buckets: &[String], yes: bool) -> anyhow::Result<()> {
+        for route in self
+            .fetch(api::GetLinkStatus::new().request())
+            .await?
+            .routes
+        {
+            if route.is_mirror
+                && route.failed + route.differences > 0
+                && buckets.contains(&route.bucket)
+            {
+                let keys = problem_lines(&route.bucket, &route.failures, route.failed);
+                eprint!("warning: these keys differ at the source:\n{keys}");
+                ensure!(
+                    yes || !self.has_mirror_conflict(&route).await?,
+                    "nothing was changed: the source may have the only copy of an object in bucket {0}. Decide with \
+                     `holdfast admin link resolve {0}`, or add --yes",
+                    route.bucket
+                );
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn revert_imports(&self, buckets: Buckets) -> anyhow::Result<()> {
+        let buckets = self.chosen(buckets, |_| true).await?;
+        let (progress, mut most) = (Progress::start(self.json, "mirroring"), 0);
+        let mut has_compared = false;
+        loop {
+            let routes = self
+                .poll(|| api::GetLinkStatus::new().request())
+                .await?
+                .good()?
+                .json()?
+                .routes;
+            let mut pending = 0;
+            for name in &buckets {
+                let Some(mirror) = routes.iter().find(|it| it.is_mirror && it.bucket == *name)
+                else {
+                    bail!(
+                        "nothing was changed: bucket {name} was imported without --mirror-back, so the source lacks its new writes"
+                    );
+                };
+                ensure!(
+                    mirror.failed == 0 && mirror.error.is_none(),
+                    "nothing was changed: the source has not taken all writes to bucket {name}: see `holdfast admin link status {name}`"
+                );
+                pending += mirror.pending + u64::from(mirror.is_comparing);
+            }
+            if pending == 0 {
+                if std::mem::replace(&mut has_compared, true) {
+                    break;
+                }
+                // The source may have lost objects that it once had, and the copies here are about to be given up.
+                for name in &buckets {
+                    self.fetch(api::CompareLinks::new(name).request()).await?;
+                }
+            }
+            most = pending.max(most);
+            progress.set(Position::new("mirroring", most - pending, most));
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        progress.stop();
+        for name in &buckets {
+            ensure!(
+                !self.has_import_conflict(name).await?,
+                "nothing was changed: bucket {name} may have the only copy of an imported object. See \
+                 `holdfast admin link conflicts {name}`, and decide with `link resolve`"
+            );
+        }
+        self.order_imports(&buckets, ImportOrder::Stop).await?;
+        let text = format!(
+            "the source has received all writes to {}: point all clients at it now. Buckets that were created here were not sent",
+            buckets.join(", ")
+        );
+        self.print_value(&DoneView { done: text }, done)
+    }
+
+    async fn order_imports(
+        &self,
+        buckets: &[String],
+        order: ImportOrder,
+    ) -> anyhow::Result<ImportsView> {
+        for bucket in buckets {
+            self.fetch(api::AdvanceImport::new(bucket).with(&order))
+                .await?;
+        }
+        self.wait_for_imports(buckets).await
+    }
+
+    async fn wait_for_imports(&self, buckets: &[String]) -> anyhow::Result<ImportsView> {
+        let progress = Progress::start(self.json, "importing");
+        loop {
+            let view = self.imports_of(buckets).await?;
+            let Some(first) = view.imports.iter().find(|it| it.phase.is_running()) else {
+                return Ok(view);
+            };
+            let step = first
+                .error
+                .as_ref()
+                .map_or_else(|| phase(first), |error| format!("waiting ({error})"));
+            let sum = |field: fn(&ImportView) -> u64| view.imports.iter().map(field).sum();
+            progress.set(Position::bytes(
+                step,
+                sum(|it| it.bytes_done),
+                sum(|it| it.bytes_total),
+            ));
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn report(&self, view: &ImportsView) -> anyhow::Result<()> {
+        self.print_value(view, table)?;
+        ensure!(
+            view.imports.iter().all(|it| it.problems == 0),
+            "keys are missing or differ, so keep the source. `holdfast admin import sync BUCKET` copies them again, and \
+             `holdfast admin link resolve BUCKET` decides those that remain"
+        );
+        Ok(())
+    }
+}
+
+fn phase(import: &ImportView) -> String {
+    match import.phase {
+        ImportPhase::Copied if import.problems > 0 => "incomplete".to_owned(),
+        phase => format!("{phase:?}").to_lowercase(),
+    }
+}
+
+fn table(view: &ImportsView) -> String {
+    if view.imports.is_empty() {
+        return "there are no imports\n".to_owned();
+    }
+    let mut table = headed(&[
+        "BUCKET",
+        "SOURCE",
+        "STATE",
+        "VERSIONS",
+        "SIZE",
+        "TIME LEFT",
+        "PROBLEMS",
+    ]);
+    let mut details = String::new();
+    for import in &view.imports {
+        let (name, has_share) = (
+            &import.bucket,
+            import.phase.is_running() && import.versions_total > 0,
+        );
+        let share = |done, total| {
+            if has_share {
+                format!("{done} of {total}")
+            } else {
+                done
+            }
+        };
+        table.add_row([
+            name.clone(),
+            match (&import.link, &import.source_bucket) {
+                (Some(link), Some(bucket)) => format!("{link}/{bucket}"),
+                (link, _) => link.clone().unwrap_or("-".to_owned()),
+            },
+            phase(import),
+            share(
+                import.versions_done.to_string(),
+                import.versions_total.to_string(),
+            ),
+            share(bytes(import.bytes_done), bytes(import.bytes_total)),
+            import.left_seconds.map_or("-".to_owned(), duration),
+            import.problems.to_string(),
+        ]);
+        details.extend(
+            import
+                .error
+                .iter()
+                .map(|error| format!("{name}: waiting: {error}\n")),
+        );
+        details += &problem_lines(name, &import.first_problems, import.problems);
+        if import.removed > 0 {
+            details += &format!(
+                "{name}: removed {} that the source has deleted\n",
+                count(import.removed, "version")
+            );
+        }
+        if import.deleted_at_source > 0 {
+            details += &format!(
+                "{name}: the source has deleted {} after the copy: kept here\n",
+                count(import.deleted_at_source, "version")
+            );
+        }
+    }
+    format!("{}\n{details}", table.trim_fmt())
+}

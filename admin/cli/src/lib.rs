@@ -1,0 +1,208 @@
+//! The commands of `holdfast admin` that call a running store, and print its response as a table or as JSON.
+//!
+//! A new command is a variant in `command.rs` and a method of [`Admin`] in the file of its topic. This crate imports no
+//! server crate. Commands that open a store's files are in the binary, which also uses the parsers and progress bars here.
+
+#![allow(missing_docs, reason = "clap turns doc comments into help text")]
+
+pub mod apply;
+pub mod backups;
+mod bandwidth;
+pub mod client;
+mod clock;
+pub mod command;
+pub mod dates;
+pub mod endpoint;
+mod export;
+pub mod https;
+mod iam;
+mod import;
+pub mod invalid;
+mod link;
+mod link_conflicts;
+mod nodes;
+mod policies;
+pub mod progress;
+mod quota;
+mod rate_limit;
+mod read_mode;
+mod regions;
+pub mod show;
+mod snapshots;
+mod status;
+mod trace;
+pub mod units;
+mod upkeep;
+pub mod verify;
+mod webhook;
+
+use std::io::{ErrorKind, Read, Write};
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use holdfast_admin_api::api;
+use holdfast_admin_api::buckets::BucketsView;
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::keys::{CreateKey, NewKeyView};
+use holdfast_admin_api::route::{DeletedView, DoneView};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::client::{Answer, Client, Connection};
+use self::command::{KeyCreateArgs, MasterKeyRetireArgs};
+
+/// A signed client of one server, and the choice of output format.
+pub struct Admin {
+    client: Client,
+    json: bool,
+}
+
+impl Admin {
+    pub fn new(connection: &dyn Connection) -> anyhow::Result<Self> {
+        Ok(Self {
+            client: Client::new(connection, Some(connection.credentials()?))?,
+            json: connection.wants_json(),
+        })
+    }
+
+    /// Sends a request and prints the response: as JSON, or as `table` formats it.
+    async fn show<V: DeserializeOwned>(
+        &self,
+        request: ApiRequest<V>,
+        table: impl FnOnce(&V) -> String,
+    ) -> anyhow::Result<()> {
+        self.print(&self.client.call(request).await?, table)
+    }
+
+    /// Sends a request and parses the response.
+    async fn fetch<V: DeserializeOwned>(&self, request: ApiRequest<V>) -> anyhow::Result<V> {
+        self.client.call(request).await?.json()
+    }
+
+    fn print<V>(&self, answer: &Answer<V>, table: impl FnOnce(&V) -> String) -> anyhow::Result<()>
+    where
+        V: DeserializeOwned,
+    {
+        if self.json {
+            out(&answer.text())?;
+        } else {
+            out(&table(&answer.json()?))?;
+        }
+        Ok(())
+    }
+
+    /// All pages, as one list.
+    async fn all_buckets(&self) -> anyhow::Result<BucketsView> {
+        let mut all = BucketsView {
+            buckets: Vec::new(),
+            next: None,
+        };
+        loop {
+            let list = api::ListBuckets::new().after(all.next.as_ref());
+            let page = self.fetch(list.request()).await?;
+            all.buckets.extend(page.buckets);
+            all.next = page.next;
+            if all.next.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    fn print_value<V: Serialize>(
+        &self,
+        value: &V,
+        table: impl FnOnce(&V) -> String,
+    ) -> anyhow::Result<()> {
+        if self.json {
+            out(&format!("{}\n", serde_json::to_string(value)?))?;
+        } else {
+            out(&table(value))?;
+        }
+        Ok(())
+    }
+
+    async fn create_key(&self, args: KeyCreateArgs) -> anyhow::Result<()> {
+        let secret_key = match (&args.secret_key, &args.secret_key_file) {
+            (Some(secret), _) => Some(secret.clone()),
+            (None, Some(file)) => Some(first_line(file)?),
+            (None, None) => None,
+        };
+        if args.access_key.is_some() && secret_key.is_none() {
+            bail!("an imported key needs its secret: --secret-key-file or --secret-key");
+        }
+        let is_known = args.secret_key_file.is_some();
+        let body = CreateKey {
+            access_key: args.access_key,
+            secret_key,
+            description: args.description,
+            s3_only: args.s3_only,
+            read_only: args.read_only,
+            buckets: args.bucket,
+        };
+        let answer = self.client.call(api::CreateKey.with(&body)).await?;
+        if is_known {
+            return self.print(&answer, |made: &NewKeyView| {
+                format!(
+                    "access key  {}, imported with the given secret\n",
+                    made.access_key
+                )
+            });
+        }
+        self.print(&answer, show::new_key)
+    }
+
+    async fn rotate_master_key(&self) -> anyhow::Result<()> {
+        self.show(api::RotateMasterKey.request(), show::new_master_key)
+            .await
+    }
+
+    async fn retire_master_key(&self, key: &MasterKeyRetireArgs) -> anyhow::Result<()> {
+        let retire = api::RetireMasterKey::new(&key.id).lost(key.lost.then_some("accept"));
+        let answer = self.client.call(retire.request()).await?;
+        self.print(&answer, |retired: &DeletedView| {
+            format!("retired master key {}\n", retired.deleted)
+        })
+    }
+
+    async fn delete_key(&self, access_key: &str) -> anyhow::Result<()> {
+        let delete = api::DeleteKey::new(access_key);
+        let answer = self.client.call(delete.request()).await?;
+        self.print(&answer, |deleted: &DeletedView| {
+            format!("removed access key {}\n", deleted.deleted)
+        })
+    }
+}
+
+/// Formats the response to a command that has no other result.
+fn done(view: &DoneView) -> String {
+    format!("{}\n", view.done)
+}
+
+/// Writes to standard output. Whoever reads it may have read enough: that is no failure.
+pub fn out(text: &str) -> anyhow::Result<()> {
+    out_while_read(text).map(drop)
+}
+
+/// Like [`out`], and returns false once the reader has closed the pipe.
+fn out_while_read(text: &str) -> anyhow::Result<bool> {
+    let mut output = std::io::stdout().lock();
+    match output
+        .write_all(text.as_bytes())
+        .and_then(|()| output.flush())
+    {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(error).context("can't write to standard output"),
+    }
+}
+
+pub fn first_line(file: &Path) -> anyhow::Result<String> {
+    let text = if file == Path::new("-") {
+        let mut text = String::new();
+        std::io::stdin().take(4096).read_to_string(&mut text)?;
+        text
+    } else {
+        std::fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?
+    };
+    Ok(text.lines().next().unwrap_or_default().to_owned())
+}

@@ -1,0 +1,239 @@
+//! `holdfast admin link conflicts` and `link resolve`.
+
+use anyhow::ensure;
+use clap::{ArgGroup, Args, ValueEnum};
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::links::differences::{LinkDifferenceView, Resolution, ResolvedView};
+use holdfast_admin_api::links::routes::{ConflictsView, RouteView};
+use holdfast_admin_api::units::count;
+use holdfast_model::links::{Choice, DifferenceKind};
+use serde::Serialize;
+
+use super::Admin;
+use super::show::headed;
+use super::snapshots::text::printable;
+use crate::dates;
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("subject").required(true)))]
+pub struct ResolveArgs {
+    /// The bucket in this store.
+    bucket: String,
+    /// One key.
+    #[arg(long, group = "subject", allow_hyphen_values = true)]
+    key: Option<String>,
+    /// One bucket setting of an import, such as `lifecycle`.
+    #[arg(long, group = "subject", value_name = "NAME")]
+    setting: Option<String>,
+    /// All differences that are not accepted.
+    #[arg(long, group = "subject")]
+    all: bool,
+    /// The state to keep. Without versioning, the other one is lost.
+    #[arg(long, value_name = "SIDE")]
+    keep: Keep,
+    /// Only differences from this destination.
+    #[arg(long, value_name = "LINK/BUCKET")]
+    destination: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Keep {
+    /// This store's.
+    Here,
+    /// The other store's.
+    There,
+    /// Accept the difference until either side changes.
+    Both,
+}
+
+#[derive(Serialize)]
+struct Listing {
+    differences: Vec<LinkDifferenceView>,
+    #[serde(flatten)]
+    replicas: ConflictsView,
+}
+
+impl Admin {
+    pub(super) async fn list_conflicts(&self, bucket: &str) -> anyhow::Result<()> {
+        let mut replicas = self
+            .fetch(api::ListConflicts::new(bucket).request())
+            .await?;
+        while replicas.next.is_some() {
+            let page = self
+                .fetch(
+                    api::ListConflicts::new(bucket)
+                        .after(replicas.next)
+                        .request(),
+                )
+                .await?;
+            replicas.conflicts.extend(page.conflicts);
+            replicas.next = page.next;
+        }
+        let (mut differences, mut after) = (Vec::new(), None::<String>);
+        loop {
+            let answer = self
+                .client
+                .send(api::ListLinkDifferences::new(bucket).after(after).request())
+                .await?;
+            if answer.is_denied_or_missing() {
+                eprintln!(
+                    "warning: differences are not shown: that needs the right admin:ListLinkDifferences and a server of release 0.13 or later"
+                );
+                return self.print_value(&replicas, replica_table);
+            }
+            let page = answer.good()?.json()?;
+            differences.extend(page.differences);
+            after = page.next;
+            if after.is_none() {
+                return self.print_value(
+                    &Listing {
+                        differences,
+                        replicas,
+                    },
+                    |it| difference_table(&it.differences) + &replica_table(&it.replicas),
+                );
+            }
+        }
+    }
+
+    /// Whether the source may have a state that this store lacks. Left-out objects are safe here.
+    pub(super) async fn has_mirror_conflict(&self, mirror: &RouteView) -> anyhow::Result<bool> {
+        let is_meant = |it: &LinkDifferenceView| {
+            it.destination.as_ref() == Some(&mirror.destination)
+                && it.kind != DifferenceKind::LeftOut
+        };
+        Ok(mirror.differences > 0
+            && self.has_open_difference(&mirror.bucket, is_meant).await? != Some(false))
+    }
+
+    /// Whether an imported object is in conflict with the source, which may have lost it.
+    pub(super) async fn has_import_conflict(&self, bucket: &str) -> anyhow::Result<bool> {
+        let is_meant = |it: &LinkDifferenceView| {
+            it.destination.is_none() && it.key.is_some() && it.kind == DifferenceKind::Conflict
+        };
+        Ok(self.has_open_difference(bucket, is_meant).await? == Some(true))
+    }
+
+    /// `None` if the server does not list differences for this key.
+    async fn has_open_difference(
+        &self,
+        bucket: &str,
+        is_meant: impl Fn(&LinkDifferenceView) -> bool,
+    ) -> anyhow::Result<Option<bool>> {
+        let mut after = None::<String>;
+        loop {
+            let answer = self
+                .client
+                .send(api::ListLinkDifferences::new(bucket).after(after).request())
+                .await?;
+            if answer.is_denied_or_missing() {
+                return Ok(None);
+            }
+            let page = answer.good()?.json()?;
+            let is_found = page
+                .differences
+                .iter()
+                .any(|it| is_meant(it) && it.keep != Some(Choice::Both));
+            if is_found || page.next.is_none() {
+                return Ok(Some(is_found));
+            }
+            after = page.next;
+        }
+    }
+
+    pub(super) async fn resolve(&self, args: ResolveArgs) -> anyhow::Result<()> {
+        let ResolveArgs {
+            bucket,
+            key,
+            setting,
+            all,
+            keep,
+            destination,
+        } = args;
+        let (keep, action) = match keep {
+            Keep::Here => (Choice::Here, "chose this store's side of"),
+            Keep::There => (Choice::There, "chose the other store's side of"),
+            Keep::Both => (Choice::Both, "accepted"),
+        };
+        let mut request = Resolution {
+            keep,
+            key,
+            setting,
+            all,
+            destination,
+            after: None,
+        };
+        let mut total = ResolvedView::default();
+        loop {
+            let page = self
+                .fetch(api::ResolveDifferences::new(&bucket).with(&request))
+                .await?;
+            total.chosen += page.chosen;
+            total.skipped += page.skipped;
+            request.after = page.next;
+            if request.after.is_none() {
+                break;
+            }
+        }
+        self.print_value(&total, |it| {
+            format!(
+                "{action} {}: `holdfast admin link conflicts {bucket}` shows what remains\n",
+                count(it.chosen, "difference")
+            )
+        })?;
+        ensure!(
+            total.skipped == 0,
+            "skipped {}. Choose again for a key that changed meanwhile. For a left-out object, fix the cause or accept it with --keep both. \
+             For an object that is only there, keep `there` or `both`",
+            count(total.skipped, "difference")
+        );
+        Ok(())
+    }
+}
+
+fn difference_table(differences: &[LinkDifferenceView]) -> String {
+    if differences.is_empty() {
+        return "no difference from another store is recorded\n".to_owned();
+    }
+    let mut table = headed(&["FOUND", "OTHER SIDE", "KEY OR SETTING", "STATE", "REASON"]);
+    for it in differences {
+        let state = match (it.keep, it.kind) {
+            (Some(Choice::Both), _) => "accepted",
+            (Some(Choice::Here), _) => "keeping here",
+            (Some(Choice::There), _) => "keeping there",
+            (None, DifferenceKind::Conflict) => "conflict",
+            (None, DifferenceKind::Mismatch) => "differs",
+            (None, DifferenceKind::OnlyThere) => "only there",
+            (None, DifferenceKind::LeftOut) => "left out",
+        };
+        let subject = match &it.setting {
+            Some(name) => format!("setting {name}"),
+            None => printable(it.key.as_deref().unwrap_or_default()),
+        };
+        table.add_row([
+            &dates::minute(it.at_ms),
+            it.destination.as_deref().unwrap_or("import source"),
+            &subject,
+            state,
+            &printable(&it.reason),
+        ]);
+    }
+    format!("{}\n", table.trim_fmt())
+}
+
+fn replica_table(view: &ConflictsView) -> String {
+    if view.conflicts.is_empty() {
+        return "no replica has lost against a write to this store\n".to_owned();
+    }
+    let mut table = headed(&["ARRIVED", "KEY", "LOSER", "WINNER"]);
+    for it in &view.conflicts {
+        table.add_row([
+            &dates::minute(it.at_ms),
+            &printable(&it.key),
+            &it.loser,
+            &it.winner,
+        ]);
+    }
+    format!("{}\n", table.trim_fmt())
+}

@@ -1,0 +1,69 @@
+//! A policy's rules for copies on demand, as they are written on the command line and shown.
+
+use holdfast_admin_api::policies::DemandRuleView;
+use holdfast_admin_api::units::bytes;
+use holdfast_types::Region;
+
+use crate::units;
+
+/// `region=west,reads=3,budget=500GiB`.
+pub(super) fn rule(text: &str) -> Result<DemandRuleView, String> {
+    const FORM: &str = "give region, reads and budget once each: region=west,reads=3,budget=500GiB";
+    let parts: Vec<_> = text.split(',').map(|it| it.split_once('=')).collect();
+    let value = |name: &str| {
+        let found = parts.iter().flatten().find(|it| it.0.trim() == name);
+        let found = found.filter(|_| parts.len() == 3);
+        found.map(|it| it.1.trim()).ok_or(FORM)
+    };
+    let (region, reads, budget) = (value("region")?, value("reads")?, value("budget")?);
+    let region = Region::parse(region).map_err(|error| error.to_string())?;
+    Ok(DemandRuleView {
+        region: region.to_string(),
+        reads: reads
+            .parse()
+            .map_err(|_| format!("`{reads}` is not a number of reads"))?,
+        budget_bytes: units::size(budget)?,
+    })
+}
+
+/// Exact and sorted, so that two lists can be compared.
+pub(crate) fn rules_text(rules: &[DemandRuleView]) -> String {
+    let text = |rule: &DemandRuleView| {
+        let (region, reads, budget) = (&rule.region, rule.reads, rule.budget_bytes);
+        format!("region={region},reads={reads},budget={budget}")
+    };
+    let mut texts: Vec<String> = rules.iter().map(text).collect();
+    texts.sort();
+    format!("[{}]", texts.join(", "))
+}
+
+/// A line of `policy show`.
+pub(super) fn describe(rule: &DemandRuleView) -> String {
+    format!(
+        "  copied on demand to region {} at read {} there, within {}\n",
+        rule.region,
+        rule.reads,
+        bytes(rule.budget_bytes)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_needs_each_field_once() {
+        let parsed = rule("budget=2KiB, region=west, reads=3").unwrap();
+        assert_eq!(rules_text(&[parsed]), "[region=west,reads=3,budget=2048]");
+        for text in [
+            "west",
+            "region=west,reads=3",
+            "region=west,reads=3,reads=4",
+            "region=west,reads=3,budget=1,layout=2+1",
+            "region=west,reads=-1,budget=1",
+            "region=West,reads=3,budget=1",
+        ] {
+            assert!(rule(text).is_err(), "{text}");
+        }
+    }
+}

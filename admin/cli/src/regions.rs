@@ -1,0 +1,523 @@
+//! `holdfast admin region` and `replication`: the regions there are, and what each is still to get.
+
+mod outage;
+mod status;
+
+use std::fmt::Write as _;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use comfy_table::Cell;
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::regions::outage::{DatabaseEffect, MetadataLossView, OutageView};
+use holdfast_admin_api::regions::{
+    AddRegion, AloneVersionView, BucketRegions, PendingVersionView, PendingView, RegionsView,
+};
+use holdfast_admin_api::units::{bytes, duration};
+use serde::Serialize;
+
+use super::bandwidth::LimitArgs;
+use super::show::{headed, number};
+use super::{Admin, done, out};
+use crate::progress::{Position, Progress};
+
+#[derive(Debug, Subcommand)]
+pub enum RegionCommand {
+    /// List the regions and their state.
+    #[command(visible_alias = "status")]
+    List,
+    /// Add a region. Do this before you start its processes.
+    Add(RegionArgs),
+    /// Remove a region that never had drives.
+    Remove(RegionArgs),
+    /// Show what would happen to the metadata, the objects and new writes if a region were destroyed now.
+    Plan(PlanArgs),
+    /// Declare a region down, and choose for each bucket whether writes continue without it.
+    Down(outage::DownArgs),
+    /// Declare a region up, so that all commit modes apply again.
+    Up(RegionArgs),
+    /// Permanently remove a destroyed region. Objects that were stored only there are lost.
+    Forget(ForgetArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct RegionArgs {
+    /// Its name: 1 to 32 of a-z, 0-9 and `-`.
+    #[arg(value_name = "NAME")]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    /// The region.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// List each object version.
+    #[arg(long)]
+    list: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ForgetArgs {
+    /// The region.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Confirm the removal. Without this, the command only shows what would be lost.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// What `region plan` has found, for programs.
+#[derive(Debug, Serialize)]
+struct Plan {
+    region: String,
+    looked_at: u64,
+    /// What would be lost, by bucket.
+    buckets: Vec<PlanOfBucket>,
+    /// See [`AloneView::offline_drives`].
+    offline_drives: u64,
+    /// `None` from a worker of a release that does not tell.
+    outage: Option<OutageView>,
+}
+
+#[derive(Debug, Serialize)]
+struct PlanOfBucket {
+    bucket: String,
+    count: u64,
+    /// How many of them can't be read even now.
+    already_lost: u64,
+    /// Those that only snapshots, history windows or forks hold.
+    in_history: u64,
+    bytes: u64,
+    /// With `--list`.
+    versions: Vec<AloneVersionView>,
+}
+
+/// What `region forget` has done, for programs.
+#[derive(Debug, Default, Serialize)]
+struct Forgotten {
+    /// In this run.
+    blobs: u64,
+    /// In this run and in earlier ones.
+    lost: u64,
+    /// The beginning of `replication lost`.
+    versions: Vec<PendingVersionView>,
+}
+
+const LOSSES_SHOWN: usize = 100;
+
+#[derive(Debug, Subcommand)]
+pub enum ReplicationCommand {
+    /// Show the replication backlog by region and bucket.
+    Status,
+    /// List the object versions that are not yet copied to a region.
+    Pending(PendingArgs),
+    /// List the object versions that were lost with `region forget`.
+    Lost,
+    /// Restore the previous version of each lost object, if one was kept.
+    Restore(RestoreArgs),
+    /// Limit how fast one region copies from another. Without options: list the limits.
+    Limit(LimitArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// Only the objects of this bucket.
+    #[arg(long, value_name = "NAME")]
+    bucket: Option<String>,
+}
+
+/// What `replication restore` has done, for programs.
+#[derive(Debug, Default, Serialize)]
+struct Restored {
+    restored: u64,
+    failed: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct PendingArgs {
+    /// The region [default: the region of the endpoint].
+    #[arg(value_name = "REGION")]
+    of: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("where").required(true).args(["regions", "anywhere"])))]
+pub struct BucketConfineArgs {
+    /// The bucket.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// A region that may store the bucket's data. Repeat it for several.
+    #[arg(long = "region", value_name = "REGION")]
+    regions: Vec<String>,
+    /// Remove the restriction.
+    #[arg(long)]
+    anywhere: bool,
+    #[command(flatten)]
+    _signing: super::snapshots::SigningRegion,
+}
+
+impl Admin {
+    pub(super) async fn confine(&self, args: BucketConfineArgs) -> anyhow::Result<()> {
+        let regions = BucketRegions {
+            regions: args.regions,
+        };
+        self.show(api::SetBucketRegions::new(args.name).with(&regions), done)
+            .await
+    }
+
+    pub(super) async fn region(&self, command: RegionCommand) -> anyhow::Result<()> {
+        match command {
+            RegionCommand::List => self.show(api::ListRegions.request(), regions).await,
+            RegionCommand::Add(RegionArgs { name }) => {
+                self.show(api::AddRegion.with(&AddRegion { name }), done)
+                    .await
+            }
+            RegionCommand::Remove(RegionArgs { name }) => {
+                self.show(api::RemoveRegion::new(name).request(), done)
+                    .await
+            }
+            RegionCommand::Plan(args) => self.plan(args).await,
+            RegionCommand::Down(args) => self.region_down(args).await,
+            RegionCommand::Up(RegionArgs { name }) => {
+                self.show(api::DeclareRegionUp::new(name).request(), done)
+                    .await
+            }
+            RegionCommand::Forget(args) => self.forget(args).await,
+        }
+    }
+
+    /// Looks at all objects, a stretch at a time, and says how far it is.
+    async fn plan(&self, PlanArgs { name, list }: PlanArgs) -> anyhow::Result<()> {
+        let regions = self.fetch(api::ListRegions.request()).await?;
+        if !regions.regions.iter().any(|region| region.name == name) {
+            bail!("there is no region {name}: see `holdfast admin region list`");
+        }
+        let buckets = self.all_buckets().await?.buckets;
+        // Only the progress bar needs these, so a caller without the right to list them gets a plan too.
+        let histories = self.all_histories().await.unwrap_or_default();
+        let counts = buckets.iter().map(|bucket| bucket.objects.count);
+        let all = counts.chain(histories.iter().map(|it| it.kept.count)).sum();
+        let progress = Progress::start(self.json, "checking objects");
+        let mut plan = Plan {
+            outage: self.outage(&name).await.ok(),
+            region: name,
+            looked_at: 0,
+            buckets: Vec::new(),
+            offline_drives: 0,
+        };
+        for bucket in buckets {
+            let mut lost = PlanOfBucket {
+                bucket: bucket.name,
+                count: 0,
+                already_lost: 0,
+                in_history: 0,
+                bytes: 0,
+                versions: Vec::new(),
+            };
+            let mut alone =
+                api::ListVersionsOnlyInRegion::new(&plan.region).bucket(Some(&lost.bucket));
+            loop {
+                let page = self.fetch(alone.request()).await?;
+                plan.looked_at += page.looked_at;
+                plan.offline_drives = plan.offline_drives.max(page.offline_drives);
+                lost.count += page.versions.len() as u64;
+                lost.already_lost += page.versions.iter().filter(|it| it.is_lost).count() as u64;
+                let in_history = page
+                    .versions
+                    .iter()
+                    .filter(|it| it.version_id == IN_HISTORY);
+                lost.in_history += in_history.count() as u64;
+                lost.bytes += page.versions.iter().map(|it| it.size).sum::<u64>();
+                if list {
+                    lost.versions.extend(page.versions);
+                }
+                progress.set(Position::new("checking objects", plan.looked_at, all));
+                match page.next {
+                    Some(next) => alone.after = Some(next),
+                    None => break,
+                }
+            }
+            if lost.count > 0 {
+                plan.buckets.push(lost);
+            }
+        }
+        progress.stop();
+        let takeover = plan
+            .outage
+            .as_ref()
+            .map(outage::describe_takeover)
+            .unwrap_or_default();
+        self.print_value(&plan, |plan| {
+            let metadata = plan.outage.as_ref().map(|it| it.metadata.as_slice());
+            describe_metadata(metadata.unwrap_or_default())
+                + &planned(plan)
+                + &offline_warning(plan)
+                + &takeover
+        })
+    }
+
+    pub(super) async fn replication(&self, command: ReplicationCommand) -> anyhow::Result<()> {
+        match command {
+            ReplicationCommand::Status => {
+                self.show(api::GetReplication::new().request(), status::describe)
+                    .await
+            }
+            ReplicationCommand::Pending(PendingArgs { of }) => {
+                let list = api::ListPendingVersions::new().region(of);
+                self.listed(|after| list.clone().after(after).request())
+                    .await
+            }
+            ReplicationCommand::Lost => {
+                self.listed(|after| api::ListLostVersions::new().after(after).request())
+                    .await
+            }
+            ReplicationCommand::Restore(args) => self.restore(args).await,
+            ReplicationCommand::Limit(args) => self.limit_bandwidth(args).await,
+        }
+    }
+
+    /// A stretch at a time. It can be cut anywhere, and repeated.
+    async fn restore(&self, RestoreArgs { bucket }: RestoreArgs) -> anyhow::Result<()> {
+        let progress = Progress::start(self.json, "restoring objects");
+        let mut all = Restored::default();
+        let mut restore = api::RestoreLostObjects::new().bucket(bucket);
+        loop {
+            let part = self.fetch(restore.request()).await?;
+            all.restored += part.restored;
+            all.failed.extend(part.failed);
+            progress.set(Position::new("restoring objects", all.restored, 0));
+            match part.next {
+                Some(next) => restore.after = Some(next),
+                None => break,
+            }
+        }
+        progress.stop();
+        self.print_value(&all, |Restored { restored, failed }| {
+            let mut text = format!("restored the previous version of {restored} objects\n");
+            for object in failed {
+                let _infallible = writeln!(text, "not restored: {}", object.escape_debug());
+            }
+            text
+        })?;
+        if !all.failed.is_empty() {
+            bail!("{} objects could not be restored", all.failed.len());
+        }
+        Ok(())
+    }
+
+    /// A stretch at a time, until the region is forgotten. It can be cut anywhere, and repeated.
+    async fn forget(&self, ForgetArgs { name, yes }: ForgetArgs) -> anyhow::Result<()> {
+        if !yes {
+            let list = false;
+            self.plan(PlanArgs { name, list }).await?;
+            bail!(
+                "nothing was changed: to remove the region permanently, repeat the command with --yes"
+            );
+        }
+        let progress = Progress::start(self.json, "forgetting objects and parts");
+        let mut all = Forgotten::default();
+        let mut forget = api::ForgetRegion::new(&name);
+        let total_lost = loop {
+            let part = self.fetch(forget.request()).await?;
+            all.blobs += part.blobs;
+            all.lost += part.lost;
+            progress.set(Position::new("forgetting objects and parts", all.blobs, 0));
+            match part.next {
+                Some(next) => forget.after = Some(next),
+                None => break part.total_lost,
+            }
+        };
+        // An older worker counts only the losses of this run.
+        let is_total = total_lost.is_some();
+        all.lost = all.lost.max(total_lost.unwrap_or(0));
+        progress.stop();
+        if all.lost > 0 || !is_total {
+            // The region is gone even if this key may not list the losses.
+            let first = api::ListLostVersions::new().limit(Some(LOSSES_SHOWN));
+            let page = self.fetch(first.request()).await;
+            all.versions = page.map(|it| it.versions).unwrap_or_default();
+        }
+        self.print_value(&all, |all| forgotten(&name, all, is_total))
+    }
+
+    /// For people page by page, as they come: there may be many. For programs as one list.
+    async fn listed(
+        &self,
+        page_after: impl Fn(Option<String>) -> ApiRequest<PendingView>,
+    ) -> anyhow::Result<()> {
+        let mut all = PendingView {
+            versions: Vec::new(),
+            next: None,
+        };
+        let (mut after, mut count) = (None, 0);
+        loop {
+            let page = self.fetch(page_after(after)).await?;
+            count += page.versions.len();
+            if self.json {
+                all.versions.extend(page.versions);
+            } else {
+                out(&pending(&page.versions))?;
+            }
+            match page.next {
+                Some(next) => after = Some(next),
+                None => break,
+            }
+        }
+        match (self.json, count) {
+            (true, _) => out(&format!("{}\n", serde_json::to_string(&all)?)),
+            (false, 0) => out("none\n"),
+            (false, _) => Ok(()),
+        }
+    }
+}
+
+fn forgotten(region: &str, all: &Forgotten, is_total: bool) -> String {
+    let Forgotten {
+        blobs,
+        lost,
+        versions,
+    } = all;
+    let removed = format!("removed region {region} ({blobs} objects or parts in this run)");
+    if *lost == 0 && is_total {
+        return format!("{removed}: no existing object lost data with it\n");
+    }
+    let at_least = if is_total { "" } else { "at least " };
+    format!(
+        "{removed}: {at_least}{lost} objects or parts had no other copy\n{}\
+         `holdfast admin replication lost` lists all lost objects, except those that only history or a fork \
+         holds. Restore their previous versions with `holdfast admin replication restore` or `holdfast admin \
+         snapshot restore BUCKET --newest-in REGION`, or upload them again\n",
+        pending(versions)
+    )
+}
+
+fn regions(view: &RegionsView) -> String {
+    let mut table = headed(&["REGION", "STATE", "DRIVES", "POLICIES THAT COPY HERE", ""]);
+    for region in &view.regions {
+        let mut remarks = Vec::new();
+        // An older server reports no state.
+        let mut state = region
+            .state
+            .map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+        if region.down_since_ms.is_some() {
+            state += ", declared down";
+        }
+        if region.is_first {
+            remarks.push("first region");
+        }
+        if region.name == view.here {
+            remarks.push("this endpoint");
+        }
+        table.add_row([
+            Cell::new(&region.name),
+            Cell::new(state),
+            number(region.drives.to_string()),
+            Cell::new(match region.policies.is_empty() {
+                true => "-".to_owned(),
+                false => region.policies.join(", "),
+            }),
+            Cell::new(remarks.join(", ")),
+        ]);
+    }
+    format!("{}{table}\n", status::unreadable(view.unreadable.as_ref()))
+}
+
+/// The version id under which the admin API lists a version that only history holds.
+const IN_HISTORY: &str = "in-history";
+
+/// The first lines of a report on losses.
+pub(super) fn describe_metadata(losses: &[MetadataLossView]) -> String {
+    let mut text = String::new();
+    for loss in losses {
+        let _infallible = writeln!(text, "metadata: {}", loss.summary);
+    }
+    if losses.is_empty() {
+        text +=
+            "metadata: the database's location is unknown, because the server did not report it\n";
+    } else if losses
+        .iter()
+        .all(|it| it.database == DatabaseEffect::Survives)
+    {
+        return text;
+    }
+    text + "\nprovided that the database is available:\n"
+}
+
+fn planned(plan: &Plan) -> String {
+    if plan.buckets.is_empty() {
+        return format!(
+            "no object data would be lost with region {}: all {} objects are stored in another region\n",
+            plan.region, plan.looked_at
+        );
+    }
+    let mut table = headed(&["BUCKET", "LOST", "BYTES"]);
+    let mut listed = String::new();
+    for bucket in &plan.buckets {
+        table.add_row([
+            Cell::new(&bucket.bucket),
+            number(bucket.count.to_string()),
+            number(bytes(bucket.bytes)),
+        ]);
+        for version in &bucket.versions {
+            let _infallible = writeln!(
+                listed,
+                "{}/{} (version {}, {})",
+                bucket.bucket,
+                version.key.escape_debug(),
+                version.version_id,
+                bytes(version.size)
+            );
+        }
+    }
+    let already_lost: u64 = plan.buckets.iter().map(|it| it.already_lost).sum();
+    if already_lost > 0 {
+        let _infallible = writeln!(listed, "{already_lost} of them can't be read even now");
+    }
+    let in_history: u64 = plan.buckets.iter().map(|it| it.in_history).sum();
+    if in_history > 0 {
+        let _infallible = writeln!(
+            listed,
+            "{in_history} of them exist only in snapshots, history windows or forks"
+        );
+    }
+    format!(
+        "if region {} were destroyed now, of {} objects these would be lost:\n{table}\n{listed}",
+        plan.region, plan.looked_at
+    )
+}
+
+fn offline_warning(plan: &Plan) -> String {
+    match plan.offline_drives {
+        0 => String::new(),
+        count => format!(
+            "! {count} drives of the other regions are offline, and this plan counts the copies on them. If \
+             they don't come back, more may be lost: see `holdfast admin status` in those regions\n"
+        ),
+    }
+}
+
+fn pending(versions: &[PendingVersionView]) -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now_ms = now.map_or(0, |now| now.as_millis() as u64);
+    let mut text = String::new();
+    for version in versions {
+        let ago = duration(now_ms.saturating_sub(version.since_ms) / 1000);
+        let fallback = version.fallback_ms.map(|written_ms| {
+            let before = duration(version.since_ms.saturating_sub(written_ms) / 1000);
+            format!("; a version written {before} earlier was kept")
+        });
+        let _infallible = writeln!(
+            text,
+            "{}/{} (version {}, {}) for {ago}{}",
+            version.bucket,
+            version.key.escape_debug(),
+            version.version_id,
+            bytes(version.size),
+            fallback.unwrap_or_default()
+        );
+    }
+    text
+}

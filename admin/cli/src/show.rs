@@ -1,0 +1,227 @@
+//! Responses of the admin API as tables.
+
+use comfy_table::{Cell, CellAlignment, Table, presets};
+use holdfast_admin_api::buckets::BucketsView;
+use holdfast_admin_api::drives::{DriveView, DrivesView};
+use holdfast_admin_api::keys::{KeysView, NewKeyView};
+use holdfast_admin_api::master_keys::{MasterKeyView, MasterKeysView};
+use holdfast_admin_api::probes::ReadyView;
+use holdfast_admin_api::units::bytes;
+use holdfast_identity::AccountId;
+use holdfast_types::DriveClass;
+
+use crate::dates::{day, minute};
+
+/// `admin ready`.
+pub(super) fn ready(view: &ReadyView) -> String {
+    let word = |yes: bool| if yes { "yes" } else { "no" };
+    let mut text = format!(
+        "reads {}, writes {}\n",
+        word(view.readiness.reads),
+        word(view.readiness.writes)
+    );
+    for reason in &view.readiness.reasons {
+        line(&mut text, &format!("! {reason}"));
+    }
+    text
+}
+
+/// `admin drive list`.
+pub(super) fn drives(view: &DrivesView) -> String {
+    let table = drive_table(&view.drives);
+    let unwell = view.drives.iter().filter(|it| !it.reason.is_empty());
+    let reasons = unwell.map(|it| format!("{} is {}: {}\n", short(&it.id), it.state, it.reason));
+    let reasons: String = reasons.collect();
+    format!("{table}{reasons}{}", super::upkeep::advice(&view.drives))
+}
+
+/// `admin bucket list`.
+pub(super) fn buckets(view: &BucketsView) -> String {
+    let mut columns = vec![
+        "BUCKET",
+        "POLICY",
+        "VERSIONING",
+        "OBJECTS",
+        "BYTES",
+        "QUOTA",
+        "RATE LIMIT",
+        "CREATED",
+    ];
+    let has_owners = view.buckets.iter().any(|it| it.owner.is_some());
+    let has_public = view
+        .buckets
+        .iter()
+        .any(|it| it.public || it.conditionally_public);
+    let has_confined = view.buckets.iter().any(|it| !it.regions.is_empty());
+    columns.extend(has_confined.then_some("CONFINED TO"));
+    columns.extend(has_owners.then_some("OWNER"));
+    columns.extend(has_public.then_some("ACCESS"));
+    let mut table = headed(&columns);
+    for bucket in &view.buckets {
+        let mut row = vec![
+            Cell::new(&bucket.name),
+            Cell::new(&bucket.policy),
+            Cell::new(format!("{:?}", bucket.versioning).to_lowercase()),
+            number(bucket.objects.count.to_string()),
+            number(bytes(bucket.objects.bytes)),
+            Cell::new(super::quota::short(&bucket.quota)),
+            Cell::new(super::rate_limit::short(&bucket.rate_limit)),
+            Cell::new(day(bucket.created_ms)),
+        ];
+        let access = match (bucket.public, bucket.conditionally_public) {
+            (true, _) => "PUBLIC",
+            (false, true) => "conditional",
+            (false, false) => "private",
+        };
+        let regions = match bucket.regions.is_empty() {
+            true => "-".to_owned(),
+            false => bucket.regions.join(", "),
+        };
+        row.extend(has_confined.then(|| Cell::new(regions)));
+        row.extend(has_owners.then(|| Cell::new(bucket.owner.as_deref().unwrap_or("-"))));
+        row.extend(has_public.then(|| Cell::new(access)));
+        table.add_row(row);
+    }
+    format!("{table}\n")
+}
+
+/// `admin key list`.
+pub(super) fn keys(view: &KeysView) -> String {
+    // A store that uses no accounts, users or expiry has the shorter table of earlier releases.
+    let first = AccountId::FIRST.to_string();
+    let has_owners = view
+        .keys
+        .iter()
+        .any(|key| key.account != first || key.user.is_some() || key.expires_ms.is_some());
+    let columns = [
+        "ACCESS KEY",
+        "STATE",
+        "PERMISSIONS",
+        "RATE LIMIT",
+        "CREATED",
+        "DESCRIPTION",
+        "ACCOUNT",
+        "USER",
+        "EXPIRES",
+    ];
+    let shown = if has_owners { columns.len() } else { 6 };
+    let mut table = headed(&columns[..shown]);
+    for key in &view.keys {
+        let state = match (key.disabled, key.root) {
+            (true, _) => "disabled",
+            (false, true) => "root",
+            (false, false) => "enabled",
+        };
+        let row = [
+            key.access_key.clone(),
+            state.to_owned(),
+            key.may.clone(),
+            super::rate_limit::short(&key.rate_limit),
+            day(key.created_ms),
+            key.description.clone(),
+            key.account.clone(),
+            key.user.clone().unwrap_or_else(|| "-".to_owned()),
+            key.expires_ms.map_or_else(|| "-".to_owned(), minute),
+        ];
+        table.add_row(row.into_iter().take(shown));
+    }
+    format!("{table}\n")
+}
+
+/// `admin master-key list`.
+pub(super) fn master_keys(view: &MasterKeysView) -> String {
+    let is_lacked = view.keys.iter().any(|key| !key.lacked_by.is_empty());
+    let columns = ["MASTER KEY", "STATE", "CREATED", "PROTECTS", "MISSING ON"];
+    let columns = &columns[..4 + usize::from(is_lacked)];
+    let mut table = headed(columns);
+    for key in &view.keys {
+        let more = if key.or_more { " or more" } else { "" };
+        let row = [
+            key.id.clone(),
+            key.state.clone(),
+            key.made_ms.map(day).unwrap_or_default(),
+            format!("{}{more} blobs, {} secrets", key.blobs, key.secrets),
+            key.lacked_by.join(", "),
+        ];
+        table.add_row(row.into_iter().take(columns.len()));
+    }
+    format!("{table}\n")
+}
+
+/// `admin master-key rotate`.
+pub(super) fn new_master_key(view: &MasterKeyView) -> String {
+    format!(
+        "master key {} is now the current key; existing data keys are rewrapped in the background\n\
+         Back up the master key file now: encrypted objects can't be read without it.\n",
+        view.id
+    )
+}
+
+/// `admin key create`.
+pub(super) fn new_key(view: &NewKeyView) -> String {
+    format!(
+        "access key  {}\nsecret key  {}\n\nThe secret is not shown again.\n",
+        view.access_key, view.secret_key
+    )
+}
+
+/// Fits into 80 columns.
+pub(super) fn drive_table(drives: &[DriveView]) -> String {
+    let mut columns = vec!["DRIVE", "STATE", "CAPACITY", "FREE", "PATH"];
+    let has_classes = drives.iter().any(|it| !it.class.is_default());
+    columns.extend(has_classes.then_some("CLASS"));
+    let mut table = headed(&columns);
+    // Those of one machine need no name of it.
+    let has_nodes = drives.iter().any(|it| it.node != drives[0].node);
+    for drive in drives {
+        let id = short(&drive.id);
+        let place = match has_nodes {
+            true => format!("{}:{}", drive.node, drive.path),
+            false => drive.path.clone(),
+        };
+        let mut row = vec![
+            Cell::new(id),
+            Cell::new(drive.state),
+            number(bytes(drive.capacity_bytes)),
+            number(bytes(drive.free_bytes)),
+            Cell::new(place),
+        ];
+        row.extend(has_classes.then(|| Cell::new(&drive.class)));
+        table.add_row(row);
+    }
+    format!("{}\n", table.trim_fmt())
+}
+
+/// `4+2`, or `4+2 on hdd` for another drive class than `default`.
+pub(super) fn on_class(layout: &str, class: &DriveClass) -> String {
+    match class.is_default() {
+        true => layout.to_owned(),
+        false => format!("{layout} on {class}"),
+    }
+}
+
+/// As much of a drive's id as names it.
+fn short(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
+fn plain() -> Table {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table
+}
+
+pub fn headed(names: &[&str]) -> Table {
+    let mut table = plain();
+    table.set_header(names.to_vec());
+    table
+}
+
+pub(super) fn number(text: String) -> Cell {
+    Cell::new(text).set_alignment(CellAlignment::Right)
+}
+
+fn line(text: &mut String, line: &str) {
+    text.push_str(line);
+    text.push('\n');
+}

@@ -1,0 +1,142 @@
+//! Output that the commands about history share.
+
+use std::fmt::Write as _;
+
+use holdfast_admin_api::status::CountView;
+use holdfast_admin_api::units::{bytes, count};
+use holdfast_model::audit::is_unprintable;
+use serde::Serialize;
+
+/// A key for a terminal. Any S3 client can choose a key, so control characters, line separators and changes of the
+/// writing direction are escaped. So is the backslash, which keeps the result unambiguous.
+pub(crate) fn printable(key: &str) -> String {
+    let mut text = String::with_capacity(key.len());
+    for c in key.chars() {
+        if is_unprintable(c) || c == '\\' {
+            text.extend(c.escape_default());
+        } else {
+            text.push(c);
+        }
+    }
+    text
+}
+
+/// `word` as one argument of a shell command.
+pub(super) fn shell_quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    if !word.contains(is_unprintable) {
+        return format!("'{}'", word.replace('\'', r"'\''"));
+    }
+    let mut text = "$'".to_owned();
+    for byte in word.bytes() {
+        if is_plain(byte.into()) {
+            text.push(byte.into());
+        } else {
+            let _infallible = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text + "'"
+}
+
+/// A duration as flags take it, without rounding: `7d`, `36h`.
+pub(crate) fn exact(seconds: u64) -> String {
+    let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
+    let unit = units.find(|(factor, _)| seconds > 0 && seconds.is_multiple_of(*factor));
+    let (factor, unit) = unit.unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / factor)
+}
+
+/// `2026-12-26T09:15:00Z`, which commands accept as a point.
+pub(super) fn time(ms: u64) -> String {
+    let at = time::OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed()).ok();
+    let text = at.and_then(|at| {
+        at.format(&time::format_description::well_known::Rfc3339)
+            .ok()
+    });
+    text.unwrap_or_else(|| crate::dates::minute(ms))
+}
+
+/// `1.50 GiB in 3 versions`.
+pub(super) fn versions(versions: CountView) -> String {
+    let (size, number) = (bytes(versions.bytes), count(versions.count, "version"));
+    format!("{size} in {number}")
+}
+
+/// One line for each label and its value.
+pub(super) fn fields(fields: &[(&str, String)]) -> String {
+    let width = fields.iter().map(|it| it.0.len()).max().unwrap_or(0);
+    let line = |(label, value): &(&str, String)| format!("{label:width$}  {value}\n");
+    fields.iter().map(line).collect()
+}
+
+/// Writes a JSON object whose first field is an array, a page at a time, so that memory does not grow with the array.
+pub(super) struct JsonPages {
+    /// The text before the array's first element, until it has been written.
+    opening: Option<String>,
+}
+
+impl JsonPages {
+    pub(super) fn new(field: &str) -> Self {
+        Self {
+            opening: Some(format!("{{\"{field}\":[")),
+        }
+    }
+
+    pub(super) fn page<T: Serialize>(&mut self, elements: &[T]) -> serde_json::Result<String> {
+        let mut text = String::new();
+        for element in elements {
+            text.push_str(self.opening.take().as_deref().unwrap_or(","));
+            text.push_str(&serde_json::to_string(element)?);
+        }
+        Ok(text)
+    }
+
+    /// `rest` is an object with the other fields, at least one.
+    pub(super) fn end(self, rest: &serde_json::Value) -> String {
+        let rest = rest.to_string();
+        format!("{}],{}\n", self.opening.unwrap_or_default(), &rest[1..])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_key_cannot_control_the_terminal() {
+        assert_eq!(printable("é/a b'.txt"), "é/a b'.txt");
+        let escaped = printable("a\n\u{1b}[2J\u{202e}\\n");
+        assert_eq!(escaped, r"a\n\u{1b}[2J\u{202e}\\n");
+    }
+
+    #[test]
+    fn a_prefix_is_one_word_for_the_shell() {
+        assert_eq!(shell_quoted("raw/2026-"), "raw/2026-");
+        assert_eq!(shell_quoted("it's $x"), r"'it'\''s $x'");
+        assert_eq!(shell_quoted("a\n'é"), r"$'a\x0a\x27\xc3\xa9'");
+    }
+
+    #[test]
+    fn durations_and_times_can_be_given_back() {
+        for text in ["7d", "36h", "90m", "61s"] {
+            assert_eq!(exact(crate::units::seconds(text).unwrap()), text);
+        }
+        assert_eq!(time(1_709_208_059_999), "2024-02-29T12:00:59Z");
+    }
+
+    #[test]
+    fn pages_form_one_document() {
+        for pages in [vec![], vec![vec![], vec![1, 2], vec![], vec![3]]] {
+            let mut json = JsonPages::new("all");
+            let mut text: String = pages.iter().map(|it| json.page(it).unwrap()).collect();
+            text.push_str(&json.end(&json!({"next": null})));
+            let read: Value = serde_json::from_str(&text).unwrap();
+            assert_eq!(read, json!({"all": pages.concat(), "next": null}));
+        }
+    }
+}

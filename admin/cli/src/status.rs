@@ -1,0 +1,181 @@
+//! `holdfast admin status`: gets the status, or a partial one when the database or the workers are down.
+//!
+//! A signature can't be checked without the database, and a gateway needs a worker for the full status. In both
+//! cases `/readyz?findings` still works for a client on the same machine.
+
+mod report;
+
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::Args;
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::Endpoint as _;
+use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};
+use holdfast_admin_api::status::StatusView;
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+
+use super::Admin;
+use super::client::{Answer, Client, Connection};
+
+/// The full status normally arrives sooner, even if it has to wait for a database server that hangs.
+const SLOW_AFTER: Duration = Duration::from_secs(4);
+/// A server needs about 3 s for its findings if the database hangs.
+const FINDINGS_DEADLINE: Duration = Duration::from_secs(6);
+
+const EXIT_WARNING: i32 = 3;
+const EXIT_CRITICAL: i32 = 4;
+
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Report the verdict in the exit code: 0 healthy, 3 warning, 4 critical.
+    #[arg(long)]
+    check: bool,
+}
+
+/// What is printed instead of the full status.
+#[derive(Debug, Serialize)]
+struct PartialStatus {
+    verdict: Verdict,
+    findings: Vec<Finding>,
+}
+
+impl Admin {
+    pub(super) async fn status(
+        &self,
+        args: &StatusArgs,
+        connection: &dyn Connection,
+    ) -> anyhow::Result<()> {
+        let unsigned = Client::new(connection, None)?;
+        // Programs that parse the full status wait for a failover, as for any other request.
+        let may_stop_early = args.check || !self.json;
+        let answer = tokio::select! {
+            answer = self.client.send(api::GetStatus::new().request()) => answer?,
+            findings = database_outage(&unsigned), if may_stop_early => {
+                return self.partial_status(args, findings, "it did not arrive in time");
+            }
+        };
+        if !answer.is_unavailable() {
+            return self.full_status(args, &answer.good()?);
+        }
+        let error = answer.good().err().map(|it| it.to_string());
+        let error = error.unwrap_or_default();
+        let findings = open_findings(&unsigned).await;
+        self.partial_status(args, findings, &error)
+    }
+
+    fn full_status(&self, args: &StatusArgs, answer: &Answer<StatusView>) -> anyhow::Result<()> {
+        self.print(answer, report::status)?;
+        if !args.check {
+            return Ok(());
+        }
+        let view = answer.json()?;
+        match view.verdict {
+            Some(verdict) => exit_with(verdict),
+            None => bail!(
+                "the server runs version {}, which gives no verdict: upgrade it, or use `holdfast admin \
+                 ready --writes`",
+                view.version
+            ),
+        }
+    }
+
+    fn partial_status(
+        &self,
+        args: &StatusArgs,
+        findings: Option<Vec<Finding>>,
+        error: &str,
+    ) -> anyhow::Result<()> {
+        let findings = explained(findings, error);
+        let verdict = Verdict::of(&findings);
+        self.print_value(&PartialStatus { verdict, findings }, |status| {
+            report::findings(verdict, &status.findings)
+        })?;
+        if args.check {
+            return exit_with(verdict);
+        }
+        bail!("no full status: {error}")
+    }
+}
+
+/// Ends if the status is slow and the server can't reach its database, with the server's findings if it shares them.
+async fn database_outage(unsigned: &Client) -> Option<Vec<Finding>> {
+    let is_outage = |finding: &Finding| {
+        matches!(
+            finding.code,
+            Code::NoDatabaseLeader | Code::NoDatabaseStandby | Code::MetadataUnavailable
+        )
+    };
+    sleep(SLOW_AFTER).await;
+    match open_findings(unsigned).await {
+        Some(findings) if findings.iter().any(is_outage) => Some(findings),
+        Some(_) => std::future::pending().await,
+        // Another machine gets no findings, so only time tells a slow status from one that never comes.
+        None => {
+            sleep(4 * SLOW_AFTER).await;
+            None
+        }
+    }
+}
+
+async fn open_findings(unsigned: &Client) -> Option<Vec<Finding>> {
+    let request = api::GetReadiness::new().findings(Some("")).request();
+    let answer = timeout(FINDINGS_DEADLINE, unsigned.send(request)).await;
+    answer.ok()?.ok()?.json().ok()?.findings
+}
+
+/// Adds the failure of the status itself, unless a critical finding explains it.
+fn explained(findings: Option<Vec<Finding>>, error: &str) -> Vec<Finding> {
+    let next_step = match findings {
+        Some(_) => {
+            "Run `holdfast admin status` again. If this persists, read the logs of the workers."
+        }
+        None => {
+            "Check that PostgreSQL has a leader and that a worker runs. A running gateway or worker gives \
+             more detail to a client on its own machine, or in its `[admin] metrics_networks`."
+        }
+    };
+    let mut findings = findings.unwrap_or_default();
+    if Verdict::of(&findings) != Verdict::Critical {
+        let finding = Finding::new(
+            Severity::Critical,
+            Code::StatusIncomplete,
+            format!("the server gave no status: {error}"),
+            "Admin commands fail. S3 requests fail too if the database is the cause.",
+            next_step,
+        );
+        findings.insert(0, finding);
+    }
+    findings
+}
+
+fn exit_with(verdict: Verdict) -> anyhow::Result<()> {
+    match verdict {
+        Verdict::Healthy => Ok(()),
+        Verdict::Warning => std::process::exit(EXIT_WARNING),
+        Verdict::Critical => std::process::exit(EXIT_CRITICAL),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_that_fails_is_always_critical() {
+        let finding = |severity, code| Finding::new(severity, code, "", "", "");
+        let codes = |findings| {
+            let explained = explained(findings, "no worker").into_iter();
+            explained.map(|it| it.code).collect::<Vec<_>>()
+        };
+        assert_eq!(codes(None), [Code::StatusIncomplete]);
+        let warning = finding(Severity::Warning, Code::ZoneOffline);
+        assert_eq!(
+            codes(Some(vec![warning])),
+            [Code::StatusIncomplete, Code::ZoneOffline]
+        );
+        let cause = finding(Severity::Critical, Code::NoWorker);
+        assert_eq!(codes(Some(vec![cause])), [Code::NoWorker]);
+    }
+}

@@ -1,0 +1,465 @@
+//! The status as text: the verdict, the findings, a summary, and tables of the cluster's parts.
+
+use comfy_table::{Cell, Table, presets};
+use holdfast_admin_api::drives::DriveView;
+use holdfast_admin_api::findings::{Code, Finding, Severity, Verdict};
+use holdfast_admin_api::status::cluster::{
+    DatabaseRole, DatabaseStatus, NodeStatus, ProcessStatus, RegionStatus,
+};
+use holdfast_admin_api::status::{CountView, Inexact, JournalView, RiskView, RoomView, StatusView};
+use holdfast_admin_api::units::{bytes, count, duration};
+use holdfast_types::DriveState;
+
+use crate::dates::minute;
+use crate::show::{drive_table, headed, number, on_class};
+
+pub(super) fn status(view: &StatusView) -> String {
+    let head = match view.verdict {
+        Some(verdict) => findings(verdict, &view.findings),
+        None => without_verdict(view),
+    };
+    let mut parts = vec![head, summary(view)];
+    parts.extend((view.regions.len() > 1).then(|| regions(&view.regions)));
+    parts.extend((!view.nodes.is_empty()).then(|| nodes(&view.nodes)));
+    let is_stalled = is_metadata_stalled(view);
+    parts.extend((!view.processes.is_empty()).then(|| processes(&view.processes, is_stalled)));
+    parts.extend((!view.database_servers.is_empty()).then(|| servers(&view.database_servers)));
+    parts.push(drive_table(&view.drives));
+    parts.join("\n")
+}
+
+/// The verdict in one line, then each finding.
+pub(super) fn findings(verdict: Verdict, findings: &[Finding]) -> String {
+    let problems = findings.iter().filter(|it| it.severity != Severity::Info);
+    let problems = count(problems.count() as u64, "problem");
+    let mut text = match verdict {
+        Verdict::Healthy => "HEALTHY: no problems found\n".to_owned(),
+        Verdict::Warning => format!("WARNING: {problems}\n"),
+        Verdict::Critical => format!("CRITICAL: {problems}\n"),
+    };
+    for finding in findings {
+        text.push_str(&format!(
+            "\n{}: {}\n  risk: {}\n  next: {}\n",
+            finding.severity, finding.cause, finding.risk, finding.next_step
+        ));
+    }
+    text
+}
+
+/// The problems that a server without findings reports.
+fn without_verdict(view: &StatusView) -> String {
+    let mut lines = view.readiness.reasons.clone();
+    lines.extend(view.reconcile_pending_since_ms.map(|_| {
+        "the metadata was restored or rolled back: run `holdfast admin metadata reconcile`"
+            .to_owned()
+    }));
+    let lost = view.lost_versions;
+    lines.extend((lost > 0).then(|| format!("{lost} object versions were lost with a region")));
+    lines.extend(
+        view.database_warnings
+            .iter()
+            .chain(&view.secret_warnings)
+            .cloned(),
+    );
+    lines.extend(view.clock.as_ref().and_then(crate::clock::doubt));
+    for worker in &view.workers {
+        let name = &worker.name;
+        lines.extend(
+            worker
+                .last_error
+                .iter()
+                .map(|it| format!("worker {name} failed: {it}")),
+        );
+        lines.extend((worker.state == "paused").then(|| format!("worker {name} is paused")));
+    }
+    let lines: String = lines.iter().map(|line| format!("! {line}\n")).collect();
+    format!("NO VERDICT: the server's version does not check the whole cluster\n{lines}")
+}
+
+/// Whether commits wait or fail. Readiness notices that a few seconds later. No heartbeat is recorded meanwhile.
+fn is_metadata_stalled(view: &StatusView) -> bool {
+    let mut codes = view.findings.iter().map(|finding| finding.code);
+    codes.any(|code| matches!(code, Code::NoDatabaseStandby | Code::MetadataReadOnly))
+}
+
+fn summary(view: &StatusView) -> String {
+    let writes = view.readiness.writes && !is_metadata_stalled(view);
+    let serves = match (view.readiness.reads, writes) {
+        (true, true) => "reads and writes",
+        (true, false) => "reads only",
+        (false, _) => "nothing",
+    };
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    let mut row = |name: &str, value: String| {
+        table.add_row([name, &value]);
+    };
+    let (free, capacity) = (view.space.free_bytes, view.space.capacity_bytes);
+    row(
+        "holdfast",
+        format!("{}, up {}", view.version, duration(view.uptime_seconds)),
+    );
+    row(
+        "cluster",
+        format!(
+            "{}, region {}, layout {}",
+            view.cluster, view.region, view.layout
+        ),
+    );
+    row("serves", serves.to_owned());
+    row("drives", drive_counts(&view.drives));
+    row(
+        "space",
+        format!(
+            "{} free of {}, before redundancy",
+            bytes(free),
+            bytes(capacity)
+        ),
+    );
+    for room in &view.room {
+        row("usable", usable(room));
+    }
+    row("buckets", view.buckets.to_string());
+    row(
+        "objects",
+        format!("{}, {}", view.objects.count, bytes(view.objects.bytes)),
+    );
+    row(
+        "open uploads",
+        qualified(view, "open_uploads", &view.open_uploads.to_string()),
+    );
+    let is_elsewhere = |it: &&RegionStatus| it.name != view.region;
+    let elsewhere = view
+        .regions
+        .iter()
+        .filter(is_elsewhere)
+        .filter_map(|it| Some(format!("{} in {}; ", count(it.at_risk?, "blob"), it.name)));
+    let elsewhere: String = elsewhere.collect();
+    let place = if view.regions.len() > 1 {
+        format!(" in {}", view.region)
+    } else {
+        String::new()
+    };
+    row(
+        "at risk",
+        format!("{elsewhere}{}{place}", risk(view.at_risk.as_ref())),
+    );
+    if let Some(risk) = view.at_risk.as_ref().filter(|risk| risk.misplaced > 0) {
+        row("misplaced", count(risk.misplaced, "blob"));
+    }
+    let (debts, blobs) = (
+        count(view.debts, "fragment"),
+        count(view.blobs_with_debts, "blob"),
+    );
+    row(
+        "to repair",
+        qualified(view, "debts", &format!("{debts} of {blobs}")),
+    );
+    if let Some(backlog) = view.replication_backlog.filter(|_| view.regions.len() > 1) {
+        row(
+            "to replicate",
+            qualified(view, "replication_backlog", &blobs_and_bytes(backlog)),
+        );
+    }
+    if let Some(kept) = view.history {
+        let (size, versions) = (bytes(kept.bytes), count(kept.count, "version"));
+        row(
+            "history",
+            format!("{size} in {versions} that were deleted or overwritten"),
+        );
+    }
+    row("to delete", to_delete(view));
+    if let Some(state) = &view.journal {
+        row("journal", journal(state));
+    }
+    for point in &view.recovery_points {
+        let state = match point.age_ms {
+            Some(0) => "can rebuild the database, with all changes".to_owned(),
+            Some(age_ms) => format!(
+                "can rebuild the database as of {} ago",
+                duration(age_ms.div_ceil(1000))
+            ),
+            None => "can't rebuild the database yet".to_owned(),
+        };
+        row(
+            "recovery",
+            format!("the drives in {} {state}", point.region),
+        );
+    }
+    if view.verdict.is_some() {
+        let none = || "none (see `holdfast admin metadata backup --help`)".to_owned();
+        row("last backup", view.last_backup_ms.map_or_else(none, minute));
+    }
+    text(&table)
+}
+
+fn regions(regions: &[RegionStatus]) -> String {
+    let mut table = headed(&["REGION", "STATE"]);
+    for region in regions {
+        let declared = if region.declared_down {
+            ", declared down"
+        } else {
+            ""
+        };
+        table.add_row([region.name.clone(), format!("{}{declared}", region.state)]);
+    }
+    text(&table)
+}
+
+fn nodes(nodes: &[NodeStatus]) -> String {
+    let mut table = headed(&["NODE", "STATE", "REGION", "ZONE", "VERSION", "DRIVES"]);
+    let or_dash = |value: &Option<String>| Cell::new(value.as_deref().unwrap_or("-"));
+    for node in nodes {
+        table.add_row([
+            Cell::new(&node.name),
+            Cell::new(if node.online { "online" } else { "offline" }),
+            or_dash(&node.region),
+            or_dash(&node.zone),
+            or_dash(&node.version),
+            number(node.drives.to_string()),
+        ]);
+    }
+    text(&table)
+}
+
+fn processes(processes: &[ProcessStatus], is_stalled: bool) -> String {
+    let silent = if is_stalled { "unknown" } else { "offline" };
+    let mut table = headed(&["PROCESS", "STATE", "REGION", "VERSION", "ADDRESS"]);
+    for process in processes {
+        table.add_row([
+            process.roles.join(", ").as_str(),
+            if process.online { "online" } else { silent },
+            &process.region,
+            &process.version,
+            &process.address,
+        ]);
+    }
+    text(&table)
+}
+
+fn servers(servers: &[DatabaseStatus]) -> String {
+    let mut table = headed(&["DATABASE", "ROLE", "REGION", "LAG"]);
+    for server in servers {
+        let role = match server.role {
+            DatabaseRole::Leader => {
+                format!("leader, {}", count(server.standbys.len() as u64, "standby"))
+            }
+            role => role.to_string(),
+        };
+        table.add_row([
+            Cell::new(&server.name),
+            Cell::new(role),
+            Cell::new(server.region.as_deref().unwrap_or("-")),
+            number(server.lag_bytes.map_or_else(|| "-".to_owned(), bytes)),
+        ]);
+    }
+    text(&table)
+}
+
+fn text(table: &Table) -> String {
+    format!("{}\n", table.trim_fmt())
+}
+
+/// The text of a field, with a word in front if its number is not exact.
+fn qualified(view: &StatusView, field: &str, text: &str) -> String {
+    match view.inexact.get(field) {
+        None => text.to_owned(),
+        Some(Inexact::About) => format!("about {text}"),
+        Some(Inexact::AtLeast) => format!("at least {text}"),
+    }
+}
+
+fn to_delete(view: &StatusView) -> String {
+    let garbage = qualified(view, "garbage", &blobs_and_bytes(view.garbage));
+    let Some(old) = view.old_copies.filter(|old| old.count > 0) else {
+        return garbage;
+    };
+    let (fragments, size) = (count(old.count, "old fragment"), bytes(old.bytes));
+    let old = qualified(
+        view,
+        "old_copies",
+        &format!("{fragments} of moved objects, {size}"),
+    );
+    match view.garbage.count {
+        0 => old,
+        _ => format!("{garbage}; {old}"),
+    }
+}
+
+fn blobs_and_bytes(blobs: CountView) -> String {
+    format!("{}, {}", count(blobs.count, "blob"), bytes(blobs.bytes))
+}
+
+/// How much more can be stored, as clients count it.
+fn usable(room: &RoomView) -> String {
+    let without = room.bytes_without_a_node;
+    let without = without.map(|left| match left {
+        0 => "; none at full redundancy with one node lost".to_owned(),
+        left => format!("; {} with one node lost", bytes(left)),
+    });
+    let (policy, without) = (&room.policy, without.unwrap_or_default());
+    let layout = on_class(&room.layout, &room.drive_class);
+    match room.bytes {
+        // Writes may still work, with fewer fragments.
+        0 => format!("none at full redundancy in policy {policy} ({layout})"),
+        left => format!("{} in policy {policy} ({layout}){without}", bytes(left)),
+    }
+}
+
+fn journal(journal: &JournalView) -> String {
+    let state = match journal.state.as_str() {
+        "whole" => "healthy",
+        other => other,
+    };
+    let wanted = count(journal.holders_wanted, "drive");
+    format!("{state}, on {} of {wanted}", journal.holders.len())
+}
+
+fn drive_counts(drives: &[DriveView]) -> String {
+    let counts = DriveState::ALL.into_iter().filter_map(|state| {
+        let count = drives.iter().filter(|drive| drive.state == state).count();
+        (count > 0 || state == DriveState::Online).then(|| format!("{count} {state}"))
+    });
+    format!(
+        "{} of {}",
+        counts.collect::<Vec<_>>().join(", "),
+        drives.len()
+    )
+}
+
+fn risk(risk: Option<&RiskView>) -> String {
+    let Some(risk) = risk else {
+        return "being counted".to_owned();
+    };
+    let mut text = format!("{} of {}", risk.at_risk, count(risk.blobs, "blob"));
+    if let Some(spares) = risk.fewest_spares.and_then(|it| u64::try_from(it).ok()) {
+        text.push_str(&format!(
+            ", the worst can lose {}",
+            count(spares, "more fragment")
+        ));
+    }
+    if risk.unreadable > 0 {
+        text.push_str(&format!("; {} can't be read now", risk.unreadable));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The fields that every release sends.
+    fn old_status() -> Value {
+        let drive = |id: &str, state: &str, reason: &str| {
+            json!({"id": format!("{id:0<32}"), "region": "east", "zone": "a", "node": "n1", "path": format!("/d/{id}"),
+                "state": state, "reason": reason, "capacity_bytes": 10_u64 << 30, "free_bytes": 5_u64 << 30})
+        };
+        json!({
+            "version": "0.1.0", "cluster": "c", "region": "east", "layout": "4+2", "uptime_seconds": 266_400,
+            "readiness": {"reads": true, "writes": false, "reasons": ["writes need 5 drives online, but only 1 are"]},
+            "drives": [drive("01", "online", ""), drive("02", "missing", "the folder is not there")],
+            "space": {"capacity_bytes": 20_u64 << 30, "free_bytes": 10_u64 << 30},
+            "room": [{"policy": "default", "layout": "4+2", "bytes": 3_u64 << 30, "bytes_without_a_node": 2_u64 << 30}],
+            "buckets": 1, "objects": {"count": 12, "bytes": 1536}, "open_uploads": 0,
+            "at_risk": {"as_of_ms": 1, "blobs": 12, "at_risk": 5, "unreadable": 0, "fewest_spares": 1,
+                "by_spares": {"1": 5}, "misplaced": 2},
+            "blobs_with_debts": 2, "debts": 3, "garbage": {"count": 7, "bytes": 5 << 20},
+            "journal": {"state": "degraded", "reason": "", "holders": ["1", "2"], "holders_wanted": 3, "term": 5,
+                "group": 9, "record_bytes": 2048, "image_bytes": 0},
+            "reconcile_pending_since_ms": 1,
+            "clock": {"trusted": false, "doubt": "jumped", "shown_ms": 0, "expected_ms": 0, "trusted_ms": 0},
+            "workers": [{"name": "sweep", "state": "failing", "doing": "", "errors": 1, "last_error": "no metadata"}],
+        })
+    }
+
+    fn assert_shown(view: Value, parts: &[&str]) -> String {
+        let text = status(&serde_json::from_value(view).unwrap());
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in parts {
+            assert!(words.contains(part), "`{part}` is not in:\n{text}");
+        }
+        text
+    }
+
+    #[test]
+    fn an_older_server_gets_no_verdict_and_its_problems_are_shown() {
+        let parts = [
+            "! writes need 5 drives online, but only 1 are",
+            "! the metadata was restored or rolled back",
+            "! the clock is not trusted",
+            "! worker sweep failed: no metadata",
+        ];
+        assert!(assert_shown(old_status(), &parts).starts_with("NO VERDICT"));
+    }
+
+    #[test]
+    fn a_database_that_confirms_no_commit_stops_writes_and_heartbeats() {
+        let mut view = old_status();
+        view["readiness"]["writes"] = json!(true);
+        view["verdict"] = json!("critical");
+        view["findings"] = json!([{"code": "no-database-standby", "severity": "critical", "subject": {},
+            "cause": "", "risk": "", "next_step": ""}]);
+        view["processes"] = json!([{"name": "p", "roles": ["worker"], "region": "east", "version": "0.1.0",
+            "address": "http://m1:9001", "online": false, "last_seen_seconds": 25}]);
+        assert_shown(view, &["serves reads only", "worker unknown east"]);
+    }
+
+    #[test]
+    fn numbers_that_are_not_exact_say_so() {
+        let mut view = old_status();
+        view["inexact"] = json!({"garbage": "at-least", "debts": "about"});
+        assert_shown(
+            view,
+            &["to repair about 3 fragments", "to delete at least 7 blobs"],
+        );
+    }
+
+    #[test]
+    fn a_status_begins_with_its_verdict_and_shows_every_part() {
+        let mut view = old_status();
+        let added = json!({
+            "verdict": "warning",
+            "findings": [{"code": "of-a-later-release", "severity": "warning", "subject": {},
+                "cause": "zone a is offline", "risk": "None.", "next_step": "Start it."}],
+            "regions": [{"name": "east", "state": "degraded", "declared_down": false},
+                {"name": "west", "state": "offline", "declared_down": true}],
+            "nodes": [{"name": "n1", "region": "east", "zone": "a", "online": false, "reason": "", "drives": 2}],
+            "processes": [{"name": "p", "roles": ["gateway", "worker"], "region": "east", "version": "0.1.0",
+                "address": "http://m1:9001", "online": true, "last_seen_seconds": 1}],
+            "database_servers": [{"name": "db1", "role": "leader", "standbys": ["db2"], "reason": ""},
+                {"name": "db2", "role": "standby", "lag_bytes": 2048, "standbys": [], "reason": ""}],
+            "replication_backlog": {"count": 1, "bytes": 10},
+            "last_backup_ms": 951_782_400_000_u64,
+        });
+        for (name, value) in added.as_object().unwrap() {
+            view[name] = value.clone();
+        }
+        let parts = [
+            "0.1.0, up 3 d 2 h",
+            "serves reads only",
+            "1 online, 1 missing of 2",
+            "10.0 GiB free of 20.0 GiB",
+            "3.00 GiB in policy default (4+2); 2.00 GiB with one node lost",
+            "objects 12, 1.50 KiB",
+            "5 of 12 blobs, the worst can lose 1 more fragment",
+            "misplaced 2 blobs",
+            "to repair 3 fragments of 2 blobs",
+            "to replicate 1 blob, 10 B",
+            "to delete 7 blobs, 5.00 MiB",
+            "degraded, on 2 of 3 drives",
+            "last backup 2000-02-29 00:00 UTC",
+            "west offline, declared down",
+            "n1 offline east a - 2",
+            "gateway, worker online east 0.1.0 http://m1:9001",
+            "db1 leader, 1 standby - - db2 standby - 2.00 KiB",
+            "02000000 missing 10.0 GiB 5.00 GiB /d/02",
+        ];
+        let text = assert_shown(view, &parts);
+        let head =
+            "WARNING: 1 problem\n\nwarning: zone a is offline\n  risk: None.\n  next: Start it.\n";
+        assert!(text.starts_with(head), "{text}");
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+}

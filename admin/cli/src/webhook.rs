@@ -1,0 +1,322 @@
+//! `holdfast admin webhook`: who is told what happens in buckets.
+
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use comfy_table::Cell;
+use holdfast_admin_api::api;
+use holdfast_admin_api::endpoint::{ApiRequest, Endpoint as _};
+use holdfast_admin_api::route::DeletedView;
+use holdfast_admin_api::units::duration;
+use holdfast_admin_api::webhooks::dead_letters::{DeadLettersView, LettersAsked, LettersDoneView};
+use holdfast_admin_api::webhooks::{
+    CreateWebhook, WebhookStatusView, WebhookTestView, WebhookView, WebhooksView,
+};
+use holdfast_model::status::WebhookStatus;
+
+use super::show::{headed, number};
+use super::{Admin, first_line, out};
+
+#[derive(Debug, Subcommand)]
+pub enum WebhookCommand {
+    /// Create a webhook. Prints the ARN to use in a bucket's notification configuration.
+    Create(WebhookCreateArgs),
+    /// List the webhooks and their delivery status.
+    List,
+    /// Show a webhook, with the events that its target refused.
+    Status(WebhookName),
+    /// Send a test event now. Fails if the target does not accept it.
+    Test(WebhookName),
+    /// Delete a webhook that no bucket uses. Its undelivered events are dropped.
+    Delete(WebhookName),
+    /// List dead letters, oldest first: events that were set aside after the target kept refusing
+    /// them.
+    Letters(LettersArgs),
+    /// Send dead letters again. They may arrive after newer events for the same keys.
+    Retry(LettersChosen),
+    /// Discard dead letters. Their events are never delivered.
+    Discard(LettersChosen),
+}
+
+#[derive(Debug, Args)]
+pub struct LettersArgs {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Start after this dead letter.
+    #[arg(long, value_name = "LETTER")]
+    after: Option<String>,
+    /// The maximum number to list [default: 100].
+    #[arg(long, value_name = "N")]
+    limit: Option<u32>,
+}
+
+#[derive(Debug, Args)]
+pub struct LettersChosen {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The ids of the dead letters, as `admin webhook letters NAME` shows them.
+    #[arg(value_name = "LETTER", required_unless_present = "all")]
+    letters: Vec<String>,
+    /// All dead letters of the webhook.
+    #[arg(long, conflicts_with = "letters")]
+    all: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct WebhookName {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub struct WebhookCreateArgs {
+    /// The webhook's name.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The URL that events are posted to: http:// or https://.
+    #[arg(long, value_name = "URL")]
+    url: String,
+    /// A file whose first line is sent as a bearer token; `-` is standard input.
+    #[arg(long, value_name = "FILE")]
+    auth_token_file: Option<PathBuf>,
+    /// Allow an address in a private network.
+    #[arg(long)]
+    allow_private: bool,
+    /// Allow a loopback address.
+    #[arg(long)]
+    allow_loopback: bool,
+    /// Allow a link-local address, which includes a cloud's metadata service.
+    #[arg(long)]
+    allow_link_local: bool,
+}
+
+impl Admin {
+    pub(super) async fn webhook(&self, command: WebhookCommand) -> anyhow::Result<()> {
+        match command {
+            WebhookCommand::Create(args) => self.create_webhook(args).await,
+            WebhookCommand::List => self.show(api::ListWebhooks.request(), list).await,
+            WebhookCommand::Status(WebhookName { name }) => {
+                self.show(api::GetWebhook::new(name).request(), status)
+                    .await
+            }
+            WebhookCommand::Test(WebhookName { name }) => self.test_webhook(&name).await,
+            WebhookCommand::Letters(args) => self.list_letters(args).await,
+            WebhookCommand::Retry(chosen) => {
+                let request = api::RetryDeadLetters::new(&chosen.name).with(&chosen.body());
+                self.order_letters(request, "will be retried").await
+            }
+            WebhookCommand::Discard(chosen) => {
+                let request = api::DiscardDeadLetters::new(&chosen.name).with(&chosen.body());
+                self.order_letters(request, "discarded").await
+            }
+            WebhookCommand::Delete(WebhookName { name }) => {
+                let request = api::DeleteWebhook::new(name).request();
+                let answer = self.client.call(request).await?;
+                self.print(&answer, |view: &DeletedView| {
+                    format!("removed {}\n", view.deleted)
+                })
+            }
+        }
+    }
+
+    async fn create_webhook(&self, args: WebhookCreateArgs) -> anyhow::Result<()> {
+        let token = args
+            .auth_token_file
+            .as_deref()
+            .map(first_line)
+            .transpose()?;
+        if token.as_ref().is_some_and(String::is_empty) {
+            bail!("the first line of the token file is empty");
+        }
+        let asked = CreateWebhook {
+            name: args.name,
+            url: args.url,
+            token,
+            allow_private: args.allow_private,
+            allow_loopback: args.allow_loopback,
+            allow_link_local: args.allow_link_local,
+        };
+        let answer = self.client.call(api::CreateWebhook.with(&asked)).await?;
+        self.print(&answer, |view: &WebhookView| format!("{}\n", view.arn))
+    }
+
+    async fn list_letters(&self, args: LettersArgs) -> anyhow::Result<()> {
+        let page = api::ListDeadLetters::new(args.name)
+            .after(args.after)
+            .limit(args.limit);
+        self.show(page.request(), letters).await
+    }
+
+    async fn order_letters(
+        &self,
+        request: ApiRequest<LettersDoneView>,
+        done: &str,
+    ) -> anyhow::Result<()> {
+        let answer = self.client.call(request).await?;
+        self.print(&answer, |view: &LettersDoneView| {
+            format!("{} dead letters of {} {done}\n", view.letters, view.webhook)
+        })
+    }
+
+    async fn test_webhook(&self, name: &str) -> anyhow::Result<()> {
+        let request = api::TestWebhook::new(name).request();
+        let answer = self.client.call(request).await?;
+        let found: WebhookTestView = answer.json()?;
+        if self.json {
+            out(&answer.text())?;
+        }
+        match found.error {
+            None if self.json => Ok(()),
+            None => out(&format!("{name} accepted a test event\n")),
+            Some(error) => bail!("{name} did not accept a test event: {error}"),
+        }
+    }
+}
+
+impl LettersChosen {
+    fn body(&self) -> LettersAsked {
+        LettersAsked {
+            letters: self.letters.clone(),
+            all: self.all,
+        }
+    }
+}
+
+/// `admin webhook letters`.
+fn letters(view: &DeadLettersView) -> String {
+    let mut table = headed(&["LETTER", "EVENT", "OBJECT", "FAILED", "STATE", "REASON"]);
+    for letter in &view.dead_letters {
+        let state = match letter.asked_ms {
+            Some(_) => "retry queued",
+            None => "undelivered",
+        };
+        table.add_row([
+            Cell::new(&letter.id),
+            Cell::new(&letter.event),
+            Cell::new(format!("{}/{}", letter.bucket, letter.key)),
+            Cell::new(format!("{} ago", age(letter.at_ms))),
+            Cell::new(state),
+            Cell::new(&letter.reason),
+        ]);
+    }
+    let more = view
+        .next
+        .as_ref()
+        .map(|next| format!("more: --after {next}\n"));
+    format!("{table}\n{}", more.unwrap_or_default())
+}
+
+/// `admin webhook list`.
+fn list(view: &WebhooksView) -> String {
+    let mut table = headed(&[
+        "WEBHOOK", "URL", "STATE", "SENT", "WAITING", "DEAD", "SKIPPED",
+    ]);
+    for webhook in &view.webhooks {
+        let delivery = webhook.delivery.clone().unwrap_or_default();
+        table.add_row([
+            Cell::new(&webhook.name),
+            Cell::new(&webhook.url),
+            Cell::new(state(webhook)),
+            number(delivery.sent.to_string()),
+            number(waiting(&delivery)),
+            number(delivery.dead_letters.to_string()),
+            number(delivery.skipped.to_string()),
+        ]);
+    }
+    let is_unknown = view.webhooks.iter().any(|it| it.delivery.is_none());
+    let hint = unknown_hint(is_unknown, view.delivered_by.as_deref());
+    format!("{table}\n{hint}")
+}
+
+/// Says where to ask if the server has no status of a delivery.
+fn unknown_hint(is_unknown: bool, delivered_by: Option<&str>) -> String {
+    match delivered_by {
+        _ if !is_unknown => String::new(),
+        Some(process) => format!(
+            "! this worker has no delivery status: {process} delivers the events. Query that \
+             worker or a gateway\n"
+        ),
+        None => "! no worker is delivering events now\n".to_owned(),
+    }
+}
+
+/// `admin webhook status`.
+fn status(view: &WebhookStatusView) -> String {
+    let webhook = &view.webhook;
+    let delivery = webhook.delivery.clone().unwrap_or_default();
+    let mut text = format!(
+        "name     {}\narn      {}\nurl      {}\ntoken    {}\nstate    {}\nsent     {} since the \
+         server started\nfailed   {} attempts\nwaiting  {}\n",
+        webhook.name,
+        webhook.arn,
+        webhook.url,
+        if webhook.has_token { "yes" } else { "none" },
+        state(webhook),
+        delivery.sent,
+        delivery.failed,
+        waiting(&delivery),
+    );
+    let is_unknown = webhook.delivery.is_none();
+    text.push_str(&unknown_hint(is_unknown, view.delivered_by.as_deref()));
+    if let Some(error) = &delivery.last_error {
+        text.push_str(&format!("error    {error}\n"));
+    }
+    if delivery.skipped > 0 {
+        text.push_str(&format!(
+            "LOST     {} changes were skipped: the change log was trimmed before they were \
+             delivered\n",
+            delivery.skipped
+        ));
+    }
+    if delivery.dead_letters > 0 {
+        text.push_str(&format!(
+            "DEAD     {} events became dead letters after repeated refusals, {} of them will be \
+             retried; the newest:\n",
+            delivery.dead_letters, delivery.dead_letters_asked
+        ));
+    }
+    for letter in view.dead_letters.iter().take(SHOWN) {
+        text.push_str(&format!(
+            "  {} {} {}/{}: {}\n",
+            letter.id, letter.event, letter.bucket, letter.key, letter.reason
+        ));
+    }
+    text
+}
+
+fn state(webhook: &WebhookView) -> String {
+    match &webhook.delivery {
+        None => "starting".to_owned(),
+        Some(delivery) if delivery.paused => "paused".to_owned(),
+        Some(delivery) => match (delivery.failing_since_ms, delivery.blocked_since_ms) {
+            (Some(since_ms), _) => format!("failing for {}", age(since_ms)),
+            (None, Some(since_ms)) => {
+                format!("blocked for {} by an open transaction", age(since_ms))
+            }
+            (None, None) => "good".to_owned(),
+        },
+    }
+}
+
+fn waiting(delivery: &WebhookStatus) -> String {
+    let more = if delivery.backlog_is_more { "+" } else { "" };
+    match delivery.oldest_unsent_ms {
+        Some(oldest_ms) => format!("{}{more}, oldest {}", delivery.backlog, age(oldest_ms)),
+        None => format!("{}{more}", delivery.backlog),
+    }
+}
+
+fn age(since_ms: u64) -> String {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    duration(now.as_secs().saturating_sub(since_ms / 1000))
+}
+
+/// Of the dead letters; `--json` has more, and their bodies.
+const SHOWN: usize = 10;

@@ -1,0 +1,130 @@
+//! Gathers the facts that only a worker has.
+
+use std::sync::Arc;
+
+use holdfast_gateway::access::passed_denies;
+use holdfast_metadata::regions::Lags;
+use holdfast_types::{Drive, FragmentStore as _};
+
+use super::facts::{Background, Facts, Observer};
+use super::links::LinkFacts;
+use crate::master_keys::secrets;
+use crate::sampled::QUERY_LIMIT;
+use crate::state::Admin;
+
+impl Admin {
+    /// The drives of all regions, as this process sees them.
+    pub(crate) fn drives_of_all_regions(&self) -> Vec<Drive> {
+        self.drive_lister()()
+    }
+
+    /// [`Self::drives_of_all_regions`] for a background task.
+    pub(crate) fn drive_lister(&self) -> impl Fn() -> Vec<Drive> + Send + use<> {
+        let (nodes, own, region) = (
+            self.nodes.clone(),
+            Arc::clone(&self.drives),
+            self.facts.region.clone(),
+        );
+        move || {
+            let mut drives: Vec<Drive> = nodes.iter().flat_map(|it| it.store.drives()).collect();
+            drives.retain(|drive| drive.region != region);
+            drives.extend(own.drives());
+            drives
+        }
+    }
+
+    pub(crate) fn observer(&self) -> Observer<'_> {
+        Observer {
+            process: &self.facts,
+            metadata: &self.metadata,
+            drives: self.drives_of_all_regions(),
+            nodes: self.nodes.as_ref().map(|nodes| &nodes.store),
+            policies: &self.policies,
+            master_keys: &self.master_keys,
+            audit: &self.audit,
+            issuers: &self.issuers,
+            kms_failure: &self.kms_failure,
+        }
+    }
+
+    /// All facts, with those of the background work.
+    pub(crate) async fn gather_facts(&self) -> Facts {
+        let (facts, background) = tokio::join!(self.observer().gather(), self.background());
+        Facts {
+            background: Some(background),
+            ..facts
+        }
+    }
+
+    async fn background(&self) -> Background {
+        let (sources, metadata) = (&self.findings, self.metadata.clone());
+        let secret_warnings = sources.secret_warnings.get(QUERY_LIMIT, async move {
+            let report = metadata.secrets_report().await;
+            report.map(|report| secrets::warnings(&report))
+        });
+        let passed_denies = sources
+            .passed_denies
+            .get(QUERY_LIMIT, passed_denies(self.metadata.clone()));
+        let access_policies = sources
+            .access_policies
+            .read(&self.metadata, &self.facts.first_region);
+        let history = sources.history.read(&self.metadata);
+        let links = sources
+            .links
+            .get(QUERY_LIMIT, LinkFacts::read(self.metadata.clone()));
+        let metadata = self.metadata.clone();
+        let old_copies = async move { metadata.old_copies().await };
+        let old_copies = sources.old_copies.get(QUERY_LIMIT, old_copies);
+        let (
+            availability,
+            access_policies,
+            secret_warnings,
+            passed_denies,
+            lags,
+            history,
+            links,
+            old_copies,
+        ) = tokio::join!(
+            self.availability(),
+            access_policies,
+            secret_warnings,
+            passed_denies,
+            self.lags(),
+            history,
+            links,
+            old_copies
+        );
+        let (risk, marks) = (self.risk.borrow().clone(), self.marks.as_ref());
+        let drives = self.drives.drives();
+        Background {
+            is_risk_outdated: risk.iter().any(|it| it.is_outdated(&drives, marks)),
+            risk,
+            availability,
+            offline_seconds: sources.timer.offline_seconds(),
+            drive_gone_seconds: sources.drive_gone_seconds,
+            zone_gone_seconds: sources.zone_gone_seconds,
+            blocked_fragments: self.upkeep.repair.status().blocked,
+            unchecked_drives: self.metrics.inventory.borrow().unchecked.clone(),
+            wrong_parity: self.metrics.parity.borrow().wrong,
+            slow_drives_ms: self.metrics.blobs.slow_drives(),
+            damaged_writes: self.metrics.samples.borrow().failed,
+            lags,
+            access_policies,
+            history,
+            links,
+            passed_denies,
+            old_copies,
+            secret_warnings,
+            workers: self.upkeep.workers(),
+        }
+    }
+
+    async fn lags(&self) -> Lags {
+        if self.nodes.is_none() {
+            return Lags::default();
+        }
+        let metadata = self.metadata.clone();
+        let query = async move { metadata.lags().await };
+        self.metrics.lag.get(QUERY_LIMIT, query).await
+    }
+}

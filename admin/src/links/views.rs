@@ -1,0 +1,95 @@
+//! Views of imports and routes, for handlers and findings.
+
+use holdfast_admin_api::links::imports::ImportView;
+use holdfast_admin_api::links::routes::{KeyProblem, RouteView};
+use holdfast_links::workers;
+use holdfast_metadata::cluster::SeenProcess;
+use holdfast_metadata::imports::{Import, ImportPhase, ImportProblem};
+use holdfast_metadata::links::{Route, RouteStatus};
+use holdfast_types::Region;
+
+pub(crate) fn import_view(import: Import) -> ImportView {
+    let (job, tally) = (&import.job, import.job.pass.tally.clone());
+    let is_moving = job.phase.is_running() && job.pass.error.is_none();
+    // The totals are those of the pass before, and the source may have grown since.
+    let total = |known: u64, done| {
+        if job.phase == ImportPhase::Counting {
+            known
+        } else {
+            known.max(done)
+        }
+    };
+    ImportView {
+        phase: job.phase,
+        source_url: job.source.url.clone(),
+        source_bucket: job.source.bucket.clone(),
+        source_hides_keys: job.source.hides_keys,
+        versions_done: tally.versions,
+        versions_total: total(job.total_versions, tally.versions),
+        bytes_done: tally.bytes,
+        bytes_total: total(job.total_bytes, tally.bytes),
+        left_seconds: job.pass.left_seconds.filter(|_| is_moving),
+        deleted_at_source: tally.deleted_at_source,
+        removed: tally.removed,
+        region: job.region.to_string(),
+        problems: tally.problems,
+        first_problems: key_problems(tally.first_problems),
+        error: job.pass.error.clone(),
+        bucket: import.name,
+        link: import.link,
+    }
+}
+
+/// The reason why the import waits, if it belongs to another region than this worker's and no worker runs there.
+pub(crate) fn missing_worker(
+    import: &ImportView,
+    processes: &[SeenProcess],
+    (own, first): (&Region, &Region),
+) -> Option<String> {
+    let mut regions = workers::regions_with_workers(processes, first).chain([own]);
+    let step = match import.phase {
+        ImportPhase::Verifying => "verify",
+        ImportPhase::Finishing | ImportPhase::Locking => "finish",
+        ImportPhase::Stopping => "stop",
+        _ => "sync",
+    };
+    (import.phase.is_running() && regions.all(|it| it.as_str() != import.region)).then(|| format!(
+        "region {} has no running worker. To continue in another region, run `holdfast admin import {step} {}` there", import.region, import.bucket))
+}
+
+pub(super) fn key_problems(problems: Vec<ImportProblem>) -> Vec<KeyProblem> {
+    problems
+        .into_iter()
+        .map(|it| KeyProblem {
+            key: it.key,
+            reason: it.reason,
+        })
+        .collect()
+}
+
+pub(crate) fn route_view(status: RouteStatus) -> RouteView {
+    let Route {
+        name,
+        plan,
+        is_comparing,
+        error,
+        ..
+    } = status.route;
+    RouteView {
+        bucket: name,
+        destination: plan.destination.to_string(),
+        is_mirror: plan.is_mirror(),
+        pending: status.pending,
+        failed: status.failed,
+        differences: status.differences,
+        lag_seconds: status.lag_ms / 1000,
+        objective_seconds: plan
+            .rules
+            .iter()
+            .filter_map(|it| it.objective_seconds)
+            .min(),
+        is_comparing,
+        error,
+        failures: Vec::new(),
+    }
+}

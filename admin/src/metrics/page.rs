@@ -1,0 +1,158 @@
+//! Tables of metrics, and their text in Prometheus's format.
+
+use std::fmt::{Display, Write as _};
+
+/// A metric whose number is read from a `T`.
+pub(super) struct Row<T> {
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+    pub(super) kind: Kind,
+    pub(super) read: Read<T>,
+}
+
+/// What Prometheus may do with the number.
+pub(super) enum Kind {
+    /// It only grows, until the process ends. Its name ends in `_total`.
+    Counter,
+    /// It goes up and down.
+    Gauge,
+}
+
+pub(super) enum Read<T> {
+    Whole(fn(&T) -> u64),
+    /// `None`: it is not known now, and not shown.
+    IfKnown(fn(&T) -> Option<f64>),
+}
+
+pub(super) const fn counter<T>(
+    name: &'static str,
+    help: &'static str,
+    read: fn(&T) -> u64,
+) -> Row<T> {
+    Row {
+        name,
+        help,
+        kind: Kind::Counter,
+        read: Read::Whole(read),
+    }
+}
+
+pub(super) const fn gauge<T>(
+    name: &'static str,
+    help: &'static str,
+    read: fn(&T) -> u64,
+) -> Row<T> {
+    Row {
+        name,
+        help,
+        kind: Kind::Gauge,
+        read: Read::Whole(read),
+    }
+}
+
+pub(super) const fn gauge_if_known<T>(
+    name: &'static str,
+    help: &'static str,
+    read: fn(&T) -> Option<f64>,
+) -> Row<T> {
+    Row {
+        name,
+        help,
+        kind: Kind::Gauge,
+        read: Read::IfKnown(read),
+    }
+}
+
+/// The text that Prometheus reads.
+/// Source: Prometheus, "Exposition formats", text format 0.0.4.
+pub(super) struct Page(pub(super) String);
+
+impl Page {
+    /// Adds each metric of a table, read from one thing.
+    pub(super) fn show<T>(&mut self, table: &[Row<T>], from: T) {
+        self.show_each(table, [(String::new(), from)]);
+    }
+
+    /// Adds each metric of a table, read from each of several things, which their labels tell apart.
+    pub(super) fn show_each<T>(
+        &mut self,
+        table: &[Row<T>],
+        from: impl IntoIterator<Item = (String, T)>,
+    ) {
+        let from: Vec<(String, T)> = from.into_iter().collect();
+        for row in table {
+            let kind = match row.kind {
+                Kind::Counter => "counter",
+                Kind::Gauge => "gauge",
+            };
+            // Also of what has no number now: who looks for a metric learns that there is one.
+            self.line(format_args!("# HELP {} {}", row.name, row.help));
+            self.line(format_args!("# TYPE {} {kind}", row.name));
+            for (labels, from) in &from {
+                match row.read {
+                    Read::Whole(read) => self.sample(row.name, labels, read(from)),
+                    Read::IfKnown(read) => {
+                        if let Some(value) = read(from) {
+                            self.sample(row.name, labels, value);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
+        if labels.is_empty() {
+            self.line(format_args!("{name} {value}"));
+        } else {
+            self.line(format_args!("{name}{{{labels}}} {value}"));
+        }
+    }
+
+    pub(super) fn line(&mut self, line: std::fmt::Arguments<'_>) {
+        writeln!(self.0, "{line}").expect("a string takes all that is written");
+    }
+}
+
+/// A label as it is written.
+pub(super) fn label(name: &str, value: impl Display) -> String {
+    let value = value.to_string();
+    let value = value.replace('\\', r"\\").replace('"', r#"\""#);
+    format!("{name}=\"{}\"", value.replace('\n', r"\n"))
+}
+
+/// How long ago that was.
+pub(super) fn seconds_since(then_ms: u64, now_ms: u64) -> u64 {
+    now_ms.saturating_sub(then_ms) / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_is_written_as_prometheus_reads_it() {
+        let table = [
+            counter("a_total", "All.", |(all, _): &(u64, Option<f64>)| *all),
+            gauge_if_known("b", "Some.", |(_, some)| *some),
+        ];
+        let mut page = Page(String::new());
+        let odd = label("of", "a\"b\\c\nd");
+        page.show_each(&table, [(odd, (1, Some(0.5))), (label("of", 7), (2, None))]);
+        page.show(&table[1..], (0, Some(-1.0)));
+        assert_eq!(
+            page.0,
+            r#"# HELP a_total All.
+# TYPE a_total counter
+a_total{of="a\"b\\c\nd"} 1
+a_total{of="7"} 2
+# HELP b Some.
+# TYPE b gauge
+b{of="a\"b\\c\nd"} 0.5
+# HELP b Some.
+# TYPE b gauge
+b -1
+"#
+        );
+    }
+}

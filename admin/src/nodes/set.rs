@@ -1,0 +1,239 @@
+//! Adds, drains and removes the storage nodes of a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_admin_api::nodes::{AddNode, AddedNodeView, NodeView};
+use holdfast_metadata::Metadata;
+use holdfast_metadata::cluster::StorageNode;
+use holdfast_metadata::drives::{DriveDuty, DriveRecord};
+use holdfast_remote::{Member, NodeAddress, NodeView as SeenNode, RemoteStore};
+use holdfast_replication::read_members;
+use holdfast_types::{ClusterId, Drive, DriveId, DriveState, FragmentStore as _, Region};
+
+use super::ownership::{Move, failed, moved_drives};
+use crate::drives::host::NewFolder;
+use crate::orders::{Leaving, NotDone};
+use crate::upkeep::Upkeep;
+
+/// The set of storage nodes.
+pub struct NodeSet {
+    /// Records them.
+    pub metadata: Metadata,
+    /// Reaches them.
+    pub store: RemoteStore,
+    /// Whose they are.
+    pub cluster: ClusterId,
+    /// The region that they must be in.
+    pub region: Region,
+    /// Adds and removes their drives.
+    pub upkeep: Arc<Upkeep>,
+}
+
+pub(super) fn described(name: String, zone: String, drives: &[Drive]) -> NodeView {
+    let count = |state| drives.iter().filter(|drive| drive.state == state).count() as u64;
+    NodeView {
+        name,
+        zone,
+        region: drives.first().map(|drive| drive.region.to_string()),
+        address: None,
+        online: false,
+        reason: String::new(),
+        version: None,
+        drives: drives.len() as u64,
+        drives_online: count(DriveState::Online),
+        drives_draining: count(DriveState::Draining),
+        drives_empty: 0,
+        new_folders: Vec::new(),
+    }
+}
+
+impl NodeSet {
+    pub(super) async fn list(&self) -> Result<Vec<NodeView>, NotDone> {
+        self.upkeep.drives.host.see_changes().await;
+        let recorded = self.metadata.nodes().await.map_err(failed)?;
+        let records = self.metadata.drive_records().await.map_err(failed)?;
+        let drives = self.store.drives();
+        let conflicts = self.store.conflicts();
+        let draining = self.upkeep.draining().await;
+        let is_empty = |drive: &&Drive| draining.get(&drive.id).is_some_and(|it| it.drained);
+        let mut seen: BTreeMap<String, _> = self
+            .store
+            .nodes()
+            .into_iter()
+            .map(|(member, view)| (member.name, view))
+            .collect();
+        let view = |node: StorageNode| {
+            let own: Vec<Drive> = drives
+                .iter()
+                .filter(|drive| drive.node == node.name)
+                .cloned()
+                .collect();
+            let seen = seen
+                .remove(&node.name)
+                .unwrap_or_else(|| Err("it has not been contacted yet".to_owned()));
+            let mut view = described(node.name, node.zone, &own);
+            view.address = Some(node.address);
+            view.drives_empty = own.iter().filter(is_empty).count() as u64;
+            match seen {
+                Ok(seen) => {
+                    view.online = true;
+                    view.region = Some(seen.region.to_string());
+                    view.new_folders = new_folders(&seen, &records);
+                    view.version = Some(seen.version);
+                    let copies = conflicts.iter().filter(|it| it.shown.node == view.name);
+                    let foreign = seen.unopened.iter().map(|it| {
+                        let kind = match seen.cluster == Some(it.cluster) {
+                            true => format!("second copy of drive {}", it.drive),
+                            false => format!("drive of cluster {}", it.cluster),
+                        };
+                        format!("{} is a {kind} and is not used", it.path)
+                    });
+                    let problems: Vec<String> =
+                        copies.map(ToString::to_string).chain(foreign).collect();
+                    view.reason = problems.join("; ");
+                }
+                Err(reason) => view.reason = reason,
+            }
+            view
+        };
+        Ok(recorded.into_iter().map(view).collect())
+    }
+
+    pub(super) async fn add(&self, asked: &AddNode) -> Result<AddedNodeView, NotDone> {
+        let address = asked.address.as_ref().unwrap_or(&asked.name);
+        let address: NodeAddress = address.parse().map_err(invalid)?;
+        let member = Member {
+            name: asked.name.clone(),
+            address: address.clone(),
+        };
+        let found = self.store.ask(&member).await.map_err(failed)?;
+        if found.region != self.region {
+            return Err(NotDone::Conflict(format!(
+                "node {} is in region {}, but this worker is in {}: send the request to a worker \
+                 there, or correct this worker's cluster.region",
+                found.node, found.region, self.region
+            )));
+        }
+        if let Some(cluster) = found.cluster.filter(|cluster| *cluster != self.cluster) {
+            return Err(NotDone::Conflict(format!(
+                "node {} has drives of another cluster, {cluster}. If the database of that cluster was lost, rebuild it from \
+                 the drives with `holdfast admin metadata recover-backup` and `metadata restore`",
+                found.node
+            )));
+        }
+        let known = self.metadata.nodes().await.map_err(failed)?;
+        if let Some(other) = known
+            .iter()
+            .find(|node| node.name == found.node && node.address != address.to_string())
+            && let Ok(other_address) = other.address.parse()
+            && let Ok(same_name) = self
+                .store
+                .ask(&Member {
+                    name: found.node.clone(),
+                    address: other_address,
+                })
+                .await
+            // Both addresses may lead to one process.
+            && same_name.session != found.session
+        {
+            return Err(NotDone::Conflict(format!(
+                "a node {} already exists at {}: give this one another name (storage_node.node)",
+                found.node, other.address
+            )));
+        }
+        let confirmation = match asked.moved {
+            true => Move::Confirmed,
+            false => Move::Unconfirmed,
+        };
+        self.upkeep.drives.host.see_changes().await;
+        let moved = moved_drives(&self.metadata, &self.store, &found.drives, confirmation).await?;
+        let node = StorageNode {
+            name: found.node.clone(),
+            address: address.to_string(),
+            zone: found.zone.clone(),
+            added_ms: self.upkeep.clock.now_ms(),
+        };
+        self.metadata.put_node(node).await.map_err(failed)?;
+        if !moved.is_empty() {
+            self.metadata.upsert_drives(moved).await.map_err(failed)?;
+        }
+        read_members(&self.metadata, &self.store)
+            .await
+            .map_err(failed)?;
+        self.store.look().await;
+        let mut added = AddedNodeView {
+            name: found.node.clone(),
+            zone: found.zone.clone(),
+            drives: Vec::new(),
+            left_alone: Vec::new(),
+        };
+        let records = self.metadata.drive_records().await.map_err(failed)?;
+        let folders = new_folders(&found, &records);
+        if asked.without_drives {
+            added.left_alone = folders;
+            return Ok(added);
+        }
+        for path in folders {
+            let new = NewFolder {
+                path: path.clone().into(),
+                node: Some(found.node.clone()),
+                shared_disk: false,
+                class: asked.class.clone(),
+            };
+            match self.upkeep.add_drive(new).await {
+                Ok(drive) => added.drives.push(drive.drive),
+                Err(error) => added.left_alone.push(format!("{path}: {error}")),
+            }
+        }
+        Ok(added)
+    }
+
+    pub(super) async fn drain(&self, name: &str, is_wanted: bool) -> Result<usize, NotDone> {
+        let drives = self.drives_in_use(name).await?;
+        self.upkeep.drain_drives(drives.clone(), is_wanted).await?;
+        Ok(drives.len())
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<(), NotDone> {
+        for drive in self.drives_in_use(name).await? {
+            self.upkeep.remove_drive(drive, Leaving::Drained).await?;
+        }
+        self.metadata.remove_node(name).await.map_err(failed)?;
+        read_members(&self.metadata, &self.store)
+            .await
+            .map_err(failed)
+    }
+
+    /// The drives of a node that were not removed.
+    async fn drives_in_use(&self, name: &str) -> Result<Vec<DriveId>, NotDone> {
+        let nodes = self.metadata.nodes().await.map_err(failed)?;
+        if !nodes.iter().any(|node| node.name == name) {
+            return Err(NotDone::NotFound(format!("there is no node {name}")));
+        }
+        let records = self.metadata.drive_records().await.map_err(failed)?;
+        let own = records.into_iter().filter(|record| {
+            let is_here = record
+                .drive
+                .as_ref()
+                .is_some_and(|drive| drive.node == name);
+            is_here && record.duty != DriveDuty::Removed
+        });
+        Ok(own.map(|record| record.id).collect())
+    }
+}
+
+/// The folders of a node that could become drives. One that was formatted and never recorded, because the
+/// process that did it died in between, is among them: it is taken up as it is.
+fn new_folders(node: &SeenNode, records: &[DriveRecord]) -> Vec<String> {
+    let is_recorded = |drive: &&Drive| records.iter().any(|record| record.id == drive.id);
+    let formatted = node.drives.iter().filter(|it| !is_recorded(it));
+    let mut folders: Vec<String> = formatted.map(|drive| drive.path.clone()).collect();
+    folders.extend(node.new_folders.iter().cloned());
+    folders.sort_unstable();
+    folders
+}
+
+fn invalid(error: impl ToString) -> NotDone {
+    NotDone::Invalid(error.to_string())
+}

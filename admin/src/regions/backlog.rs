@@ -1,0 +1,266 @@
+//! The replication backlog, and the versions that are pending, lost or in only one region.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_admin_api::api;
+use holdfast_admin_api::policies::DemandUsageView;
+use holdfast_admin_api::regions::{
+    AloneVersionView, AloneView, LagView, PendingVersionView, PendingView, ReplicationView,
+    RestoredView, UnsearchedView, parse_region,
+};
+use holdfast_metadata::MetadataError;
+use holdfast_metadata::regions::demand::DemandUsage;
+use holdfast_metadata::regions::{Lag, PendingPlace, PendingVersion};
+use holdfast_types::FragmentStore as _;
+
+use crate::error::AdminError;
+use crate::listing::KeyFilter;
+use crate::route::{Call, Reply, page_limit};
+use crate::state::Admin;
+
+fn lag_view(lag: Lag) -> LagView {
+    LagView {
+        region: lag.region.to_string(),
+        bucket: lag.bucket,
+        blobs: lag.blobs,
+        bytes: lag.bytes,
+        older: lag.older,
+        complete_until_ms: lag.oldest_ms.filter(|_| lag.older == 0),
+        overdue_since_ms: lag.overdue_since_ms,
+        backfill: lag.backfill,
+        is_estimate: lag.is_estimate,
+    }
+}
+
+pub(super) async fn replication(
+    admin: &Admin,
+    call: &Call<api::GetReplication>,
+) -> Reply<ReplicationView> {
+    let lags = admin.metadata.lags().await?;
+    let mut owed: Vec<LagView> = lags.owed.into_iter().map(lag_view).collect();
+    let unsearched = lags.unsearched.iter();
+    let unsearched: BTreeSet<_> = unsearched
+        .map(|it| (it.region.as_str(), it.bucket.as_str()))
+        .collect();
+    for lag in &mut owed {
+        // There may be older ones that nobody has found yet.
+        if unsearched.contains(&(&lag.region, &lag.bucket)) {
+            lag.complete_until_ms = None;
+        }
+    }
+    let unsearched = lags.unsearched.into_iter();
+    let mut going_on_without = BTreeMap::<_, Vec<_>>::new();
+    for bucket in admin.metadata.buckets_with_replication().await? {
+        for region in &bucket.replication.waived {
+            going_on_without
+                .entry(region.to_string())
+                .or_default()
+                .push(bucket.name.clone());
+        }
+    }
+    let on_demand = admin.metadata.demand_usage().await?.into_iter();
+    let mut view = ReplicationView {
+        unreadable: admin.availability().await.map(|it| it.unreadable),
+        totals: None,
+        on_demand: on_demand.map(demand_usage_view).collect(),
+        missed: lags.missed,
+        lost_versions: lags.lost_versions,
+        going_on_without,
+        as_of_ms: lags.as_of_ms,
+        owed,
+        unsearched: unsearched
+            .map(|search| UnsearchedView {
+                region: search.region.to_string(),
+                bucket: search.bucket,
+                versions: search.versions,
+                is_damaged: search.is_damaged,
+            })
+            .collect(),
+    };
+    if let Some(limit) = call.params.limit.as_deref() {
+        view.shorten(page_limit(Some(limit), MOST, MOST)?);
+    }
+    Ok(view)
+}
+
+/// A page: `?region=NAME&after=PLACE&limit=N`.
+pub(super) async fn pending(
+    admin: &Admin,
+    call: &Call<api::ListPendingVersions>,
+) -> Reply<PendingView> {
+    let region = match call.params.region.clone() {
+        Some(name) => parse_region(&name)?,
+        None => admin.facts.region.clone(),
+    };
+    let limit = page_limit(call.params.limit.as_deref(), MOST, MOST)?;
+    let after = listed(call.params.after.as_deref())?;
+    let pending = admin
+        .metadata
+        .pending_versions(&region, after.as_ref(), limit);
+    page(
+        pending.await?,
+        limit,
+        call.caller()?.key_filter(&admin.metadata),
+    )
+    .await
+}
+
+/// The same of what was lost with regions that were given up.
+pub(super) async fn lost(admin: &Admin, call: &Call<api::ListLostVersions>) -> Reply<PendingView> {
+    let limit = page_limit(call.params.limit.as_deref(), MOST, MOST)?;
+    let after = listed(call.params.after.as_deref())?;
+    let lost = admin.metadata.lost_versions(after.as_ref(), limit);
+    page(
+        lost.await?,
+        limit,
+        call.caller()?.key_filter(&admin.metadata),
+    )
+    .await
+}
+
+/// Gives lost objects the versions back that they had before, where these were kept: `?bucket=NAME&after=PLACE`.
+pub(super) async fn restore(
+    admin: &Admin,
+    call: &Call<api::RestoreLostObjects>,
+) -> Reply<RestoredView> {
+    let bucket = call.params.bucket.clone();
+    let after = listed(call.params.after.as_deref())?;
+    let found = admin.metadata.lost_versions(after.as_ref(), FEW).await?;
+    let next = next_place(&found, FEW);
+    let (mut restored, mut failed) = (0, Vec::new());
+    for version in found {
+        let is_meant = bucket
+            .as_ref()
+            .is_none_or(|bucket| *bucket == version.bucket);
+        if is_meant && version.fallback_ms.is_some() {
+            match admin
+                .metadata
+                .fall_back(&version.bucket, &version.key)
+                .await
+            {
+                Ok(done) => restored += u64::from(done),
+                Err(error @ (MetadataError::OverQuota(_) | MetadataError::Corrupt(_))) => {
+                    let key = String::from_utf8_lossy(&version.key);
+                    failed.push(format!("{}/{key}: {error}", version.bucket));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+    Ok(RestoredView {
+        restored,
+        failed,
+        next,
+    })
+}
+
+/// Behind a full page.
+fn next_place(found: &[PendingVersion], limit: usize) -> Option<String> {
+    let last = found.last().filter(|_| found.len() == limit);
+    last.map(|last| format!("{}.{}", last.place.0, last.place.1))
+}
+
+fn listed(after: Option<&str>) -> Result<Option<PendingPlace>, AdminError> {
+    place(after, |blob, uid| {
+        Some((blob.parse().ok()?, uid.parse().ok()?))
+    })
+}
+
+async fn page(
+    found: Vec<PendingVersion>,
+    limit: usize,
+    mut filter: KeyFilter<'_>,
+) -> Reply<PendingView> {
+    let next = next_place(&found, limit);
+    let mut versions: Vec<_> = found.into_iter().map(shown).collect();
+    for it in &mut versions {
+        filter.hide(&it.bucket, [&mut it.key]).await?;
+    }
+    Ok(PendingView { versions, next })
+}
+
+/// Where a list is to go on: two words with a point between them.
+fn place<T>(
+    after: Option<&str>,
+    read: impl Fn(&str, &str) -> Option<T>,
+) -> Result<Option<T>, AdminError> {
+    let Some(after) = after else {
+        return Ok(None);
+    };
+    let place = after.split_once('.').and_then(|(a, b)| read(a, b));
+    place.map(Some).ok_or_else(|| {
+        AdminError::invalid(format!(
+            "`{after}` is not a valid `after`: use the `next` of the previous page"
+        ))
+    })
+}
+
+/// A stretch of a bucket: `?bucket=NAME&after=PLACE`.
+pub(super) async fn alone(
+    admin: &Admin,
+    call: &Call<api::ListVersionsOnlyInRegion>,
+) -> Reply<AloneView> {
+    let region = parse_region(&call.params.name)?;
+    let name = call.params.bucket.clone().unwrap_or_default();
+    let bucket = match admin.metadata.bucket(&name).await {
+        Err(MetadataError::NoSuchBucket) => {
+            return Err(AdminError::not_found(format!(
+                "there is no bucket `{name}`"
+            )));
+        }
+        bucket => bucket?,
+    };
+    let after = place(call.params.after.as_deref(), |key, sequence| {
+        Some((hex::decode(key).ok()?, sequence.parse().ok()?))
+    })?;
+    call.caller()?
+        .authorize_listing(&admin.metadata, &name, &[], &["s3:ListBucketVersions"])
+        .await?;
+    let found = admin.metadata.only_in(&region, bucket.id, after).await?;
+    let versions = found.versions.into_iter();
+    let drives = admin.nodes.iter().flat_map(|nodes| nodes.store.drives());
+    let offline = drives.filter(|drive| drive.region != region && !drive.state.readable());
+    Ok(AloneView {
+        offline_drives: offline.count() as u64,
+        looked_at: found.looked_at,
+        versions: versions
+            .map(|version| AloneVersionView {
+                key: String::from_utf8_lossy(&version.key).into_owned(),
+                version_id: version.version_id,
+                size: version.size,
+                is_lost: version.is_lost,
+            })
+            .collect(),
+        next: found
+            .next
+            .map(|(key, sequence)| format!("{}.{sequence}", hex::encode(key))),
+    })
+}
+
+fn shown(version: PendingVersion) -> PendingVersionView {
+    PendingVersionView {
+        bucket: version.bucket,
+        key: String::from_utf8_lossy(&version.key).into_owned(),
+        version_id: version.version_id,
+        size: version.size,
+        since_ms: version.since_ms,
+        fallback_ms: version.fallback_ms,
+    }
+}
+
+/// Versions of one page.
+const MOST: usize = 1000;
+/// The same where each takes a transaction.
+const FEW: usize = 100;
+
+fn demand_usage_view(usage: DemandUsage) -> DemandUsageView {
+    DemandUsageView {
+        budget_bytes: usage.budget_bytes(),
+        region: usage.region.to_string(),
+        policy: usage.policy,
+        blobs: usage.blobs,
+        bytes: usage.bytes,
+        pending: usage.pending,
+        dropped: usage.dropped,
+    }
+}

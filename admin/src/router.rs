@@ -1,0 +1,116 @@
+//! Finds a request's endpoint, authorizes the caller, and runs the handler.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response as AnyResponse};
+use axum::routing::{MethodFilter, on};
+use holdfast_admin_api::route::Route;
+use http::{Method, Uri};
+
+use crate::access::authorize;
+use crate::catalog::Catalog;
+use crate::error::AdminError;
+use crate::route::{Binding, Incoming};
+use crate::state::Admin;
+
+const ON_CATALOG: &[&[Binding<Catalog>]] = &[
+    crate::account_limits::HANDLERS,
+    crate::applied::HANDLERS,
+    crate::audit::HANDLERS,
+    crate::bandwidth::HANDLERS,
+    crate::buckets::HANDLERS,
+    crate::https::routes::HANDLERS,
+    crate::iam::bucket_access::HANDLERS,
+    crate::iam::changes::HANDLERS,
+    crate::iam::entities::HANDLERS,
+    crate::iam::explain::HANDLERS,
+    crate::iam::sessions::HANDLERS,
+    crate::keys::HANDLERS,
+    crate::links::differences::HANDLERS,
+    crate::links::routes::HANDLERS,
+    crate::quotas::HANDLERS,
+    crate::rate_limits::HANDLERS,
+    crate::read_modes::HANDLERS,
+    crate::reencodes::HANDLERS,
+    crate::snapshots::changes::HANDLERS,
+    crate::snapshots::forks::HANDLERS,
+    crate::snapshots::history::HANDLERS,
+    crate::snapshots::named::HANDLERS,
+    crate::snapshots::restores::HANDLERS,
+    crate::traffic::routes::HANDLERS,
+];
+
+const ON_ADMIN: &[&[Binding<Admin>]] = &[
+    crate::alerts::routes::HANDLERS,
+    crate::backups::HANDLERS,
+    crate::clock::HANDLERS,
+    crate::drives::HANDLERS,
+    crate::links::imports::HANDLERS,
+    crate::links::registry::HANDLERS,
+    crate::master_keys::HANDLERS,
+    crate::nodes::HANDLERS,
+    crate::policies::HANDLERS,
+    crate::probes::HANDLERS,
+    crate::regions::HANDLERS,
+    crate::regions::outage::HANDLERS,
+    crate::status::HANDLERS,
+    crate::topology::HANDLERS,
+    crate::verification::HANDLERS,
+    crate::webhooks::HANDLERS,
+    crate::webhooks::dead_letters::HANDLERS,
+    crate::workers::HANDLERS,
+];
+
+/// The routes as axum serves them: without `admin`, only those of the catalog. Any other path or method is 404.
+///
+/// # Panics
+/// If two routes match the same requests.
+pub(crate) fn router(catalog: &Arc<Catalog>, admin: Option<&Arc<Admin>>) -> Router {
+    let mut router = add_routes(Router::new(), ON_CATALOG, catalog);
+    if let Some(admin) = admin {
+        router = add_routes(router, ON_ADMIN, admin);
+    }
+    router
+        .fallback(no_route)
+        .method_not_allowed_fallback(no_route)
+}
+
+/// Whether only a worker can answer requests for this route.
+pub(crate) fn needs_worker(route: &Route) -> bool {
+    let mut bindings = ON_CATALOG.iter().copied().flatten();
+    !bindings.any(|it| it.route.action == route.action)
+}
+
+fn add_routes<S: Send + Sync + 'static>(
+    mut router: Router,
+    topics: &[&'static [Binding<S>]],
+    scope: &Arc<S>,
+) -> Router {
+    for Binding { route, handler } in topics.iter().copied().flatten() {
+        let serve = async move |State(scope): State<Arc<S>>, incoming: Incoming| {
+            authorize(route, &incoming.checked)?;
+            if route.method != Method::GET {
+                incoming.note_arguments(route.query);
+            }
+            handler(&scope, incoming).await
+        };
+        let method = MethodFilter::try_from(route.method.clone()).expect("axum knows the method");
+        router = router.route(route.path, on(method, serve).with_state(Arc::clone(scope)));
+    }
+    router
+}
+
+async fn no_route(method: Method, uri: Uri) -> AdminError {
+    AdminError::not_found(format!("there is no {method} {}", uri.path()))
+}
+
+impl IntoResponse for AdminError {
+    /// Passes the error itself on: [`Api`](crate::Api) logs it and writes it with the request's id.
+    fn into_response(self) -> AnyResponse {
+        let mut response = AnyResponse::default();
+        response.extensions_mut().insert(self);
+        response
+    }
+}

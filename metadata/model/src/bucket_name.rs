@@ -1,0 +1,40 @@
+//! AWS's rules for the names of buckets.
+
+use std::net::Ipv4Addr;
+
+/// Ends the name of an alias for a past state.
+pub const ALIAS_SUFFIX: &str = "-s3alias";
+
+/// Names that AWS keeps for itself.
+const RESERVED_PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
+const RESERVED_SUFFIXES: [&str; 5] = [ALIAS_SUFFIX, "--ol-s3", ".mrap", "--x-s3", "--table-s3"];
+
+/// Whether a bucket may have this name, which must also be a DNS name.
+pub fn is_bucket_name(text: &str) -> bool {
+    let alphanumeric = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let bytes = text.as_bytes();
+    (3..=63).contains(&bytes.len())
+        && bytes
+            .iter()
+            .all(|b| alphanumeric(b) || *b == b'.' || *b == b'-')
+        && bytes.first().is_some_and(alphanumeric)
+        && bytes.last().is_some_and(alphanumeric)
+        && !text.contains("..")
+        && text.parse::<Ipv4Addr>().is_err()
+        && !looks_like_an_address(text)
+        && !RESERVED_PREFIXES
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        && !RESERVED_SUFFIXES
+            .iter()
+            .any(|suffix| text.ends_with(suffix))
+}
+
+/// `999.01.2.3` is no address, and AWS refuses it for looking like one.
+fn looks_like_an_address(text: &str) -> bool {
+    let fields: Vec<&str> = text.split('.').collect();
+    fields.len() == 4
+        && fields
+            .iter()
+            .all(|field| field.bytes().all(|b| b.is_ascii_digit()))
+}

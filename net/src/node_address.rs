@@ -1,0 +1,65 @@
+//! The address of a storage node.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::HttpUrl;
+
+/// Where a node is reached: `n1:9100`. Whether that is over TLS follows from how peers prove themselves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAddress {
+    /// A name or an IP address without brackets.
+    pub host: String,
+    /// `host:port`.
+    pub authority: String,
+}
+
+/// A text that is no address of a node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not a storage node address such as n1:9100")]
+pub struct NodeAddressError {
+    text: String,
+}
+
+impl NodeAddress {
+    /// The port of a node whose address says none.
+    const PORT: u16 = 9100;
+}
+
+impl FromStr for NodeAddress {
+    type Err = NodeAddressError;
+
+    fn from_str(text: &str) -> Result<Self, NodeAddressError> {
+        let wrong = || NodeAddressError {
+            text: text.to_owned(),
+        };
+        let plain = text.trim();
+        let plain = plain.strip_prefix("https://").unwrap_or(plain);
+        let plain = plain.strip_prefix("http://").unwrap_or(plain);
+        let plain = plain.strip_suffix('/').unwrap_or(plain);
+        if plain.contains(['/', '?']) {
+            return Err(wrong());
+        }
+        let has_port = |text: &str| {
+            text.rsplit_once(':')
+                .is_some_and(|(_, it)| !it.contains(']'))
+        };
+        let with_port = if has_port(plain) {
+            plain.to_owned()
+        } else {
+            format!("{plain}:{}", Self::PORT)
+        };
+        let url = HttpUrl::parse(&format!("http://{with_port}"));
+        let url = url.map_err(|_| wrong())?;
+        Ok(Self {
+            host: url.host().to_owned(),
+            authority: url.authority().to_owned(),
+        })
+    }
+}
+
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.authority)
+    }
+}
