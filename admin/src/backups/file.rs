@@ -11,6 +11,9 @@ use tokio::task::spawn_blocking;
 use super::keeper::Backups;
 use crate::orders::NotDone;
 
+/// Lets only the first of several backups take a name.
+static RENAMING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// Refuses what can't be a new file.
 pub(super) fn check(file: &Path) -> Result<(), NotDone> {
     if !file.is_absolute() {
@@ -31,7 +34,9 @@ impl Backups {
     /// Writes the image beside its place, and gives it its name when it is whole and durable.
     pub(super) async fn write_file(&self, place: &Path, backup: &Backup) -> Result<u64, NotDone> {
         let failed = |error: io::Error| NotDone::Failed(format!("{}: {error}", place.display()));
-        let (path, partial) = (place.to_owned(), place.with_added_extension("partial"));
+        // An interrupted command's backup continues, so its retry writes at the same time.
+        let partial = place.with_added_extension(format!("{}.partial", backup.id));
+        let path = place.to_owned();
         let new = spawn_blocking(move || NewFile::create(&path, partial, 0o600)).await;
         let new = new.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
         let mut file = tokio::fs::File::from_std(new.file.try_clone().map_err(failed)?);
@@ -51,6 +56,9 @@ impl Backups {
             .map_err(NotDone::Failed)?;
         // Only the flush reports a failure of the last write.
         file.flush().await.map_err(failed)?;
+        file.sync_all().await.map_err(failed)?;
+        let _turn = RENAMING.lock().await;
+        check(place)?;
         let named = spawn_blocking(move || new.finish()).await;
         named.unwrap_or_else(|it| Err(it.into())).map_err(failed)?;
         Ok(bytes)
