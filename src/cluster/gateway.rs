@@ -41,7 +41,7 @@ impl Served<'_> {
             facts: joined.facts.clone(),
             metadata: joined.cluster.metadata.clone(),
             drives: joined.nodes.store.in_region(joined.cluster.region.clone()),
-            policies: PolicyCache::default(),
+            policies: PolicyCache::start(joined.cluster.metadata.clone()),
             metrics: gateway.metrics.clone(),
             blobs: gateway.blobs.clone(),
             master_keys: Arc::clone(&joined.master_keys),

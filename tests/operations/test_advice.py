@@ -141,6 +141,22 @@ def test_verify_names_broken_items_and_clears_their_finding(serve):
     advice.await_end()
 
 
+@pytest.mark.parametrize("damage", ["etag = printf('%032d', 0)", "size = size + (1 << 40)", "size = size - (1 << 23)", "parts = 3"])
+def test_a_deep_verification_continues_after_a_damaged_row(serve, damage):
+    serve.s3.put_object(Bucket="films", Key="later", Body=b"later")
+    restart(serve, f"PRAGMA ignore_check_constraints = 1; UPDATE versions SET {damage} WHERE size = {len(FILM)}")
+    assert "hashed 1 objects of 5 bytes" in serve.admin("verify --deep 2>&1; test $? = 1")
+    advice = Advice(serve, "data-damaged")
+    assert serve.admin("status").startswith("CRITICAL")
+    assert "docs/backup-and-restore.md\n    films/film" in advice.run_advised("verify{}", exit_code=1)
+    serve.stop()
+    (serve.folder / "data/metadata").rename(serve.folder / "aside")
+    serve.start()
+    advice.run_advised("verify{}")
+    advice.await_end()
+    assert serve.client("s3").get_object(Bucket="films", Key="film")["Body"].read() == FILM
+
+
 def test_an_expired_backup_is_forgotten_or_renewed_and_a_restore_is_reconciled(serve):
     serve.admin(f"metadata backup --to {serve.folder}/old.image")
     restart(serve, "UPDATE backups SET expires_ms = taken_ms")
