@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use serde_json::json;
+
+use crate::features::links::LINK;
 use crate::features::restores::Scope;
 use crate::plan::Feature::{self, Encryption, Groups, Kms, Locks, Multipart};
 use crate::plan::Plan;
@@ -102,5 +105,29 @@ fn reencode_everything(run: &mut Run) {
         (counts["fragments"].as_u64().unwrap() % 5 == 0)
             .then_some(())
             .ok_or(counts.to_string())
+    });
+}
+
+#[test]
+fn an_import_lists_a_retagged_version_above_older_ones_of_the_same_second() {
+    scenario(&[], |run| {
+        run.at_peer(|peer| {
+            peer.set_versioning(VERSIONED, Versioning::Enabled);
+            // The worker is busy with the first key, so only the client fetches a version of the second.
+            put(peer, VERSIONED, "a", 4 << 20);
+            (1..4).for_each(|len| put(peer, VERSIONED, "b", len));
+        });
+        run.add_link();
+        run.admin(
+            "POST",
+            &format!("links/{LINK}"),
+            json!({"parallel": 1, "bytes_per_second": 102_400}),
+        );
+        run.import_bucket(VERSIONED, "imported", false);
+        run.expect(
+            204,
+            &Call::object("DELETE", "imported", "b").flag("tagging"),
+        );
+        run.compare_listing("imported");
     });
 }

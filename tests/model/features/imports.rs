@@ -36,7 +36,7 @@ impl Run {
         let has_lock = self.random.percent(30) && self.plan.has(Feature::Locks);
         let has_versions = self.random.percent(60) && self.plan.has(Feature::Versions);
         let has_mirror = self.random.percent(50) && !has_lock;
-        let mut bucket = self.at_peer(|peer| {
+        self.at_peer(|peer| {
             peer.create_bucket(&source, has_lock);
             peer.traffic(Some(&source), 15);
             if has_versions {
@@ -44,23 +44,34 @@ impl Run {
             }
             peer.traffic(Some(&source), 45);
             peer.prepare_source(&source);
-            imported(&peer.buckets[&source])
         });
+        self.add_link();
+        // One key at a time leaves more of them at the source while clients work.
+        let parallel = *self.random.pick(&[1, 16]);
+        self.admin(
+            "POST",
+            &format!("links/{LINK}"),
+            json!({"parallel": parallel}),
+        );
+        self.import_bucket(&source, &name, has_mirror);
+        self.traffic(Some(&name), 30);
+    }
+
+    pub(crate) fn import_bucket(&mut self, source: &str, name: &str, has_mirror: bool) {
+        let mut bucket = self.at_peer(|peer| imported(&peer.buckets[source]));
         bucket.import = Some(Import {
-            source: source.clone(),
+            source: source.to_owned(),
             has_mirror,
             is_finished: false,
         });
-        self.add_link();
         self.admin(
             "PUT",
             &format!("imports/{name}"),
             json!({"link": LINK, "source_bucket": source, "mirror_back": has_mirror}),
         );
 
-        self.buckets.insert(name.clone(), bucket);
-        self.used(&name, Feature::Imports);
-        self.traffic(Some(&name), 30);
+        self.buckets.insert(name.to_owned(), bucket);
+        self.used(name, Feature::Imports);
     }
 
     /// Removes what an import leaves out or changes while it runs: SSE-C and COMPLIANCE retention.

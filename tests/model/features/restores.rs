@@ -67,7 +67,7 @@ impl Run {
         assert_eq!(report["skipped"], items(&report["skipped_keys"]).len());
         for skipped in items(&report["skipped_keys"]) {
             assert!(
-                before.has_quota() && text(&skipped["reason"]).contains("quota"),
+                before.has_quota() && text(&skipped["reason"]).contains("is limited to"),
                 "{report}"
             );
             keys.remove(&text(&skipped["key"]));

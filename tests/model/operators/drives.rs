@@ -73,7 +73,8 @@ impl Run {
                     .ok_or_else(|| "a drive is not online".to_owned())
             });
         } else {
-            self.admin("DELETE", &format!("drives/{id}"), Value::Null);
+            // It is refused while the journal of PostgreSQL needs the drive.
+            self.poll(|run| run.try_admin("DELETE", &format!("drives/{id}"), Value::Null));
             destroy(folder);
         }
         self.used_everywhere(Feature::Drains);

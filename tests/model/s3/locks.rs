@@ -59,13 +59,9 @@ impl Run {
         };
         let version = version.cloned();
         let mut refusals = Refusals::default();
-        if held.object_lock.is_none() {
-            refusals.add((400, "InvalidRequest"));
-            // A fork looks the object up first.
-            if held.is_fork() && version.is_none() {
-                refusals.or((404, "NoSuchKey"));
-            }
-        } else {
+        refusals.add_if(held.object_lock.is_none(), (400, "InvalidRequest"));
+        // Forks and imports look the object up first.
+        if held.object_lock.is_some() || held.is_fork() || held.is_importing() {
             match (&version, &id) {
                 (Some(version), Some(_)) if version.is_marker => {
                     refusals.add((405, "MethodNotAllowed"));

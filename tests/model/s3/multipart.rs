@@ -164,7 +164,7 @@ impl Run {
         let answer = self.call(&with_key(call, given));
         let mut refusals = Refusals::default();
         condition.add_to(&mut refusals);
-        if condition.holds() {
+        if condition.holds() && !self.is_staging() {
             let changed = self.buckets[bucket].changed_since(&upload);
             refusals.add_as(changed, (409, "ConditionalRequestConflict"));
         }

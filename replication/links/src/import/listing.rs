@@ -260,10 +260,10 @@ impl Merge<'_> {
     fn both_sides(&self, mut state: KeyState, mut at_source: Vec<Version>) -> Vec<Version> {
         let mut versions = std::mem::take(&mut state.versions);
         let follows = !self.source.facts.is_switched;
-        at_source.retain(|it| !state.is_overridden(&it.version_id.0));
+        let is_overridden = |it: &Version| state.is_overridden(&it.version_id.0);
         if let Some(null) = at_source
             .iter()
-            .find(|it| follows && it.version_id.is_null())
+            .find(|it| follows && it.version_id.is_null() && !is_overridden(it))
         {
             versions.retain(|it| {
                 !(it.is_imported()
@@ -273,6 +273,13 @@ impl Merge<'_> {
             });
         }
         let here: std::collections::HashSet<_> = versions.iter().map(|it| &it.version_id).collect();
+        // A copy that a client has retagged still ends the newer versions. Its date may lack the milliseconds.
+        let copies: std::collections::HashSet<_> = versions
+            .iter()
+            .filter(|it| it.is_imported())
+            .map(|it| &it.version_id)
+            .collect();
+        at_source.retain(|it| !is_overridden(it) || copies.contains(&it.version_id));
         let first_copy = versions.iter().take_while(|it| !it.is_imported()).count();
         let copied_ms = versions.get(first_copy).map(|it| it.last_modified_ms);
         let newer = at_source
